@@ -28,7 +28,7 @@ pub(crate) fn docker(arguments: &[&str]) -> Result<String, String> {
 /// The image to test, or why there are no hosts.
 pub(crate) fn image() -> Result<String, String> {
     let image = std::env::var("TICKETING_IMAGE")
-        .map_err(|_| "TICKETING_IMAGE names no image; ticketing-cli/ops/image builds one".to_owned())?;
+        .map_err(|_| "TICKETING_IMAGE names no image; deploy/image builds one".to_owned())?;
     docker(&["image", "inspect", "--format", "{{.Id}}", &image])?;
     if !rustix::process::geteuid().is_root() {
         return Err("only root can cut hosts off from each other".to_owned());

@@ -27,7 +27,7 @@ fn promtool(arguments: &[&str], input: &str) {
 
 /// What is in `ops`.
 fn ops(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("ops").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
     path.to_str().expect("UTF-8").to_owned()
 }
 

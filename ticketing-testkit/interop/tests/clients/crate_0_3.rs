@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use published_0_3::{TicketBroker, TicketError, TlsMode};
-use ticketing_published::{Kind, PATIENCE, Proxy, SECRET, Server, Terms, on_each_server};
+use ticketing_interop::{Kind, PATIENCE, Proxy, SECRET, Server, Terms, on_each_server};
 use ticketing_testkit::port::Port;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use ticketing_published::{Kind, SECRET, Server, Terms, on_each_server};
+use ticketing_interop::{Kind, SECRET, Server, Terms, on_each_server};
 
 use super::{AUTHORITY, IDENTITY, trusted};
 
@@ -21,7 +21,7 @@ async fn it_speaks_inside_tls(kind: Kind) {
     run(&server, &[path.to_str().unwrap()]);
 }
 
-/// With the Python that has the package, if there is one: `published/judge` says which.
+/// With the Python that has the package, if there is one: `ticketing-testkit/interop/run` says which.
 fn run(server: &Server, more: &[&str]) {
     let Some(python) = std::env::var_os("PUBLISHED_PYTHON") else { return };
     let mut command = Command::new(python);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
-use ticketing_published::{PATIENCE, SECRET, spawn};
+use ticketing_interop::{PATIENCE, SECRET, spawn};
 use ticketing_testkit::openssl::Ended;
 use ticketing_testkit::programs::Program;
 
