@@ -72,6 +72,17 @@ pub struct Report {
     pub applied: u64,
     /// How many bytes its log has.
     pub log_len: u64,
+    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
+    /// names the cause and the relevant setting.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
+    /// The feature level that the node has applied. The level determines which formats the cluster may use, and rises
+    /// once all members support a higher one.
+    #[serde(skip)]
+    pub feature_level: u32,
+    /// The highest feature level that the node's binary supports.
+    #[serde(skip)]
+    pub max_feature_level: u32,
 }
 
 /// The cluster as one node and all that it reaches see it.

@@ -50,6 +50,14 @@ pub struct Status {
     pub writes: Histogram,
     /// The members in the order of their ids.
     pub members: Vec<MemberStatus>,
+    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
+    /// names the cause and the relevant setting.
+    pub warnings: Vec<String>,
+    /// The feature level that the node has applied. The level determines which formats the cluster may use, and rises
+    /// once all members support a higher one.
+    pub feature_level: u32,
+    /// The highest feature level that the node's binary supports.
+    pub max_feature_level: u32,
 }
 
 /// A member as one node sees it.
@@ -119,6 +127,9 @@ impl Steward {
             leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             writes,
             members: members.collect(),
+            warnings: Vec::new(),
+            feature_level: 1,
+            max_feature_level: 1,
         }
     }
 }

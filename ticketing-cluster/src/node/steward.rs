@@ -139,9 +139,29 @@ impl std::fmt::Debug for NodeHandle {
 
 impl Desk for Steward {
     fn report(&self) -> Report {
-        let Status { is_ready, term, leader, applied, log_len, .. } = self.status();
+        let Status {
+            is_ready,
+            term,
+            leader,
+            applied,
+            log_len,
+            warnings,
+            feature_level,
+            max_feature_level,
+            ..
+        } = self.status();
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Report { version, is_ready, term, leader, applied, log_len }
+        Report {
+            version,
+            is_ready,
+            term,
+            leader,
+            applied,
+            log_len,
+            warnings,
+            feature_level,
+            max_feature_level,
+        }
     }
 
     fn survey(&self) -> BoxFuture<'_, Survey> {
