@@ -15,6 +15,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::server::{NodeNames, Nodes};
 use ticketing_proto::wire::auth::Secret;
 
+use crate::inject::Environment;
 use crate::network::{Network, Tcp};
 use crate::peer::{PeerTls, PeerTlsError};
 
@@ -301,6 +302,8 @@ pub struct NodeConfig {
     pub proposal_timeout: Duration,
     /// How nodes reach each other. TCP unless changed.
     pub network: Arc<dyn Network>,
+    #[doc(hidden)]
+    pub environment: Environment,
 }
 
 /// Where a node keeps its log and its snapshots.
@@ -338,6 +341,7 @@ impl NodeConfig {
             earlier_leases: None,
             listen: None,
             network: Arc::new(Tcp),
+            environment: Environment::default(),
         }
     }
 }

@@ -8,9 +8,9 @@ use ticketing_host::server::LeadHandle;
 use ticketing_proto::lock::Command;
 use ticketing_proto::server;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use crate::frontend::Frontend;
 use crate::node::{Handover, Handovers, Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role};
 use crate::order::MembersError;
 
@@ -38,6 +38,15 @@ type Part = Pin<Box<dyn Future<Output = (Proposal, bool)> + Send>>;
 /// # Errors
 /// Why the node has stopped.
 pub async fn drive(node: &Node, server: &LeadHandle, leaves: impl Future<Output = ()>) -> Result<(), String> {
+    drive_frontend(node, server, leaves).await
+}
+
+/// Runs [`drive`] with any [`Frontend`].
+pub async fn drive_frontend(
+    node: &Node,
+    server: &impl Frontend,
+    leaves: impl Future<Output = ()>,
+) -> Result<(), String> {
     let mut leaves = std::pin::pin!(leaves);
     // Where nobody else drives, a leader hands over also if it is to leave at once.
     let mut handovers = tokio::select! {
@@ -62,7 +71,7 @@ pub async fn drive(node: &Node, server: &LeadHandle, leaves: impl Future<Output 
                     continue;
                 }
                 let old = server.lead(inheritance);
-                spawn_blocking(move || drop(old));
+                drop(node.environment().blocking.spawn(Box::new(move || drop(old))));
                 let mut driven = Driven { node, server, leadership, is_over: false };
                 let end = lead(node, server, leadership, &mut handovers, leaves.as_mut()).await;
                 driven.is_over = true;
@@ -92,14 +101,14 @@ pub async fn drive(node: &Node, server: &LeadHandle, leaves: impl Future<Output 
 
 /// A leadership that is driven. Who stops in the middle leaves entries behind of which the holds know nothing yet: nobody may go on
 /// in it.
-struct Driven<'a> {
+struct Driven<'a, F: Frontend> {
     node: &'a Node,
-    server: &'a LeadHandle,
+    server: &'a F,
     leadership: Leadership,
     is_over: bool,
 }
 
-impl Drop for Driven<'_> {
+impl<F: Frontend> Drop for Driven<'_, F> {
     fn drop(&mut self) {
         // What has panicked serves nobody any more.
         if !self.is_over && !std::thread::panicking() {
@@ -122,7 +131,7 @@ enum End {
 /// Proposes what the server does, and lets its answers go, until the leadership is over.
 async fn lead(
     node: &Node,
-    server: &LeadHandle,
+    server: &impl Frontend,
     leadership: Leadership,
     handovers: &mut Handovers,
     mut leaves: Pin<&mut impl Future<Output = ()>>,
@@ -204,7 +213,7 @@ struct Leaving {
 
 impl Leaving {
     fn begin(
-        server: &LeadHandle,
+        server: &impl Frontend,
         successor: Option<MemberStatus>,
         done: Option<oneshot::Sender<Result<(), MembersError>>>,
     ) -> Self {

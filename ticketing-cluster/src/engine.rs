@@ -2,7 +2,7 @@
 
 use openraft::entry::RaftEntry as _;
 use openraft::impls::leader_id_std;
-use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
+use openraft::type_config::alias::StoredMembershipOf;
 use openraft::{EntryPayload, Membership, Vote};
 
 use crate::record::{Ballot, Change, Content, Member, Members, Place, Record};
@@ -16,12 +16,14 @@ openraft::declare_raft_types!(
         Node = Member,
         Term = u64,
         LeaderId = leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
+        AsyncRuntime = crate::runtime::Runtime,
 );
 
-pub(crate) type EngineEntry = EntryOf<Types>;
-pub(crate) type EngineLogId = LogIdOf<Types>;
-pub(crate) type EngineVote = VoteOf<Types>;
+// Spelled out because conversions to public types must not mention the private `Types`.
+type Term = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
+pub(crate) type EngineEntry = openraft::Entry<Term, EntryPayload<Change, u64, Member>>;
+pub(crate) type EngineLogId = openraft::LogId<Term>;
+pub(crate) type EngineVote = Vote<leader_id_std::LeaderId<u64, u64>>;
 pub(crate) type EngineMembership = StoredMembershipOf<Types>;
 
 impl From<EngineLogId> for Place {

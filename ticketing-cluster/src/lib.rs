@@ -122,15 +122,18 @@
 mod config;
 mod drive;
 mod engine;
+mod frontend;
+#[doc(hidden)]
+pub mod inject;
 mod log;
 pub mod network;
 mod node;
 mod order;
 mod peer;
 mod record;
+mod runtime;
 mod state;
-#[cfg(test)]
-mod storage_tests;
+mod store;
 
 pub use self::config::{
     ClusterConfig, ClusterConfigError, NodeAddresses, NodeConfig, Security, SecurityFiles, Storage,

@@ -1,36 +1,63 @@
 //! What is in the log, and how it is named: plain values with one written form, for the disk and for peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// The feature level at which every cluster starts. All releases can read its log and snapshot formats.
+pub(crate) const BASE_LEVEL: u16 = 1;
+
+/// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
+///
+/// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
+/// Enums in this module are encoded by variant index, so add variants only at the end.
+pub(crate) const MAX_LEVEL: u16 = 2;
+
+/// Returns the error for data written by a newer release.
+pub(crate) fn unsupported(what: &str, version: u16) -> io::Error {
+    let message = format!("{what} {version} requires a newer release of Ticketing; upgrade this node");
+    io::Error::new(io::ErrorKind::Unsupported, message)
+}
+
+/// Fails if this build does not support a feature level.
+pub(crate) fn check_level(level: u16) -> io::Result<()> {
+    if level > MAX_LEVEL { Err(unsupported("feature level", level)) } else { Ok(()) }
+}
+
 /// A place in the log: the term of the leader that appended the entry, and the entry's number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(crate) struct Place {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
+pub struct Place {
+    /// The Raft term.
+    pub term: u64,
+    /// The log index.
+    pub index: u64,
 }
 
 /// Whom a node has voted for, and whether a majority has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Ballot {
-    pub(crate) term: u64,
-    pub(crate) node: u64,
-    pub(crate) is_won: bool,
+pub struct Ballot {
+    /// The Raft term.
+    pub term: u64,
+    /// The candidate.
+    pub node: u64,
+    /// Whether a quorum has granted the vote.
+    pub is_won: bool,
 }
 
 /// An entry of the log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Record {
-    pub(crate) place: Place,
-    pub(crate) content: Content,
+pub struct Record {
+    /// The log ID.
+    pub place: Place,
+    /// The payload.
+    pub content: Content,
 }
 
 /// What an entry says.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Content {
+pub enum Content {
     /// Nothing. A leader appends it to learn what is committed.
     Blank,
     /// Who belongs to the cluster from here on.
@@ -41,7 +68,7 @@ pub(crate) enum Content {
 
 /// A change of the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Change {
+pub enum Change {
     /// A node begins to lead. What was proposed under an earlier leadership has no effect behind this entry.
     Lead {
         /// The first token, if this is the first leadership of the cluster.
@@ -58,11 +85,16 @@ pub(crate) enum Change {
         /// Written commands, one behind the other.
         commands: Bytes,
     },
+    /// Raises the cluster's feature level. The leader proposes it once every member supports the level.
+    Level {
+        /// The new level. A value below the current level is ignored.
+        level: u16,
+    },
 }
 
 /// Who belongs to the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Members {
+pub struct Members {
     /// The voters: one set, or the old and the new one while they change.
     pub(crate) voters: Vec<BTreeSet<u64>>,
     /// All members by their ids, voters and others.
@@ -74,9 +106,9 @@ pub(crate) struct Members {
 pub struct Member {
     /// Which state it brought along when it joined. A node whose disk was wiped has another one.
     pub(crate) instance: u128,
-    /// Where other nodes reach it.
+    /// The address that other nodes connect to.
     pub peer_address: String,
-    /// Where clients reach it.
+    /// The address that clients connect to.
     pub client_address: String,
     /// The least token with which it would begin, if it founds the cluster; 0 if it knows none.
     pub(crate) first_token: u64,
@@ -86,6 +118,7 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lead { .. } => write!(f, "lead"),
+            Self::Level { level } => write!(f, "feature level {level}"),
             Self::Batch { leadership, number, commands } => {
                 write!(f, "batch {number} of leadership {leadership}, {} bytes", commands.len())
             }
@@ -99,7 +132,7 @@ impl Content {
         match self {
             Self::Change(Change::Batch { commands, .. }) => 32 + commands.len(),
             Self::Members(members) => 128 * (1 + members.nodes.len()),
-            Self::Blank | Self::Change(Change::Lead { .. }) => 32,
+            Self::Blank | Self::Change(Change::Lead { .. } | Change::Level { .. }) => 32,
         }
     }
 }

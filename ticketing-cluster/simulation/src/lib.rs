@@ -1,15 +1,25 @@
-//! A cluster of Ticketing in simulated time: nodes, disks, links, clients and whoever looks after them, all on one thread, so
-//! that a run follows from its seed alone.
+//! A deterministic simulation of a Ticketing cluster.
 //!
-//! The nodes are the product's own sources (`ticketing-cluster`). `build.rs` copies them, because a simulation needs what
-//! nobody else may have: another randomness, and a disk that forgets (`src/seams.rs`); and a product with faults in it
-//! (`src/bugs.rs`), to show that they are found. In the product there is no trace of either.
+//! Nodes, disks, links, clients and an operator run on one thread in simulated time, so a [`plan::Plan`] fully
+//! determines a run. The nodes are the real `ticketing-cluster` crate, with storage, randomness, blocking work
+//! and the network injected.
 
-extern crate ticketing_planted as ticketing_proto;
-
-include!(concat!(env!("OUT_DIR"), "/src/root.rs"));
-include!(concat!(env!("OUT_DIR"), "/src/misfits.rs"));
-
-pub mod bugs;
-pub mod sim;
-pub(crate) use ticketing_planted::planting;
+mod client;
+mod clock;
+mod disk;
+mod frontend;
+// Included by path so that the mutation tests need not rebuild the testkit and every adapter.
+#[path = "../../../ticketing-testkit/src/history/mod.rs"]
+pub mod history;
+mod host;
+mod model;
+mod node;
+mod operator;
+mod oracle;
+mod pipe;
+pub mod plan;
+mod random;
+mod shared;
+pub mod tally;
+mod wires;
+pub mod world;

@@ -6,11 +6,11 @@ use std::ops::Range;
 use crate::record::{Ballot, Place, Record};
 
 /// Called once, with the outcome, when what was written is durable or has failed.
-pub(crate) type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Keeps the log and the vote of one node. What is written is read back as soon as the call has returned, and durable after
 /// a [`sync`](Self::sync), in its order. After a failed write nothing is written any more.
-pub(crate) trait Journal: Send + 'static {
+pub trait Journal: Send + 'static {
     /// The last vote.
     fn ballot(&self) -> Option<Ballot>;
 
@@ -22,7 +22,7 @@ pub(crate) trait Journal: Send + 'static {
     fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<Record>>;
 
     /// How many bytes the entries have, about.
-    fn len(&self) -> u64;
+    fn size(&self) -> u64;
 
     /// Replaces the vote.
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()>;

@@ -44,7 +44,7 @@ impl Journal for Memory {
         Ok(records.cloned().collect())
     }
 
-    fn len(&self) -> u64 {
+    fn size(&self) -> u64 {
         self.records.iter().map(|record| record.content.len() as u64).sum()
     }
 

@@ -1,8 +1,10 @@
 //! The log of a node, as the consensus engine asks for it.
 
 mod disk;
+mod format;
 mod journal;
 mod memory;
+mod recovery;
 mod sync;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -23,8 +25,10 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 pub(crate) use self::disk::Disk;
-pub(crate) use self::journal::{Durable, Journal};
+pub(crate) use self::format::Owner;
+pub use self::journal::{Durable, Journal};
 pub(crate) use self::memory::Memory;
+pub(crate) use self::recovery::{Scan, segments};
 use self::sync::Syncs;
 use crate::engine::{EngineEntry, EngineLogId, EngineVote, Types, entry_of};
 use crate::record::{Place, Record};
@@ -62,22 +66,11 @@ impl Log {
         (Self { journal, syncs, len, writes, _open: open }, Closed(closed))
     }
 
-    /// Whether nothing was ever written to it.
-    pub(crate) fn is_empty(&self) -> bool {
-        let journal = self.journal();
-        journal.ballot().is_none() && journal.ends() == (None, None)
-    }
-
-    /// The last entry that was dropped at its front, as a snapshot has it.
-    pub(crate) fn dropped(&self) -> Option<Place> {
-        self.journal().ends().0
-    }
-
     /// How many bytes it has, and how long it took until entries were durable.
     pub(crate) fn usage(&self) -> (u64, Histogram) {
         // Whoever looks at a node whose disk hangs is to see something.
         if let Ok(journal) = self.journal.try_lock() {
-            self.len.store(journal.len(), Ordering::Relaxed);
+            self.len.store(journal.size(), Ordering::Relaxed);
         }
         let writes = self.writes.lock().expect("nothing panics that has it").clone();
         (self.len.load(Ordering::Relaxed), writes)

@@ -14,8 +14,12 @@ use super::{Durable, Journal, Log, aside};
 /// old one.
 const PROMPT: Duration = Duration::from_millis(50);
 
-/// A sync that takes longer is worth a word: a disk that hangs says nothing itself.
-const SLOW_SYNC: Duration = Duration::from_secs(5);
+/// An fsync that takes this long is logged when it completes, at most once per [`WARNING_INTERVAL`].
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An fsync that is still pending after this long is logged, because a hung disk reports no error.
+const STALLED_SYNC: Duration = Duration::from_secs(5);
 
 /// Each sync is for all that was written before it, and the next one begins when it has its outcome. So however slow
 /// a disk is, it owes two at most, and whoever writes does not wait for it but where a new file begins.
@@ -25,16 +29,49 @@ pub(super) struct Syncs {
     under_way: Option<Instant>,
     /// Who is told of the next one.
     waiting: Vec<Durable>,
+    /// The duration of the last completed fsync.
+    last: Duration,
+    warned_at: Option<Instant>,
 }
 
-/// A sync that is under way.
-struct UnderWay {
-    told: Vec<Durable>,
-    outcome: oneshot::Receiver<io::Result<()>>,
+impl Syncs {
+    /// Records that the pending fsync has completed. Returns its duration if a warning is due.
+    fn complete(&mut self) -> Option<Duration> {
+        self.last = self.under_way.take()?.elapsed();
+        let is_due =
+            self.last >= SLOW_SYNC && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        is_due.then(|| {
+            self.warned_at = Some(Instant::now());
+            self.last
+        })
+    }
+}
+
+/// The writes that one fsync covers. They fail if the journal drops the group without completing it.
+struct Group {
+    writes: Vec<Durable>,
+    /// Dropped to wake the task that starts the next fsync.
+    _done: oneshot::Sender<()>,
+}
+
+impl Group {
+    fn complete(&mut self, outcome: &io::Result<()>) {
+        for durable in take(&mut self.writes) {
+            durable(outcome.as_ref().map(drop).map_err(copy));
+        }
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if !self.writes.is_empty() {
+            self.complete(&Err(stopped()));
+        }
+    }
 }
 
 fn stopped() -> io::Error {
-    io::Error::other("the log has stopped")
+    io::Error::other("the Raft log writer has stopped")
 }
 
 fn copy(error: &io::Error) -> io::Error {
@@ -83,40 +120,69 @@ impl Log {
         durable.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Begins the next sync, if anybody waits for one.
-    fn next_sync(&self, journal: &mut dyn Journal) -> io::Result<Option<UnderWay>> {
+    /// Waits until everything in the log is durable.
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        self.write_through(|_| Ok(())).await
+    }
+
+    /// Returns the duration of the last fsync, or of the pending one if it has already taken longer.
+    pub(crate) fn sync_latency(&self) -> Duration {
+        let syncs = self.syncs();
+        syncs.last.max(syncs.under_way.map_or(Duration::ZERO, |since| since.elapsed()))
+    }
+
+    /// Starts the next fsync if any write needs one. The returned channel closes when it completes.
+    fn next_sync(&self, journal: &mut dyn Journal) -> io::Result<Option<oneshot::Receiver<()>>> {
         let mut syncs = self.syncs();
-        syncs.under_way = None;
+        if let Some(latency) = syncs.complete() {
+            tracing::warn!(
+                "slow disk: Raft log fsync took {} ms, which delays every acquire and release; move the state \
+                 directory to a faster or less busy disk",
+                latency.as_millis()
+            );
+        }
         if syncs.waiting.is_empty() {
             return Ok(None);
         }
-        let (report, outcome) = oneshot::channel();
-        journal.sync(Box::new(move |outcome| drop(report.send(outcome))))?;
+        let (sender, done) = oneshot::channel();
+        let mut group = Group { writes: take(&mut syncs.waiting), _done: sender };
         syncs.under_way = Some(Instant::now());
-        Ok(Some(UnderWay { told: take(&mut syncs.waiting), outcome }))
+        drop(syncs);
+        // The journal's thread completes the writes directly, which saves a task wakeup per commit.
+        let started = journal.sync(Box::new(move |outcome| group.complete(&outcome)));
+        started.inspect_err(|_| self.syncs().under_way = None)?;
+        Ok(Some(done))
     }
 
-    /// Waits for a sync and those that follow.
-    async fn go_on(self, sync: UnderWay) {
-        let mut next = Some(sync);
-        while let Some(UnderWay { told, mut outcome }) = next {
-            let outcome = match timeout(SLOW_SYNC, &mut outcome).await {
-                Ok(outcome) => outcome,
-                Err(_) => {
-                    tracing::warn!("the disk has not taken the log for {} s", SLOW_SYNC.as_secs());
-                    outcome.await
-                }
-            };
-            let outcome = outcome.unwrap_or_else(|_| Err(stopped()));
-            for durable in told {
-                durable(outcome.as_ref().map(drop).map_err(copy));
+    /// Starts one fsync after another until no write is waiting.
+    async fn go_on(self, mut done: oneshot::Receiver<()>) {
+        loop {
+            if timeout(STALLED_SYNC, &mut done).await.is_err() {
+                tracing::warn!(
+                    "Raft log fsync still pending after {} s; check the disk",
+                    STALLED_SYNC.as_secs()
+                );
+                let _closed = done.await;
             }
-            next = self.next_sync(&mut *self.journal()).unwrap_or_else(|error| {
-                for durable in take(&mut self.syncs().waiting) {
-                    durable(Err(copy(&error)));
-                }
-                None
-            });
+            // On error, dropping the group has already failed its writes.
+            let Ok(Some(next)) = self.next_sync(&mut *self.journal()) else { return };
+            done = next;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_fsyncs_are_reported_once_per_interval() {
+        let mut syncs = Syncs::default();
+        for (millis, warns) in [(249, false), (450, true), (450, false), (59_550, true), (1, false)] {
+            let latency = Duration::from_millis(millis);
+            syncs.under_way = Some(Instant::now());
+            tokio::time::advance(latency).await;
+            assert_eq!(syncs.complete(), warns.then_some(latency));
         }
     }
 }

@@ -3,6 +3,7 @@
 use futures_util::FutureExt as _;
 use tokio::task::yield_now;
 
+pub(crate) use super::format::Form;
 use super::*;
 use crate::record::{Ballot, Content};
 
@@ -31,8 +32,8 @@ impl<S: FnMut(Durable) + Send + 'static> Journal for Scripted<S> {
         self.log.read(range, at_most)
     }
 
-    fn len(&self) -> u64 {
-        self.log.len()
+    fn size(&self) -> u64 {
+        self.log.size()
     }
 
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()> {
@@ -104,4 +105,24 @@ async fn the_log_is_cut_when_that_is_durable() {
     assert!((&mut cutting).now_or_never().is_none());
     last(Ok(()));
     cutting.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_write_fails_if_the_journal_drops_its_callback() {
+    let log = Log::new(Scripted::new(drop)).0;
+    for _ in 0..2 {
+        assert_eq!(log.flush().await.unwrap_err().to_string(), "the Raft log writer has stopped");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sync_latency_includes_the_pending_fsync() {
+    let (log, mut syncs) = log();
+    let second = std::time::Duration::from_secs(1);
+    append(&log, 0, drop).unwrap();
+    tokio::time::sleep(second).await;
+    assert_eq!(log.sync_latency(), second);
+    syncs.recv().await.unwrap()(Ok(()));
+    tokio::time::sleep(second).await;
+    assert_eq!(log.sync_latency(), second);
 }

@@ -9,9 +9,7 @@ mod steward;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use ticketing_host::server::Limiter;
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::Holds;
 use tokio::sync::{MutexGuard, Notify, mpsc, oneshot, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::leadership::Observer;
@@ -32,15 +30,15 @@ pub use self::status::{MemberStatus, Status};
 pub use self::steward::NodeHandle;
 use self::steward::Steward;
 pub(crate) use self::steward::{Handover, Handovers};
-use crate::config::{ClusterConfigError, NodeConfig, Security, Storage};
-use crate::log::{Closed, Disk, Journal, Log, Memory};
+use crate::config::{ClusterConfigError, NodeConfig, Security};
+use crate::inject::Environment;
+use crate::log::Closed;
 use crate::order::MembersError;
 use crate::peer::{Acquaintance, Candidate, Desk, Heard, Identity, Outside, Remotes, Service};
 use crate::record::Member;
-use crate::state::{Ages, Archive, Machine};
-
-/// Where in a node's directory its log is.
-const LOG: &str = "log";
+use crate::runtime;
+use crate::state::Ages;
+use crate::store::{self, Opened};
 
 /// One running node of a cluster. It stops when it is [told to](Self::stop), or dropped.
 pub struct Node {
@@ -90,9 +88,7 @@ impl Node {
     /// [`StartError`]
     pub async fn start(config: NodeConfig) -> Result<Self, StartError> {
         config.cluster.check()?;
-        let (storage, name, id) = (config.storage.clone(), config.cluster.name.clone(), config.id);
-        let opened = spawn_blocking(move || open(&storage, &name, id)).await.map_err(io::Error::other);
-        let opened = opened.and_then(|opened| opened).map_err(StartError::Storage)?;
+        let opened = store::open(&config).await.map_err(StartError::Storage)?;
         Self::start_with(config, opened).await
     }
 
@@ -102,14 +98,11 @@ impl Node {
     /// # Errors
     /// [`StartError::Storage`]
     pub fn check(config: &NodeConfig) -> Result<(), StartError> {
-        let Storage::Directory(directory) = &config.storage else { return Ok(()) };
-        let log = directory.join(LOG);
-        if !log.exists() {
-            return Ok(());
-        }
-        let checked = Disk::check(&log, &config.cluster.name, config.id);
-        let checked = checked.and_then(|()| Machine::open(Archive::on_disk(directory)));
-        checked.map(drop).map_err(StartError::Storage)
+        store::check(config).map_err(StartError::Storage)
+    }
+
+    pub(crate) fn environment(&self) -> &Environment {
+        self.steward.state.environment()
     }
 
     async fn start_with(config: NodeConfig, opened: Opened) -> Result<Self, StartError> {
@@ -132,11 +125,12 @@ impl Node {
         let outside =
             Arc::new(Outside { acquaintance: Arc::clone(&acquaintance), network: config.network, tls });
 
-        let engine = engine_config(name, election_timeout);
+        let engine = engine_config(name, election_timeout, &config.environment);
         let lease = Duration::from_millis(engine.election_timeout_max);
         let state = machine.view();
         let remotes = Remotes::new(Arc::clone(&outside));
-        let raft = Raft::new(id, Arc::new(engine), remotes, log.clone(), machine).await;
+        let raft = Raft::new(id, Arc::new(engine), remotes, log.clone(), machine);
+        let raft = runtime::scope(&config.environment, raft).await;
         let raft = raft.map_err(|error| StartError::Engine(error.to_string()))?;
         // Before anybody can ask for another instance of this node: only one that knows itself as a member does not end then.
         let members =
@@ -181,6 +175,7 @@ impl Node {
             heard: Arc::clone(&heard),
             desk: Arc::clone(&steward) as Arc<dyn Desk>,
             relapsed: Arc::clone(&relapsed),
+            state: state.clone(),
             told: Limiter::default(),
         };
         let mut tasks = JoinSet::new();
@@ -297,63 +292,8 @@ impl Node {
     }
 }
 
-/// What a node has stored.
-struct Opened {
-    log: Log,
-    closed: Closed,
-    /// As of the latest snapshot.
-    machine: Machine,
-    /// Which instance of the node has stored it.
-    instance: u128,
-}
-
-impl Opened {
-    fn new(journal: impl Journal, archive: Archive, instance: u128) -> io::Result<Self> {
-        let (log, closed) = Log::new(journal);
-        Ok(Self { log, closed, machine: Machine::open(archive)?, instance })
-    }
-}
-
-/// Opens what a node has stored, or begins it. It blocks.
-fn open(storage: &Storage, cluster: &str, id: u64) -> io::Result<Opened> {
-    match storage {
-        Storage::Memory => {
-            let instance = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
-            Opened::new(Memory::default(), Archive::in_memory(), instance)
-        }
-        Storage::Directory(directory) => {
-            let files = directory.join(LOG);
-            // What is in them is nobody else's business: all keys, and tokens that release them.
-            DirBuilder::new().recursive(true).mode(0o700).create(&files)?;
-            // What is in a directory lasts when that directory does, and so on.
-            for directory in files.ancestors().take(3).filter(|directory| !directory.as_os_str().is_empty()) {
-                File::open(directory)?.sync_all()?;
-            }
-            let (log, instance) = Disk::open(&files, cluster, id)?;
-            let opened = Opened::new(log, Archive::on_disk(directory), instance)?;
-            let applied = opened.machine.applied();
-            let gone = match opened.log.is_empty() {
-                true => applied.map(|_| "has a snapshot, and the log that belongs to it is gone"),
-                false => (opened.log.dropped() > applied)
-                    .then_some("has the end of a log, and the snapshot of what came before is gone"),
-            };
-            if let Some(gone) = gone {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!(
-                        "{} {gone}: this node has lost its state; start with \
-                         an empty directory and a new id, or a whole cluster anew with a first token above all earlier ones",
-                        directory.display()
-                    ),
-                ));
-            }
-            Ok(opened)
-        }
-    }
-}
-
 /// The engine counts an election's timeout from the end of a leader's lease, which is as long as the longest timeout.
-fn engine_config(cluster_name: String, election_timeout: Duration) -> Config {
+fn engine_config(cluster_name: String, election_timeout: Duration, environment: &Environment) -> Config {
     let timeout = u64::try_from(election_timeout.as_millis()).unwrap_or(u64::MAX).clamp(50, 600_000);
     let longest = timeout * 6 / 10;
     Config {
@@ -369,7 +309,7 @@ fn engine_config(cluster_name: String, election_timeout: Duration) -> Config {
         // The node asks for snapshots itself: by bytes, not by entries, whose lengths differ by thousands.
         snapshot_policy: SnapshotPolicy::Never,
         // A node that was restarted catches up by the log, without a snapshot.
-        max_in_snapshot_log_to_keep: 5000,
+        max_in_snapshot_log_to_keep: environment.log_entries_kept,
         max_payload_entries: 256,
         // While the disk hangs, what others send waits with them and not here.
         api_channel_size: Some(256),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -16,13 +15,11 @@ use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 
-use super::{LOG, Leadership, MAX_LAG, Node, Opened, Proposal, Role, StartError, open};
+use super::{Leadership, MAX_LAG, Node, Opened, Proposal, Role, StartError};
 use crate::config::{ClusterConfig, NodeAddresses, NodeConfig, Security, Storage};
 use crate::log::tests::Scripted;
-use crate::log::{Disk, Journal as _};
 use crate::network::{Listener, Network, Stream, Tcp};
 use crate::order::{MembersError, Order};
-use crate::record::{Content, Place, Record};
 use crate::state::Archive;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -214,33 +211,7 @@ async fn a_leader_completes_a_change_of_the_voters() {
 }
 
 #[tokio::test]
-async fn a_directory_belongs_to_one_node_and_its_parts_to_each_other() {
-    let place = tempfile::tempdir().unwrap();
-    let directory = place.path().join("state");
-    let storage = Storage::Directory(directory.clone());
-    let error = |cluster, id| open(&storage, cluster, id).err().unwrap().to_string();
-    drop(open(&storage, "shop", 1).unwrap());
-    assert_eq!(std::fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
-    let check = |cluster: &str, id| {
-        let mut config = config(id, storage.clone());
-        cluster.clone_into(&mut config.cluster.name);
-        Node::check(&config).map_err(|error| error.to_string())
-    };
-    assert_eq!(check("shop", 1), Ok(()));
-    assert!(check("shop", 2).unwrap_err().contains("belongs to node 1 of cluster \"shop\", not to node 2"));
-    assert!(error("shop", 2).contains("belongs to node 1 of cluster \"shop\", not to node 2 of \"shop\""));
-    assert!(error("mill", 1).contains("belongs to node 1 of cluster \"shop\", not to node 1 of \"mill\""));
-
-    let archive = Archive::on_disk(&directory);
-    archive.add(vec![Record { place: Place { term: 1, index: 1 }, content: Content::Blank }]);
-    archive.update().unwrap();
-    assert!(error("shop", 1).contains("has a snapshot, and the log that belongs to it is gone"));
-
-    let (mut log, _) = Disk::open(&directory.join(LOG), "shop", 1).unwrap();
-    log.drop_until(Place { term: 1, index: 2 }).unwrap();
-    drop(log);
-    assert!(error("shop", 1).contains("has the end of a log, and the snapshot of what came before is gone"));
-
+async fn start_rejects_an_unusable_directory_and_an_unknown_id() {
     let missing =
         Node::start(config(2, Storage::Directory(PathBuf::from("/dev/null/2")))).await.err().unwrap();
     assert!(matches!(missing, StartError::Storage(_)), "{missing}");

@@ -25,7 +25,7 @@ use crate::engine::{EngineVote, Types, entry_of};
 use crate::network::{Listener, Stream};
 use crate::order::{MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member};
-use crate::state::{Machine, received_snapshot};
+use crate::state::{Machine, View};
 
 /// For a handshake, TLS included.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,6 +55,7 @@ impl Heard {
 pub(crate) struct Service {
     pub(crate) outside: Arc<Outside>,
     pub(crate) raft: Raft<Types, Machine>,
+    pub(crate) state: View,
     pub(crate) candidate: Arc<Candidate>,
     pub(crate) heard: Arc<Heard>,
     pub(crate) desk: Arc<dyn Desk>,
@@ -267,7 +268,7 @@ impl Service {
     }
 
     async fn install(&self, ballot: Ballot, snapshot: Bytes) -> Answer {
-        let snapshot = match received_snapshot(snapshot).await {
+        let snapshot = match self.state.received_snapshot(snapshot).await {
             Ok(snapshot) => snapshot,
             Err(error) => return refuse(error),
         };

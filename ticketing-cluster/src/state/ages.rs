@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use ticketing_proto::id::Token;
 use tokio::time::Instant;
 
@@ -12,13 +13,29 @@ const LONGEST_LEASE: Duration = Duration::from_secs(u16::MAX as u64);
 /// How many marks there are at most: 1 MiB of them.
 const MAX_MARKS: usize = 1 << 16;
 
-/// For how long a node has known each hold, by its own monotonic clock (`CL-7`).
+/// A report merges marks that are closer together than this, or than 1/256 of their age.
+const REPORT_RESOLUTION: Duration = Duration::from_millis(50);
+
+/// Lower bounds on the ages of grants, as sent to a peer.
 ///
-/// It is a mark for each time at which something was granted, with the last token given then: tokens rise, so a
-/// token tells between which marks it lies. Marks that no lease can need any more are dropped. When there are too
-/// many all the same, of the older ones each second goes, and a hold is then taken for as young as the mark behind it
-/// says: its lease may last longer by some thousandths, and is never cut short.
-#[derive(Debug, Default)]
+/// Each pair `(token, millis)` states that all grants up to `token` were committed at least `millis` ago.
+///
+/// The receiver counts on from the moment of receipt. An age is therefore a sum of disjoint intervals after the
+/// commit, each measured by one node's clock, and cannot grow faster than the fastest clock. Clients already
+/// allow for that rate (`CD-3`). A further discount per transfer would compound under repeated restarts and keep
+/// long leases from ever expiring.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AgeReport(Vec<(u64, u32)>);
+
+/// A lower bound on the age of each hold, on the node's monotonic clock (`CL-7`).
+///
+/// A node times a hold from when it applied the grant, or from an earlier time learned from a peer. Ages are not
+/// persisted: if all nodes are down at the same time, every lease starts again.
+///
+/// Tokens increase, so the node stores only a series of marks, each a time and the last token granted by then.
+/// To bound memory, it drops marks older than the longest lease and merges old marks into later ones. Merging can
+/// extend a lease but never shortens one.
+#[derive(Clone, Debug, Default)]
 pub struct Ages {
     /// Tokens and times rise.
     marks: VecDeque<(u64, Instant)>,
@@ -47,7 +64,39 @@ impl Ages {
         }
     }
 
-    /// How long before `now` this node learned of a grant, or a little less. A token that it has not seen is of now.
+    /// Summarizes the marks, newest first, rounding every age down.
+    pub(crate) fn report(&self) -> AgeReport {
+        let now = Instant::now();
+        let (mut report, mut next) = (Vec::new(), Duration::ZERO);
+        for &(token, at) in self.marks.iter().rev() {
+            let age = now.saturating_duration_since(at);
+            if age >= next {
+                report.push((token, u32::try_from(age.as_millis()).unwrap_or(u32::MAX)));
+                next = age + REPORT_RESOLUTION.max(age / 256);
+            }
+        }
+        AgeReport(report)
+    }
+
+    /// Merges a report, keeping the greater age for each token.
+    pub(crate) fn learn(&mut self, report: &AgeReport) {
+        let now = Instant::now();
+        let reported = report.0.iter().filter_map(|&(token, millis)| {
+            Some((token, now.checked_sub(Duration::from_millis(millis.into()))?))
+        });
+        let mut marks: Vec<_> = self.marks.drain(..).chain(reported).collect();
+        marks.sort_by_key(|&(_, at)| at);
+        for (token, at) in marks {
+            if self.marks.back().is_none_or(|&(covered, _)| covered < token) {
+                self.marks.push_back((token, at));
+            }
+        }
+        while self.marks.len() > MAX_MARKS {
+            self.thin();
+        }
+    }
+
+    /// Returns a lower bound on the time from the grant of `token` to `now`, or zero for an unknown token.
     #[must_use]
     pub fn age(&self, token: Token, now: Instant) -> Duration {
         let behind = self.marks.partition_point(|&(marked, _)| marked < token.value());
@@ -117,5 +166,48 @@ mod tests {
         ages.mark(3);
         assert_eq!(ages.marks.len(), 2);
         assert!([1, 2].into_iter().all(|value| ages.age(token(value), Instant::now()) > LONGEST_LEASE));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restarted_node_learns_ages_without_the_transit_time() {
+        let mut peer = Ages::starting_with(10);
+        pass(5000).await;
+        peer.mark(20);
+        pass(1000).await;
+        let report = peer.report();
+        let mut restarted = Ages::starting_with(5);
+        pass(300).await;
+        restarted.learn(&report);
+        // Neither replaying the log nor a less informed peer resets an age.
+        restarted.mark(15);
+        restarted.mark(21);
+        pass(7).await;
+        restarted.learn(&Ages::starting_with(21).report());
+        let ages =
+            [5, 10, 11, 20, 21, 22].map(|value| restarted.age(token(value), Instant::now()).as_millis());
+        assert_eq!(ages, [6007, 6007, 1007, 1007, 7, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_restarts_neither_inflate_nor_erode_ages() {
+        let (mut ages, mut granted) = (Ages::default(), Vec::new());
+        for value in 1..=30_000 {
+            ages.mark(value);
+            granted.push((token(value), Instant::now()));
+            pass(20).await;
+            if value % 100 == 0 {
+                let report = ages.report();
+                assert!(report.0.len() < 1500);
+                ages = Ages::starting_with(value);
+                ages.learn(&report);
+            }
+        }
+        for (token, at) in granted {
+            let (bound, real) = (ages.age(token, Instant::now()), at.elapsed());
+            assert!(
+                bound <= real && real - bound <= 2 * REPORT_RESOLUTION + real / 100,
+                "{bound:?} of {real:?}"
+            );
+        }
     }
 }

@@ -1,26 +1,23 @@
 //! The latest snapshot, and how the next one is made of it.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
 use super::replica::Replica;
 use super::snapshot;
+use super::snapshots::Snapshots;
+use crate::inject::Environment;
 use crate::record::{Content, Record};
-
-const FILE: &str = "snapshot";
-const UNFINISHED: &str = "snapshot.new";
 
 /// Keeps the latest snapshot, and what was applied since.
 ///
 /// The next snapshot is the latest one with that carried out on it, on a thread of its own. So it costs those who
 /// apply entries nothing, however many holds there are, and nobody copies the holds.
-#[derive(Debug)]
-pub(crate) struct Archive {
-    latest: Latest,
+pub struct Archive {
+    latest: Box<dyn Snapshots>,
+    pub(super) environment: Environment,
     /// Held while a snapshot is made or replaced. Who reads the latest one does not wait for that: the engine does so between
     /// entries, which would wait, too.
     turn: Mutex<()>,
@@ -28,25 +25,15 @@ pub(crate) struct Archive {
     behind: Mutex<Vec<Vec<Record>>>,
 }
 
-#[derive(Debug)]
-enum Latest {
-    Memory(Mutex<Option<Bytes>>),
-    Disk(PathBuf),
-}
-
 impl Archive {
-    /// Snapshots that end with the process.
-    pub(crate) const fn in_memory() -> Self {
-        Self::new(Latest::Memory(Mutex::new(None)))
-    }
-
-    /// Snapshots in a directory.
-    pub(crate) fn on_disk(directory: &Path) -> Self {
-        Self::new(Latest::Disk(directory.to_owned()))
-    }
-
-    const fn new(latest: Latest) -> Self {
-        Self { latest, turn: Mutex::new(()), behind: Mutex::new(Vec::new()) }
+    /// Creates an archive that stores its snapshot in `latest`.
+    pub fn new(latest: impl Snapshots, environment: &Environment) -> Self {
+        Self {
+            latest: Box::new(latest),
+            environment: environment.clone(),
+            turn: Mutex::default(),
+            behind: Mutex::default(),
+        }
     }
 
     /// Takes what was applied since the last call.
@@ -64,8 +51,8 @@ impl Archive {
         let _turn = self.turn();
         let base = self.latest.load()?;
         let (header, mut replica) = match &base {
-            Some(base) => snapshot::read(base)?,
-            None => (snapshot::Header::default(), Replica::new()),
+            Some(base) => snapshot::read(base, self.environment.hash_seed())?,
+            None => (snapshot::Header::default(), Replica::new(self.environment.hash_seed())),
         };
         let snapshot::Header { mut applied, mut members, .. } = header;
         let behind = std::mem::take(&mut *self.behind());
@@ -105,41 +92,21 @@ impl Archive {
     }
 }
 
-impl Latest {
-    fn load(&self) -> io::Result<Option<Bytes>> {
-        match self {
-            Self::Memory(snapshot) => Ok(snapshot.lock().expect("nothing panics that has it").clone()),
-            Self::Disk(directory) => match fs::read(directory.join(FILE)) {
-                Ok(bytes) => Ok(Some(bytes.into())),
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(error),
-            },
-        }
-    }
-
-    /// The old one is there until the new one is, whole and durable.
-    fn replace(&self, new: &Bytes) -> io::Result<()> {
-        match self {
-            Self::Memory(snapshot) => {
-                *snapshot.lock().expect("nothing panics that has it") = Some(new.clone());
-            }
-            Self::Disk(directory) => {
-                let unfinished = directory.join(UNFINISHED);
-                let mut file = File::create(&unfinished)?;
-                file.write_all(new)?;
-                file.sync_all()?;
-                fs::rename(unfinished, directory.join(FILE))?;
-                File::open(directory)?.sync_all()?;
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::record::Place;
+    use crate::state::{SnapshotFile, SnapshotInMemory};
+
+    impl Archive {
+        pub(crate) fn in_memory() -> Self {
+            Self::new(SnapshotInMemory::default(), &Environment::default())
+        }
+
+        pub(crate) fn on_disk(directory: &std::path::Path) -> Self {
+            Self::new(SnapshotFile::new(directory), &Environment::default())
+        }
+    }
 
     #[test]
     fn the_latest_snapshot_is_read_while_the_next_one_is_made() {

@@ -4,6 +4,7 @@ mod ages;
 mod archive;
 mod replica;
 mod snapshot;
+mod snapshots;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,28 +16,29 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{RaftSnapshotBuilder, SnapshotMeta, StoredMembership};
 use ticketing_proto::lock::Holds;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+pub(crate) use self::ages::AgeReport;
 pub use self::ages::Ages;
-pub(crate) use self::archive::Archive;
+pub use self::archive::Archive;
 use self::replica::Replica;
 use self::snapshot::Header;
+pub use self::snapshots::Snapshots;
+pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
 use crate::engine::{EngineLogId, EngineMembership, Types, membership_of};
+use crate::inject::Environment;
 use crate::record::{Content, Place, Record};
 
 type EngineSnapshot = SnapshotOf<Types, Bytes>;
 
-/// After so many bytes of the log a snapshot is made, or after twice the length of the latest one if that is more: so
-/// the log stays in proportion to the state, and most of what is written is the log.
-const SNAPSHOT_AFTER: usize = 16 << 20;
+/// While applying a backlog, the state machine yields to other tasks after this many bytes.
+const YIELD_AFTER: usize = 16 << 10;
 
 /// What a node knows by having applied the log.
 #[derive(Debug)]
 struct State {
     members: EngineMembership,
     replica: Replica,
-    ages: Ages,
 }
 
 /// How far a node has come with the log. Nobody has it for long.
@@ -46,14 +48,18 @@ struct Progress {
     applied_at: Instant,
     /// The last token that was given, or the one before the first.
     last_given: u64,
+    level: u16,
     /// How many bytes of the log were applied since the latest snapshot, and how long that is.
     since_snapshot: usize,
     snapshot_len: usize,
 }
 
 /// To look at what a node has applied, from elsewhere.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct View {
+    environment: Environment,
+    /// Copy-on-write, so that a long inspection does not block the exchange of ages with peers.
+    ages: Arc<Mutex<Arc<Ages>>>,
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
     /// Held while entries are applied, and while somebody takes his time with the state: so neither has a thread wait for
@@ -70,15 +76,46 @@ pub(crate) struct Machine {
 }
 
 impl View {
-    fn new(state: State, progress: Progress) -> Self {
+    fn new(state: State, progress: Progress, environment: Environment) -> Self {
+        let ages = Arc::new(Mutex::new(Arc::new(Ages::starting_with(progress.last_given))));
         let (state, progress) = (Arc::new(Mutex::new(state)), Arc::new(Mutex::new(progress)));
-        Self { state, progress, turn: Arc::default() }
+        Self { environment, ages, state, progress, turn: Arc::default() }
+    }
+
+    pub(crate) const fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
+    /// Returns the feature level as of the last applied entry.
+    pub(crate) fn level(&self) -> u16 {
+        self.progress().level
+    }
+
+    /// Returns lower bounds on the ages of all grants, for a peer.
+    pub(crate) fn age_report(&self) -> AgeReport {
+        self.ages().report()
+    }
+
+    /// Merges a member's report. It may cover grants that this node has not applied yet.
+    pub(crate) fn learn_ages(&self, report: &AgeReport) {
+        Arc::make_mut(&mut self.ages()).learn(report);
+    }
+
+    /// Validates a snapshot from a peer. An invalid one would stop the node if it reached Raft.
+    pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<EngineSnapshot> {
+        let hash_seed = self.environment.hash_seed();
+        let validate = move || {
+            snapshot::read(&snapshot, hash_seed)?;
+            engine_snapshot(snapshot)
+        };
+        self.environment.unblock(validate).await
     }
 
     /// Looks at the holds, and since when this node has known each of them. Nothing is applied meanwhile.
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
         let state = self.state();
-        look(state.replica.holds(), &state.ages)
+        let ages = Arc::clone(&self.ages());
+        look(state.replica.holds(), &ages)
     }
 
     /// The same on a thread of its own, for a look that takes its time.
@@ -88,11 +125,11 @@ impl View {
     ) -> T {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let view = self.clone();
-        let studied = spawn_blocking(move || {
+        let studied = self.environment.unblock(move || {
             let _turn = turn;
-            view.inspect(look)
+            Ok(view.inspect(look))
         });
-        studied.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+        studied.await.expect("failed to inspect the holds")
     }
 
     /// Whether the last entry that was applied is of this term, and was applied no longer ago than that.
@@ -104,7 +141,7 @@ impl View {
     /// Whether the log has grown enough for a snapshot.
     pub(crate) fn wants_snapshot(&self) -> bool {
         let progress = self.progress();
-        progress.since_snapshot >= SNAPSHOT_AFTER.max(2 * progress.snapshot_len)
+        progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
     }
 
     /// The last token that was given, or the one before the first.
@@ -116,17 +153,33 @@ impl View {
         self.state.lock().expect("applying does not panic")
     }
 
+    fn ages(&self) -> MutexGuard<'_, Arc<Ages>> {
+        self.ages.lock().expect("not poisoned")
+    }
+
+    fn notify_restored(&self) {
+        if let Some(probe) = &self.environment.probe {
+            let applied = self.progress().applied;
+            probe.restored(applied, self.state().replica.holds());
+        }
+    }
+
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().expect("nothing panics that has it")
     }
 
     /// Whether the entry had an effect.
     fn apply(&self, record: &Record) -> io::Result<bool> {
-        let (is_effective, last_given) = {
-            let mut state = self.state();
-            (state.apply(record)?, state.replica.holds().last_given())
-        };
+        let mut state = self.state();
+        let is_effective = state.apply(record)?;
+        if let Some(probe) = &self.environment.probe {
+            probe.applied(record, state.replica.holds());
+        }
+        let (last_given, level) = (state.replica.holds().last_given(), state.replica.level());
+        Arc::make_mut(&mut self.ages()).mark(last_given);
+        drop(state);
         let mut progress = self.progress();
+        progress.level = level;
         progress.last_given = last_given;
         progress.applied = Some(record.place);
         progress.applied_at = Instant::now();
@@ -145,27 +198,23 @@ impl State {
                 self.members = StoredMembership::new(Some((*place).into()), membership);
                 true
             }
-            Content::Change(change) => {
-                let is_effective = self.replica.apply(place.index, change)?;
-                self.ages.mark(self.replica.holds().last_given());
-                is_effective
-            }
+            Content::Change(change) => self.replica.apply(place.index, change)?,
         };
         Ok(is_effective)
     }
 }
 
 /// The state in a snapshot.
-fn read(bytes: &[u8]) -> io::Result<(State, Progress)> {
-    let (header, replica) = snapshot::read(bytes)?;
-    let ages = Ages::starting_with(replica.holds().last_given());
-    let progress = Progress::new(header.applied, replica.holds().last_given(), bytes.len());
-    Ok((State { members: meta(&header)?.last_membership, replica, ages }, progress))
+fn read(bytes: &[u8], environment: &Environment) -> io::Result<(State, Progress)> {
+    let (header, replica) = snapshot::read(bytes, environment.hash_seed())?;
+    let progress = Progress::new(header.applied, &replica, bytes.len());
+    Ok((State { members: meta(&header)?.last_membership, replica }, progress))
 }
 
 impl Progress {
-    fn new(applied: Option<Place>, last_given: u64, snapshot_len: usize) -> Self {
-        Self { applied, applied_at: Instant::now(), last_given, since_snapshot: 0, snapshot_len }
+    fn new(applied: Option<Place>, replica: &Replica, snapshot_len: usize) -> Self {
+        let (last_given, level) = (replica.holds().last_given(), replica.level());
+        Self { applied, applied_at: Instant::now(), last_given, level, since_snapshot: 0, snapshot_len }
     }
 }
 
@@ -173,13 +222,16 @@ impl Machine {
     /// The state as of the latest snapshot; the engine brings the log. It blocks.
     pub(crate) fn open(archive: Archive) -> io::Result<Self> {
         let (state, progress) = match archive.load()? {
-            Some(latest) => read(&latest)?,
+            Some(latest) => read(&latest, &archive.environment)?,
             None => {
-                let members = StoredMembership::default();
-                (State { members, replica: Replica::new(), ages: Ages::default() }, Progress::new(None, 0, 0))
+                let replica = Replica::new(archive.environment.hash_seed());
+                let progress = Progress::new(None, &replica, 0);
+                (State { members: StoredMembership::default(), replica }, progress)
             }
         };
-        Ok(Self { view: View::new(state, progress), archive: Arc::new(archive), recent: Vec::new() })
+        let view = View::new(state, progress, archive.environment.clone());
+        view.notify_restored();
+        Ok(Self { view, archive: Arc::new(archive), recent: Vec::new() })
     }
 
     /// To look at the state.
@@ -206,15 +258,19 @@ impl RaftStateMachine<Types> for Machine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
         let _turn = self.view.turn.lock().await;
+        let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             let record = Record::from(entry);
             let is_effective = self.view.apply(&record)?;
+            since_yield += record.content.len();
             self.recent.push(record);
             if let Some(responder) = responder {
                 responder.send(is_effective);
             }
-            // Of what has piled up, as at a start, each entry takes its time.
-            tokio::task::yield_now().await;
+            if since_yield >= YIELD_AFTER {
+                since_yield = 0;
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }
@@ -227,8 +283,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, snapshot: Bytes) -> io::Result<()> {
         let archive = Arc::clone(&self.archive);
-        let installed = blocking(move || {
-            let read = read(&snapshot)?;
+        let installed = self.view.environment.unblock(move || {
+            let read = read(&snapshot, &archive.environment)?;
             archive.replace(&snapshot)?;
             Ok(read)
         });
@@ -236,13 +292,16 @@ impl RaftStateMachine<Types> for Machine {
         self.recent.clear();
         let _turn = self.view.turn.lock().await;
         *self.view.state() = state;
+        // The snapshot extends the same committed history, so the known ages remain valid.
+        Arc::make_mut(&mut self.view.ages()).mark(progress.last_given);
         *self.view.progress() = progress;
+        self.view.notify_restored();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<EngineSnapshot>> {
         let archive = Arc::clone(&self.archive);
-        blocking(move || archive.load()?.map(engine_snapshot).transpose()).await
+        self.view.environment.unblock(move || archive.load()?.map(engine_snapshot).transpose()).await
     }
 }
 
@@ -257,20 +316,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<EngineSnapshot> {
         let archive = Arc::clone(&self.archive);
-        let snapshot = blocking(move || archive.update()).await?;
+        let snapshot = self.view.environment.unblock(move || archive.update()).await?;
         self.view.progress().snapshot_len = snapshot.len();
         engine_snapshot(snapshot)
     }
-}
-
-/// A snapshot that came from a peer, as the engine has it. What can't be read is an error here, and would end the node
-/// later.
-pub(crate) async fn received_snapshot(snapshot: Bytes) -> io::Result<EngineSnapshot> {
-    blocking(move || {
-        snapshot::read(&snapshot)?;
-        engine_snapshot(snapshot)
-    })
-    .await
 }
 
 fn engine_snapshot(snapshot: Bytes) -> io::Result<EngineSnapshot> {
@@ -284,8 +333,4 @@ fn meta(header: &Header) -> io::Result<SnapshotMetaOf<Types>> {
         last_log_id: header.applied.map(Into::into),
         last_membership: StoredMembership::new(at.map(Into::into), members),
     })
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -5,7 +5,7 @@ use std::io;
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::{Command, Holds, Malformed};
 
-use crate::record::Change;
+use crate::record::{BASE_LEVEL, Change, check_level};
 
 /// What is the same on each node that has applied the same entries (`CL-2`).
 #[derive(Debug)]
@@ -16,17 +16,34 @@ pub(crate) struct Replica {
     batches: u64,
     /// Empty before the first leadership.
     holds: Holds,
+    /// The cluster's feature level.
+    level: u16,
+    /// Local to this node; not part of the replicated state.
+    hash_seed: [u64; 2],
 }
 
 impl Replica {
     /// A cluster that has not had a leader yet.
-    pub(crate) fn new() -> Self {
-        Self { leadership: 0, batches: 0, holds: Holds::new(first(1), hash_seed()) }
+    pub(crate) fn new(hash_seed: [u64; 2]) -> Self {
+        Self {
+            leadership: 0,
+            batches: 0,
+            holds: Holds::new(first(1), hash_seed),
+            level: BASE_LEVEL,
+            hash_seed,
+        }
     }
 
     /// Reads holds in their written form.
-    pub(crate) fn read(leadership: u64, batches: u64, holds: &[u8]) -> Result<Self, Malformed> {
-        Ok(Self { leadership, batches, holds: Holds::read(holds, hash_seed())? })
+    pub(crate) fn read(
+        leadership: u64,
+        batches: u64,
+        level: u16,
+        holds: &[u8],
+        hash_seed: [u64; 2],
+    ) -> Result<Self, Malformed> {
+        let holds = Holds::read(holds, hash_seed)?;
+        Ok(Self { leadership, batches, holds, level, hash_seed })
     }
 
     /// Carries out what an entry says. Whether it had an effect: a batch has none if it was proposed under an earlier
@@ -39,9 +56,14 @@ impl Replica {
     /// The commands can't be read. No node of this version writes such.
     pub(crate) fn apply(&mut self, index: u64, change: &Change) -> io::Result<bool> {
         match change {
+            Change::Level { level } => {
+                check_level(*level)?;
+                self.level = self.level.max(*level);
+                Ok(true)
+            }
             Change::Lead { first_token, least_token } => {
                 if self.leadership == 0 {
-                    self.holds = Holds::new(first(*first_token), hash_seed());
+                    self.holds = Holds::new(first(*first_token), self.hash_seed);
                 }
                 self.holds.skip_to(first(*least_token));
                 (self.leadership, self.batches) = (index, 0);
@@ -54,7 +76,7 @@ impl Replica {
                 let mut rest = &commands[..];
                 while !rest.is_empty() {
                     let command = Command::read(&mut rest).map_err(|error| {
-                        let message = format!("entry {index} has a command that can't be read: {error}");
+                        let message = format!("invalid command in Raft log entry {index}: {error}");
                         io::Error::new(io::ErrorKind::InvalidData, message)
                     })?;
                     self.holds.apply(&command);
@@ -69,6 +91,10 @@ impl Replica {
         self.leadership
     }
 
+    pub(crate) const fn level(&self) -> u16 {
+        self.level
+    }
+
     pub(crate) const fn batches(&self) -> u64 {
         self.batches
     }
@@ -80,11 +106,6 @@ impl Replica {
 
 fn first(token: u64) -> Token {
     Token::new(token.max(1)).expect("at least 1")
-}
-
-/// Peers choose keys, and must not choose collisions. It is no part of the state.
-fn hash_seed() -> [u64; 2] {
-    [(); 2].map(|()| getrandom::u64().expect("the system has randomness"))
 }
 
 #[cfg(test)]
@@ -104,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_batch_without_the_one_before_it_or_of_an_earlier_leadership_has_no_effect() {
-        let mut replica = Replica::new();
+        let mut replica = Replica::new([1, 2]);
         let mut index = 0;
         let mut apply = |change| {
             index += 1;
@@ -126,10 +147,24 @@ mod tests {
 
     #[test]
     fn commands_that_cannot_be_read_are_an_error_with_their_place() {
-        let mut replica = Replica::new();
+        let mut replica = Replica::new([1, 2]);
         replica.apply(1, &Change::Lead { first_token: 1, least_token: 0 }).unwrap();
         let change = Change::Batch { leadership: 1, number: 0, commands: vec![1, b'X'].into() };
         let error = replica.apply(9, &change).unwrap_err().to_string();
-        assert_eq!(error, "entry 9 has a command that can't be read: 0x58 is no command");
+        assert!(
+            error.starts_with("invalid command in Raft log entry 9: ") && error.contains("0x58"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn the_level_only_rises_and_does_not_interrupt_batches() {
+        let mut replica = Replica::new([1, 2]);
+        replica.apply(1, &Change::Lead { first_token: 1, least_token: 0 }).unwrap();
+        replica.apply(2, &Change::Level { level: 2 }).unwrap();
+        replica.apply(3, &Change::Level { level: 1 }).unwrap();
+        assert!(replica.apply(4, &batch(1, 0, "a")).unwrap());
+        let error = replica.apply(5, &Change::Level { level: u16::MAX }).unwrap_err();
+        assert_eq!((error.kind(), replica.level()), (io::ErrorKind::Unsupported, 2));
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Its version (u8), the header's length (u32) and checksum (u32), the header, and the holds in their own form, which
 //! ends with a checksum.
+//!
+//! Version 2 appends the feature level to the header. Version 1 is written until the level rises.
 
 use std::io;
 
@@ -9,9 +11,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::replica::Replica;
-use crate::record::{Members, Place};
+use crate::record::{BASE_LEVEL, Members, Place, check_level, unsupported};
 
-const VERSION: u8 = 1;
 /// Of version, length and checksum.
 const PREFIX_LEN: usize = 9;
 
@@ -29,9 +30,13 @@ pub(crate) struct Header {
 /// Writes a state. It looks at all holds.
 pub(crate) fn write(applied: Option<Place>, members: (Option<Place>, Members), replica: &Replica) -> Bytes {
     let header = Header { applied, members, leadership: replica.leadership(), batches: replica.batches() };
-    let header = postcard::to_stdvec(&header).expect("its values have a written form");
+    let (version, header) = match replica.level() {
+        BASE_LEVEL => (1, postcard::to_stdvec(&header)),
+        level => (2, postcard::to_stdvec(&(header, level))),
+    };
+    let header = header.expect("the header is serializable");
     let len = u32::try_from(header.len()).expect("the members fit into 4 GiB");
-    let mut out = vec![VERSION];
+    let mut out = vec![version];
     out.extend_from_slice(&len.to_be_bytes());
     out.extend_from_slice(&crc32fast::hash(&header).to_be_bytes());
     out.extend_from_slice(&header);
@@ -41,33 +46,39 @@ pub(crate) fn write(applied: Option<Place>, members: (Option<Place>, Members), r
 
 /// What a snapshot says about itself.
 pub(crate) fn header(bytes: &[u8]) -> io::Result<Header> {
-    split(bytes).map(|(header, _)| header)
+    split(bytes).map(|(header, ..)| header)
 }
 
 /// Reads a state back.
-pub(crate) fn read(bytes: &[u8]) -> io::Result<(Header, Replica)> {
-    let (header, holds) = split(bytes)?;
-    let replica = Replica::read(header.leadership, header.batches, holds)
-        .map_err(|error| invalid(format!("the holds in the snapshot can't be read: {error}")))?;
+pub(crate) fn read(bytes: &[u8], hash_seed: [u64; 2]) -> io::Result<(Header, Replica)> {
+    let (header, level, holds) = split(bytes)?;
+    let replica = Replica::read(header.leadership, header.batches, level, holds, hash_seed)
+        .map_err(|error| invalid(format!("corrupt snapshot: {error}")))?;
     Ok((header, replica))
 }
 
-fn split(bytes: &[u8]) -> io::Result<(Header, &[u8])> {
-    let (prefix, rest) =
-        bytes.split_first_chunk::<PREFIX_LEN>().ok_or_else(|| invalid("the snapshot is cut"))?;
+fn split(bytes: &[u8]) -> io::Result<(Header, u16, &[u8])> {
+    let (prefix, rest) = bytes
+        .split_first_chunk::<PREFIX_LEN>()
+        .ok_or_else(|| invalid("corrupt snapshot: truncated header"))?;
     let [version, l0, l1, l2, l3, checksum @ ..] = *prefix;
-    if version != VERSION {
-        return Err(invalid(format!("the snapshot has version {version}; this reads version {VERSION}")));
+    if version > 2 {
+        return Err(unsupported("snapshot version", version.into()));
     }
     let len = u32::from_be_bytes([l0, l1, l2, l3]);
     let (header, holds) =
-        rest.split_at_checked(len as usize).ok_or_else(|| invalid("the snapshot is cut"))?;
+        rest.split_at_checked(len as usize).ok_or_else(|| invalid("corrupt snapshot: truncated header"))?;
     if crc32fast::hash(header).to_be_bytes() != checksum {
-        return Err(invalid("the snapshot is damaged: its header's checksum is not that of its header"));
+        return Err(invalid("corrupt snapshot: header checksum mismatch"));
     }
-    let header =
-        postcard::from_bytes(header).map_err(|error| invalid(format!("the snapshot is damaged: {error}")))?;
-    Ok((header, holds))
+    let decoded = match version {
+        1 => postcard::from_bytes(header).map(|header| (header, BASE_LEVEL)),
+        2 => postcard::from_bytes(header),
+        _ => return Err(invalid(format!("corrupt snapshot: invalid version {version}"))),
+    };
+    let (header, level) = decoded.map_err(|error| invalid(format!("corrupt snapshot header: {error}")))?;
+    check_level(level)?;
+    Ok((header, level, holds))
 }
 
 fn invalid(message: impl Into<String>) -> io::Error {
@@ -81,7 +92,14 @@ mod tests {
 
     #[test]
     fn what_was_written_is_read_back_and_damage_is_an_error() {
-        let mut replica = Replica::new();
+        round_trip(1);
+        round_trip(2);
+    }
+
+    fn round_trip(level: u16) {
+        let read = |bytes: &[u8]| read(bytes, [1, 2]);
+        let mut replica = Replica::new([1, 2]);
+        replica.apply(2, &Change::Level { level }).unwrap();
         replica.apply(3, &Change::Lead { first_token: 500, least_token: 0 }).unwrap();
         let member = Member {
             instance: 7,
@@ -93,6 +111,7 @@ mod tests {
         let place = |index| Some(Place { term: 2, index });
         let written = write(place(9), (place(1), members.clone()), &replica);
         let (header, read_back) = read(&written).unwrap();
+        assert_eq!((u16::from(written[0]), read_back.level()), (level, level));
         assert_eq!((header.applied, header.members), (place(9), (place(1), members)));
         assert_eq!(
             (read_back.leadership(), read_back.batches(), read_back.holds().last_given()),

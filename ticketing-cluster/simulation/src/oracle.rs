@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use ticketing_proto::lock::{Command, Holds, Keys};
-use ticketing_testkit::history::Operation;
+use ticketing_cluster::inject::{Change, Content, Place, Probe, Record};
+use ticketing_proto::lock::Holds;
 
 use super::clock::Clock;
+use super::disk::Disk;
 use super::model::{Done, Model};
 use super::tally::Tally;
-use crate::record::{Change, Content, Place, Record};
+use crate::history::Operation;
 
 /// So long after the end of a lease, by the clock of whichever node has learned of the hold last, somebody who waits has the
 /// lock, if nothing has failed for a while: until then nodes hear of the end, agree on it, and clients find their way.
@@ -28,26 +29,17 @@ pub(crate) fn with<T>(tell: impl FnOnce(&mut Oracle) -> T) -> T {
     ORACLE.with_borrow_mut(tell)
 }
 
-/// A node has applied an entry: called by the copy of its sources.
-pub(crate) fn applied(record: &Record, holds: &Holds) {
-    with(|oracle| oracle.applied(record, holds));
-}
+/// Reports a node's state changes to the oracle.
+pub(crate) struct Observer;
 
-/// A node has read a snapshot.
-pub(crate) fn replaced(applied: Option<Place>, holds: &Holds) {
-    with(|oracle| oracle.replaced(applied, holds));
-}
+impl Probe for Observer {
+    fn applied(&self, record: &Record, holds: &Holds) {
+        with(|oracle| oracle.applied(record, holds));
+    }
 
-/// Whether a lease still runs by the clock of the node at hand: for a bug that wants to know.
-pub(crate) fn is_running(command: &Command<Keys<'_>>) -> bool {
-    let Command::Expire { token, .. } = command else { return false };
-    with(|oracle| {
-        let (now, host) = (oracle.now(), oracle.at.map_or(0, |(host, _)| host));
-        let Some((_, (_, model))) = oracle.log.last_key_value() else { return false };
-        let lease = model.holds.values().find(|(held, _)| *held == token.value()).map(|&(_, lease)| lease);
-        let learned = oracle.learned.get(&(host, token.value()));
-        learned.zip(lease).is_some_and(|(&at, lease)| now < at + Duration::from_secs(lease.into()))
-    })
+    fn restored(&self, applied: Option<Place>, holds: &Holds) {
+        with(|oracle| oracle.replaced(applied, holds));
+    }
 }
 
 /// What is known of a run.
@@ -65,6 +57,17 @@ pub(crate) struct Oracle {
     learned: BTreeMap<(u64, u64), Duration>,
     /// When a key was last free, by the rule of how long leases may last.
     free_since: BTreeMap<Vec<u8>, Duration>,
+    /// When each token's grant was first applied.
+    granted: BTreeMap<u64, Duration>,
+    /// The last index that each node has applied.
+    progress: BTreeMap<u64, u64>,
+    /// The voters' disks. Empty once the membership may have changed.
+    pub(crate) voters: Vec<Disk>,
+    /// Extra time allowed for a grant because of the plan's latency and fsync time.
+    slack: Duration,
+    /// Bytes that the leader has yet to add to its entries.
+    pub(crate) padding: usize,
+    pub(crate) longest_overrun: Duration,
     /// Since when nothing fails.
     pub(crate) calm_since: Option<Duration>,
     pub(crate) history: Vec<Operation>,
@@ -95,8 +98,8 @@ struct Ticket {
 
 impl Oracle {
     /// Begins a run.
-    pub(crate) fn start(is_told: bool) {
-        ORACLE.set(Self { is_told, ..Self::default() });
+    pub(crate) fn start(is_told: bool, slack: Duration) {
+        ORACLE.set(Self { is_told, slack, ..Self::default() });
     }
 
     /// A host runs now.
@@ -129,6 +132,7 @@ impl Oracle {
     fn applied(&mut self, record: &Record, holds: &Holds) {
         let (now, host) = (self.now(), self.at.map_or(0, |(host, _)| host));
         let index = record.place.index;
+        self.progress.insert(host, index);
         if let Some((known, model)) = self.log.get(&index) {
             let (is_same, agrees) = (known == record, model.is_that_of(holds));
             if !is_same {
@@ -143,6 +147,7 @@ impl Oracle {
                 return self.fail(format_args!("entry {index} was applied before others"));
             }
             let mut model = before.map_or_else(Model::default, |(_, (_, model))| model.clone());
+            self.check_durable(record.place);
             let done = model.apply(record);
             self.note(now, format_args!("node {host} is the first to apply {index}: {done:?}"));
             if !model.is_that_of(holds) {
@@ -160,11 +165,29 @@ impl Oracle {
         }
     }
 
+    /// Checks that a committed entry would survive a power loss on all nodes (`CL-14`).
+    fn check_durable(&mut self, place: Place) {
+        let copies = self.voters.iter().filter(|disk| disk.is_durable(place)).count();
+        if !self.voters.is_empty() && copies <= self.voters.len() / 2 {
+            self.fail(format_args!("entry {} was committed with {copies} durable copies", place.index));
+        }
+    }
+
+    /// Returns how many committed entries the slowest node has yet to apply.
+    pub(crate) fn lag(&self) -> u64 {
+        self.log
+            .keys()
+            .next_back()
+            .zip(self.progress.values().min())
+            .map_or(0, |(last, slowest)| last - slowest)
+    }
+
     fn replaced(&mut self, applied: Option<Place>, holds: &Holds) {
         let (now, host) = (self.now(), self.at.map_or(0, |(host, _)| host));
         self.learned.retain(|&(of, _), _| of != host);
         let Some(place) = applied else { return };
         self.note(now, format_args!("node {host} has a snapshot up to {}", place.index));
+        self.progress.insert(host, place.index);
         self.tally.snapshots += 1;
         match self.log.get(&place.index) {
             Some((_, model)) if model.is_that_of(holds) => {
@@ -181,6 +204,7 @@ impl Oracle {
         match done {
             Done::Granted { key, token, lease } => {
                 self.tally.grants += 1;
+                self.granted.insert(token, now);
                 let is_asked = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
                 // What nobody knows the outcome of may be carried out late, and comes before others that look the same.
                 let is_open = |acquire: &Acquire| acquire.token.is_none() && acquire.refusal.is_none();
@@ -205,7 +229,7 @@ impl Oracle {
                 let free = self.free_since.get(&key).copied().unwrap_or_default();
                 if let Some(calm) = self.calm_since {
                     let due = free.max(began).max(calm + SETTLED) + LATEST;
-                    if now > due {
+                    if now > due + self.slack {
                         let late = (now - due + LATEST).as_secs_f64();
                         self.fail(format_args!("token {token} comes {late:.3} s after the key was free"));
                     }
@@ -217,6 +241,8 @@ impl Oracle {
             }
             Done::Expired { key, token, lease } => {
                 self.tally.expiries += 1;
+                let due = self.granted[&token] + Duration::from_secs(lease.into());
+                self.longest_overrun = self.longest_overrun.max(now.saturating_sub(due));
                 self.expired.insert(token, now);
                 let learned =
                     self.learned.iter().filter(|&(&(_, of), _)| of == token).map(|(_, &at)| at).max();

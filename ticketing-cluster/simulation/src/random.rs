@@ -1,7 +1,8 @@
 //! All that is random in a run: it follows from the seed.
 
 use std::cell::RefCell;
-use std::io;
+
+use ticketing_cluster::inject::Randomness;
 
 /// SplitMix64.
 #[derive(Clone, Debug)]
@@ -52,13 +53,15 @@ pub(crate) fn seed(random: Random) {
     SYSTEM.set(random);
 }
 
-/// In place of `getrandom::u64`.
-pub(crate) fn u64() -> io::Result<u64> {
-    Ok(SYSTEM.with_borrow_mut(Random::next))
+pub(crate) fn u64() -> u64 {
+    SYSTEM.with_borrow_mut(Random::next)
 }
 
-/// In place of `getrandom::fill`.
-pub(crate) fn fill(bytes: &mut [u8]) -> io::Result<()> {
-    SYSTEM.with_borrow_mut(|random| bytes.fill_with(|| random.next() as u8));
-    Ok(())
+/// Stands in for the OS random number generator.
+pub(crate) struct Seeded;
+
+impl Randomness for Seeded {
+    fn fill(&self, bytes: &mut [u8]) {
+        bytes.fill_with(|| u64() as u8);
+    }
 }

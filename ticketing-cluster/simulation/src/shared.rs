@@ -1,5 +1,4 @@
-//! The server in front of a node: the core's hub, and a task for each connection. The way in which a node leads it is the
-//! product's own ([`LeadHandle`](crate::lead::LeadHandle)), which finds here what it finds in the product.
+//! The server in front of a node: the core's hub, and a task for each connection.
 
 use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
@@ -34,7 +33,7 @@ impl Shared {
     pub(crate) fn new(clock: Clock, address: &str) -> Arc<Self> {
         // The cluster counts them.
         let [next, last] = [1, u64::MAX].map(|token| Token::new(token).expect("not 0"));
-        let seed = [(); 2].map(|()| random::u64().unwrap_or_default());
+        let seed = [(); 2].map(|()| random::u64());
         let config = ServerConfig::new(Secret::default(), TokenRange { next, last }, seed);
         let locks = Leader::new(clock.now(), config.table());
         let mut hub = Hub::with_locks(clock.now(), config, locks).expect("no limit is 0");
@@ -58,8 +57,7 @@ impl Shared {
                 biased;
                 call = calls.next() => {
                     let Some(pipe) = call else { return pending().await };
-                    let mut nonce = [0; 32];
-                    random::fill(&mut nonce).unwrap_or_default();
+                    let nonce = [(); 32].map(|()| random::u64() as u8);
                     let Ok(connection) = self.call(|hub| hub.accept(self.clock.now(), nonce)) else { continue };
                     tokio::spawn(Arc::clone(&self).attend(connection, pipe));
                 }

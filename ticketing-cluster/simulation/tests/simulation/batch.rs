@@ -6,9 +6,9 @@ use std::panic;
 use std::sync::Mutex;
 use std::thread;
 
-use ticketing_simulation::sim::plan::Plan;
-use ticketing_simulation::sim::tally::Tally as Count;
-use ticketing_simulation::sim::world::run;
+use ticketing_simulation::plan::Plan;
+use ticketing_simulation::tally::Tally as Count;
+use ticketing_simulation::world::run;
 
 const THREADS: usize = 2;
 

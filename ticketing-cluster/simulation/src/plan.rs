@@ -1,5 +1,6 @@
 //! What happens in a run: all of it follows from the seed.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::random::Random;
@@ -9,19 +10,29 @@ use super::random::Random;
 pub struct Plan {
     pub seed: u64,
     /// The nodes that found the cluster.
-    pub(crate) nodes: u64,
-    pub(crate) clients: u64,
-    pub(crate) keys: u64,
+    pub nodes: u64,
+    pub clients: u64,
+    pub keys: u64,
     /// By how much messages take longer at some times than at others.
-    pub(crate) jitter: Duration,
+    pub jitter: Duration,
+    /// One-way latency between nodes. The network's minimum of 12 ms applies if this is lower.
+    pub latency: Duration,
+    /// The duration of an fsync when no fault is active.
+    pub sync_time: RangeInclusive<Duration>,
+    /// Bytes of log that trigger a snapshot.
+    pub snapshot_after: usize,
+    /// The share of locks that clients never release.
+    pub abandon_percent: u64,
+    /// Whether clients work briefly and wait long, so that only a server failure makes an acquire indeterminate.
+    pub is_patient: bool,
     /// After so long without word from the leader the others elect another one.
-    pub(crate) election_timeout: Duration,
+    pub election_timeout: Duration,
     /// What fails, and when.
     pub faults: Vec<(Duration, Fault)>,
     /// From then on nothing does.
-    pub(crate) calm_from: Duration,
+    pub calm_from: Duration,
     /// Whether leaders change all the time, to the end.
-    pub(crate) is_restless: bool,
+    pub is_restless: bool,
 }
 
 /// What can happen to a cluster. What lasts, lasts for the time that is there.
@@ -35,6 +46,10 @@ pub enum Fault {
     Hide { node: u64, lasts: Duration },
     /// What one node says to another one takes longer.
     SlowLink { from: u64, to: u64, by: Duration, lasts: Duration },
+    /// Limits the bandwidth of every link between nodes.
+    Throttle { bytes_per_second: u64, lasts: Duration },
+    /// Adds this many bytes to the next log entries, as heavy load would.
+    Burst { bytes: usize },
     /// A process is killed, or its host loses its power.
     Crash { node: u64, has_power: bool, lasts: Duration },
     /// The power goes with one of the next writes to the disk.
@@ -56,6 +71,27 @@ pub enum Fault {
 }
 
 impl Plan {
+    /// Returns a fault-free plan for three nodes with the default election timeout.
+    #[must_use]
+    pub fn quiet(calm_from: Duration) -> Self {
+        Self {
+            seed: 0,
+            nodes: 3,
+            clients: 3,
+            keys: 8,
+            jitter: Duration::from_millis(1),
+            latency: Duration::ZERO,
+            sync_time: Duration::from_millis(1)..=Duration::from_millis(4),
+            snapshot_after: 3000,
+            abandon_percent: 0,
+            is_patient: true,
+            election_timeout: Duration::from_secs(1),
+            faults: Vec::new(),
+            calm_from,
+            is_restless: false,
+        }
+    }
+
     /// The plan of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
@@ -75,6 +111,14 @@ impl Plan {
                 at += 1 + random.below(2 * pause);
             }
         }
+        let (latency, sync_time) = match random.below(10) {
+            _ if is_restless => (0, 4),
+            0 => (100, 4),
+            1 => (0, 450),
+            2 => (40, 80),
+            _ => (0, 4),
+        };
+        let sync_time = Duration::from_millis(sync_time);
         Self {
             seed,
             nodes,
@@ -84,8 +128,12 @@ impl Plan {
             // What is told to nodes that are far from each other.
             election_timeout: if jitter > Duration::from_millis(10) { 3 } else { 1 } * Duration::from_secs(1),
             faults,
-            calm_from,
             is_restless,
+            latency: Duration::from_millis(latency),
+            sync_time: sync_time / 4..=sync_time,
+            abandon_percent: 20,
+            is_patient: false,
+            ..Self::quiet(calm_from)
         }
     }
 }
@@ -96,7 +144,7 @@ impl Fault {
         let from = random.between(1, nodes);
         let to = if from == node { node % nodes + 1 } else { node };
         let lasts = Duration::from_millis(random.pick(&[50, 500, 3000, 8000]) + random.below(2000));
-        match random.below(20) {
+        match random.below(23) {
             0..=1 => Self::Cut { from, to, lasts },
             2..=4 => {
                 let side = (1..=nodes).filter(|_| random.chance(40)).collect();
@@ -112,6 +160,9 @@ impl Fault {
             15 => Self::FullDisk { node, lasts },
             16..=17 => Self::Transfer { to },
             18 => Self::Grow,
+            19 => Self::Throttle { bytes_per_second: random.pick(&[20_000, 500_000]), lasts },
+            20 => Self::Burst { bytes: random.pick(&[10_000, 100_000]) },
+            21 => Self::Crash { node, has_power: true, lasts: Duration::from_millis(50) },
             _ => Self::Replace { node },
         }
     }

@@ -29,6 +29,12 @@ pub struct Report {
     pub tally: Tally,
     /// A number that two runs have in common if the same has happened in both.
     pub trace: u64,
+    /// The longest time that a hold outlived its lease.
+    pub longest_overrun: Duration,
+    /// How many entries the slowest node had yet to apply when the faults ended.
+    pub lag_when_calm: u64,
+    /// Bytes that other nodes sent to each node.
+    pub bytes_sent_to: BTreeMap<u64, u64>,
 }
 
 struct World {
@@ -45,6 +51,7 @@ struct World {
     /// How often a way between two hosts is cut at the moment.
     cuts: BTreeMap<(u64, u64), u32>,
     operator: Operator,
+    lag_when_calm: u64,
 }
 
 /// The process of a node.
@@ -61,6 +68,7 @@ struct Running {
 enum End {
     Mend(u64, u64),
     SpeedUp(u64, u64),
+    Unthrottle,
     FastDisk(u64),
     EmptyDisk(u64),
 }
@@ -70,26 +78,37 @@ enum End {
 pub fn run(plan: &Plan, is_traced: bool) -> Report {
     let mut random = Random::new(plan.seed ^ 0x5eed);
     random::seed(random.split());
-    Oracle::start(is_traced);
-    let net = Net::new(random.split(), plan.jitter);
+    Oracle::start(is_traced, 4 * (2 * plan.latency + *plan.sync_time.end()));
+    let net = Net::new(random.split(), plan.jitter, plan.latency);
+    let disks: BTreeMap<_, _> =
+        (1..=plan.nodes).map(|id| (id, Disk::new(random.split(), plan.sync_time.clone()))).collect();
+    oracle::with(|oracle| oracle.voters = disks.values().cloned().collect());
     let mut world = World {
         plan: plan.clone(),
         now: Duration::ZERO,
         random,
         net,
-        disks: BTreeMap::new(),
+        disks,
         running: BTreeMap::new(),
         down: (1..=plan.nodes).map(|node| (node, Duration::ZERO)).collect(),
         ends: Vec::new(),
         cuts: BTreeMap::new(),
         operator: Operator::new(plan.nodes),
+        lag_when_calm: 0,
     };
     world.run();
     oracle::with(|oracle| {
-        if let Err(violation) = ticketing_testkit::history::judge(&oracle.history) {
+        if let Err(violation) = crate::history::judge(&oracle.history) {
             oracle.violation.get_or_insert_with(|| violation.to_string());
         }
-        Report { violation: oracle.violation.take(), tally: oracle.tally, trace: oracle.trace }
+        Report {
+            violation: oracle.violation.take(),
+            tally: oracle.tally,
+            trace: oracle.trace,
+            longest_overrun: oracle.longest_overrun,
+            lag_when_calm: world.lag_when_calm,
+            bytes_sent_to: world.net.bytes_sent_to(),
+        }
     })
 }
 
@@ -102,6 +121,8 @@ impl World {
             addresses: (1..=self.plan.nodes + NEWCOMERS).map(|id| node::addresses(id).client).collect(),
             clients: self.plan.clients,
             keys: self.plan.keys,
+            abandon_percent: self.plan.abandon_percent,
+            is_patient: self.plan.is_patient,
             calm_from: self.plan.calm_from + Duration::from_secs(1),
         };
         let tasks: Vec<_> = (0..self.plan.clients)
@@ -172,7 +193,11 @@ impl World {
         for id in due.collect::<Vec<_>>() {
             self.down.remove(&id);
             let random = &mut self.random;
-            let disk = self.disks.entry(id).or_insert_with(|| Disk::new(random.split())).clone();
+            let disk = self
+                .disks
+                .entry(id)
+                .or_insert_with(|| Disk::new(random.split(), self.plan.sync_time.clone()))
+                .clone();
             let host = Host::start(id, self.now, &self.net, &mut self.random);
             let (leave, leaves) = oneshot::channel();
             let process = Process::default();
@@ -194,7 +219,8 @@ impl World {
         });
         self.net.stop(id, self.now, has_power);
         drop(running);
-        self.disks[&id].crash();
+        let is_unsynced = self.disks[&id].crash(has_power);
+        oracle::with(|oracle| oracle.tally.unsynced_restarts += u64::from(is_unsynced));
         if !self.operator.gone().contains(&id) {
             self.down.insert(id, self.now + back_after);
         }
@@ -220,6 +246,11 @@ impl World {
                 self.net.slow_down(from, to, by);
                 self.ends.push((self.now + lasts, End::SpeedUp(from, to)));
             }
+            Fault::Throttle { bytes_per_second, lasts } => {
+                self.net.throttle(Some(bytes_per_second));
+                self.ends.push((self.now + lasts, End::Unthrottle));
+            }
+            Fault::Burst { bytes } => oracle::with(|oracle| oracle.padding += bytes),
             Fault::Crash { node, has_power, lasts } => self.crash(node, has_power, lasts),
             Fault::CrashWriting { node, writes, lasts } => {
                 if let Some(running) = self.running.get_mut(&node) {
@@ -239,7 +270,7 @@ impl World {
                 }
             }
             Fault::SlowDisk { node, sync_time, lasts } => {
-                self.disks[&node].set_sync_time(sync_time);
+                self.disks[&node].set_sync_time(sync_time / 4..=sync_time);
                 self.ends.push((self.now + lasts, End::FastDisk(node)));
             }
             Fault::FullDisk { node, lasts } => {
@@ -255,6 +286,7 @@ impl World {
     fn add_newcomer(&mut self, replaces: Option<u64>) {
         if let Some(new) = self.operator.wants_newcomer(replaces) {
             self.down.insert(new, self.now);
+            oracle::with(|oracle| oracle.voters.clear());
         }
     }
 
@@ -277,7 +309,8 @@ impl World {
                     }
                 }
                 End::SpeedUp(from, to) => self.net.slow_down(from, to, Duration::ZERO),
-                End::FastDisk(node) => self.disks[&node].set_sync_time(Disk::SYNC_TIME),
+                End::Unthrottle => self.net.throttle(None),
+                End::FastDisk(node) => self.disks[&node].set_sync_time(self.plan.sync_time.clone()),
                 End::EmptyDisk(node) => self.disks[&node].set_full(false),
             }
         }
@@ -297,6 +330,7 @@ impl World {
         oracle::with(|oracle| {
             oracle.note(now, format_args!("nothing fails from now on"));
             oracle.calm_since = Some(now);
+            self.lag_when_calm = oracle.lag();
         });
     }
 

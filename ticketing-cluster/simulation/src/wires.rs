@@ -20,6 +20,9 @@ pub(crate) const STEP: Duration = Duration::from_millis(10);
 /// The least time that anything is on its way: a step, and by what a host's timers may be late.
 const LEAST_DELAY: Duration = Duration::from_millis(12);
 
+/// A connection on a throttled link queues about this much transmission time before its writes block.
+const SEND_QUEUE: Duration = Duration::from_millis(30);
+
 /// The host of the clients. That of a node has the node's id.
 pub(crate) const CLIENTS: u64 = 0;
 
@@ -44,6 +47,14 @@ struct Wires {
     slow: BTreeMap<(u64, u64), Duration>,
     /// By how much the same way takes longer at some times.
     jitter: Duration,
+    /// One-way latency between nodes.
+    latency: Duration,
+    /// The capacity of each directed link between nodes, shared by its connections.
+    bytes_per_second: Option<u64>,
+    /// When each link will have transmitted its queue.
+    busy_until: BTreeMap<(u64, u64), Duration>,
+    /// Bytes that other nodes have sent to each node.
+    bytes_sent_to: BTreeMap<u64, u64>,
 }
 
 /// One end of a connection: which connection, and which side of it.
@@ -64,6 +75,8 @@ struct Side {
     waker: Option<Waker>,
     /// When the last of what was sent to it arrives: nothing overtakes it.
     last_arrival: Duration,
+    /// When the last bytes sent to this side leave the link's queue.
+    last_departure: Duration,
 }
 
 /// What a side has heard, behind the bytes.
@@ -95,7 +108,7 @@ enum What {
 impl Side {
     fn new(host: u64, is_here: bool, state: State) -> Self {
         let (received, last_arrival) = (VecDeque::new(), Duration::ZERO);
-        Self { host, is_here, received, state, waker: None, last_arrival }
+        Self { host, is_here, received, state, waker: None, last_arrival, last_departure: Duration::ZERO }
     }
 
     fn hear(&mut self, state: State) {
@@ -107,7 +120,7 @@ impl Side {
 }
 
 impl Net {
-    pub(crate) fn new(random: Random, jitter: Duration) -> Self {
+    pub(crate) fn new(random: Random, jitter: Duration, latency: Duration) -> Self {
         Self(Arc::new(Mutex::new(Wires {
             random,
             clocks: BTreeMap::new(),
@@ -120,6 +133,10 @@ impl Net {
             kept_back: BTreeMap::new(),
             slow: BTreeMap::new(),
             jitter,
+            latency,
+            bytes_per_second: None,
+            busy_until: BTreeMap::new(),
+            bytes_sent_to: BTreeMap::new(),
         })))
     }
 
@@ -172,6 +189,28 @@ impl Net {
     /// A way takes so much longer than others, or not any more.
     pub(crate) fn slow_down(&self, from: u64, to: u64, by: Duration) {
         self.lock().slow.insert((from, to), by);
+    }
+
+    /// Sets or lifts the bandwidth limit between nodes.
+    pub(crate) fn throttle(&self, bytes_per_second: Option<u64>) {
+        self.lock().bytes_per_second = bytes_per_second;
+    }
+
+    pub(crate) fn bytes_sent_to(&self) -> BTreeMap<u64, u64> {
+        self.lock().bytes_sent_to.clone()
+    }
+
+    /// Returns how many bytes a connection may write now, or else how long it must wait.
+    pub(super) fn send_window(&self, End(wire, side): End) -> Result<usize, Duration> {
+        let net = self.lock();
+        let Some((rate, wire)) = net.bytes_per_second.zip(net.wires.get(&wire)) else {
+            return Ok(usize::MAX);
+        };
+        let queued = wire.sides[1 - side].last_departure.saturating_sub(net.time(wire.sides[side].host));
+        if queued > SEND_QUEUE {
+            return Err(queued - SEND_QUEUE);
+        }
+        Ok((SEND_QUEUE.as_secs_f64() * rate as f64).ceil() as usize)
     }
 
     /// Lets a host run until a time, inside its runtime: all that arrives by then arrives when it should.
@@ -324,10 +363,22 @@ impl Wires {
     fn send(&mut self, now: Duration, parcel: Parcel) {
         let Some(way) = self.way(&parcel) else { return };
         let jitter = Duration::from_micros(self.random.below(self.jitter.as_micros() as u64 + 1));
-        let delay = LEAST_DELAY + jitter + self.slow.get(&way).copied().unwrap_or_default();
+        let (mut departure, mut latency) = (now, LEAST_DELAY);
+        if way.0 != CLIENTS && way.1 != CLIENTS {
+            latency = latency.max(self.latency);
+            let len = if let What::Bytes(bytes) = &parcel.what { bytes.len() as u64 } else { 0 };
+            *self.bytes_sent_to.entry(way.1).or_default() += len;
+            if let Some(rate) = self.bytes_per_second {
+                let busy_until = self.busy_until.entry(way).or_default();
+                departure = now.max(*busy_until) + Duration::from_nanos(len * 1_000_000_000 / rate);
+                *busy_until = departure;
+            }
+        }
+        let delay = latency + jitter + self.slow.get(&way).copied().unwrap_or_default();
         let Some(wire) = self.wires.get_mut(&parcel.wire) else { return };
         let to = &mut wire.sides[parcel.side];
-        to.last_arrival = to.last_arrival.max(now + delay);
+        to.last_arrival = to.last_arrival.max(departure + delay);
+        to.last_departure = departure;
         self.sent += 1;
         self.on_the_way.insert((way.1, to.last_arrival, self.sent), parcel);
     }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ticketing_cluster::{MembersError, NodeHandle, Order};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use super::node::addresses;
 use super::oracle;
-use crate::{MembersError, NodeHandle, Order};
 
 /// So many nodes can join.
 pub(super) const NEWCOMERS: u64 = 4;

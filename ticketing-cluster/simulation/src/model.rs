@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use ticketing_cluster::inject::{Change, Content, Record};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{Command, Holds};
-
-use crate::record::{Change, Content, Record};
 
 /// The replicated state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -21,6 +21,8 @@ pub struct Tally {
     pub snapshots: u64,
     /// Processes that ended, however.
     pub crashes: u64,
+    /// Process crashes that left unsynced writes in the page cache.
+    pub unsynced_restarts: u64,
     /// Leads that were handed over.
     pub transfers: u64,
     /// Members that have come or gone.
@@ -37,6 +39,7 @@ impl AddAssign for Tally {
         self.leaderships += other.leaderships;
         self.snapshots += other.snapshots;
         self.crashes += other.crashes;
+        self.unsynced_restarts += other.unsynced_restarts;
         self.transfers += other.transfers;
         self.member_changes += other.member_changes;
     }

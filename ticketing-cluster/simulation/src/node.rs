@@ -3,19 +3,22 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ticketing_cluster::inject::{Environment, drive_frontend};
+use ticketing_cluster::{ClusterConfig, Node, NodeAddresses, NodeConfig, NodeHandle, Security, Storage};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::clock::Clock;
-use super::disk::Disk;
+use super::disk::{Disk, Inline};
+use super::frontend::Server;
+use super::oracle::Observer;
 use super::pipe::{Calls, Port};
 use super::plan::Plan;
+use super::random::Seeded;
 use super::shared::Shared;
 use super::wires::Net;
-use crate::lead::LeadHandle;
-use crate::{ClusterConfig, Node, NodeAddresses, NodeConfig, NodeHandle, Security, Storage, drive};
 
 /// How long clients have after a node has left, until its process ends.
 const FAREWELL: Duration = Duration::from_millis(500);
@@ -54,7 +57,7 @@ pub(crate) fn addresses(id: u64) -> NodeAddresses {
 /// The process of a node from its start to its end.
 pub(crate) async fn live(
     id: u64,
-    Plan { nodes: founders, election_timeout, .. }: Plan,
+    Plan { nodes: founders, election_timeout, snapshot_after, .. }: Plan,
     disk: Disk,
     net: Net,
     clock: Clock,
@@ -68,21 +71,29 @@ pub(crate) async fn live(
     let NodeAddresses { client, .. } = addresses(id);
     let shared = Shared::new(clock, &client);
     tokio::spawn(Arc::clone(&shared).serve(Calls::to(&net, &client)));
-    let lead = LeadHandle::new(Arc::clone(&shared));
+    let lead = Server(Arc::clone(&shared));
 
     let security = Security::Secret(Secret::new(*b"correct horse battery staple"));
     let mut cluster = ClusterConfig::new("simulated".to_owned(), nodes, security);
     cluster.election_timeout = election_timeout;
     let first_token = Token::new(1000 * id).expect("not 0");
-    let mut config = NodeConfig::new(cluster, id, Storage::Simulated(disk), first_token);
+    let mut config = NodeConfig::new(cluster, id, Storage::Memory, first_token);
     config.founding_delay = Duration::ZERO;
+    config.environment = Environment {
+        random: Arc::new(Seeded),
+        blocking: Arc::new(Inline),
+        store: Some(Arc::new(disk)),
+        probe: Some(Arc::new(Observer)),
+        snapshot_after,
+        log_entries_kept: 20,
+    };
     config.network = Arc::new(Port { net, host: id });
     let node = match Node::start(config).await {
         Ok(node) => node,
         Err(error) => return process.end(Err(error.to_string())),
     };
     process.0.lock().expect("nothing panics that has it").node = Some(node.handle());
-    let driven = drive(&node, &lead, async { drop(leaves.await) }).await;
+    let driven = drive_frontend(&node, &lead, async { drop(leaves.await) }).await;
     shared.call(|hub| hub.shut_down(clock.now()));
     process.0.lock().expect("nothing panics that has it").node = None;
     node.stop().await;

@@ -3,25 +3,28 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
+use ticketing_cluster::network::{Listener, Network, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
+use tokio::time::{Sleep, sleep};
 
 use super::wires::{End, Net};
-use crate::network::{Listener, Network, Stream};
 
-/// One end of a connection. What is written is taken at once.
+/// One end of a connection.
 pub(crate) struct Pipe {
     net: Net,
     end: End,
+    /// Wakes a writer that waits for bandwidth.
+    blocked: Option<Pin<Box<Sleep>>>,
 }
 
 impl Pipe {
     /// Opens a connection from a host.
     pub(crate) async fn connect(net: &Net, host: u64, address: &str) -> io::Result<Self> {
-        let pipe = Self { net: net.clone(), end: net.dial(host, address)? };
+        let pipe = Self { net: net.clone(), end: net.dial(host, address)?, blocked: None };
         poll_fn(|cx| net.poll_connected(cx, pipe.end)).await?;
         Ok(pipe)
     }
@@ -54,8 +57,14 @@ impl AsyncRead for Pipe {
 }
 
 impl AsyncWrite for Pipe {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Poll::Ready(self.write(bytes).map(|()| bytes.len()))
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let len = loop {
+            match self.net.send_window(self.end) {
+                Ok(window) => break window.min(bytes.len()),
+                Err(wait) => ready!(self.blocked.insert(Box::pin(sleep(wait))).as_mut().poll(cx)),
+            }
+        };
+        Poll::Ready(self.write(&bytes[..len]).map(|()| len))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -97,7 +106,7 @@ impl Calls {
     /// The next one. `None`: nobody can reach the address any more.
     pub(crate) async fn next(&mut self) -> Option<Pipe> {
         let end = self.calls.recv().await?;
-        Some(Pipe { net: self.net.clone(), end })
+        Some(Pipe { net: self.net.clone(), end, blocked: None })
     }
 }
 

@@ -1,38 +1,39 @@
-//! A node's disk: it takes its time to sync, loses what is not synced when the node crashes, and may be full.
+//! A node's disk and page cache. Unsynced writes survive a process crash but may be lost with the power.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::pending;
 use std::io::{self, ErrorKind};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ticketing_cluster::inject::{
+    self, Archive, Ballot, Blocking, Durable, Environment, Journal, Opened, Place, Record, Snapshots,
+};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::random::Random;
-use crate::log::{Durable, Journal};
-use crate::record::{Ballot, Place, Record};
 
 /// What is on a disk, and outlives the node's process.
 #[derive(Clone)]
-pub struct Disk(Arc<Mutex<Platter>>);
+pub(crate) struct Disk(Arc<Mutex<Platter>>);
 
 struct Platter {
     instance: u128,
     random: Random,
     /// As a process reads it.
     written: Store,
-    /// As it is after a crash.
+    /// As it is after a power loss.
     synced: Store,
     /// What lies between the two.
     pending: Vec<Change>,
     snapshot: Option<Bytes>,
-    /// How long a sync takes, at the most.
-    sync_time: Duration,
+    /// How many pending changes have certainly reached the page cache. The others may be buffered in the process.
+    cached: usize,
+    sync_time: RangeInclusive<Duration>,
     is_full: bool,
     /// After so many writes the power goes.
     writes_left: Option<u64>,
@@ -70,10 +71,7 @@ impl Store {
 }
 
 impl Disk {
-    /// How long a sync takes at the most, unless something is wrong.
-    pub(crate) const SYNC_TIME: Duration = Duration::from_millis(4);
-
-    pub(crate) fn new(mut random: Random) -> Self {
+    pub(crate) fn new(mut random: Random, sync_time: RangeInclusive<Duration>) -> Self {
         Self(Arc::new(Mutex::new(Platter {
             instance: random.next().into(),
             random,
@@ -81,7 +79,8 @@ impl Disk {
             synced: Store::default(),
             pending: Vec::new(),
             snapshot: None,
-            sync_time: Self::SYNC_TIME,
+            cached: 0,
+            sync_time,
             is_full: false,
             writes_left: None,
         })))
@@ -91,8 +90,8 @@ impl Disk {
         self.0.lock().expect("nothing panics that has it")
     }
 
-    /// How long a sync takes from now on, at the most.
-    pub(crate) fn set_sync_time(&self, time: Duration) {
+    /// How long a sync takes from now on.
+    pub(crate) fn set_sync_time(&self, time: RangeInclusive<Duration>) {
         self.lock().sync_time = time;
     }
 
@@ -116,37 +115,54 @@ impl Disk {
         self.lock().writes_left == Some(0)
     }
 
-    /// The node has crashed: of what was not synced some may be there all the same, from its beginning on.
-    pub(crate) fn crash(&self) {
+    /// Crashes the process, or the whole host. Returns whether unsynced changes remain in the page cache.
+    pub(crate) fn crash(&self, has_power: bool) -> bool {
         let platter = &mut *self.lock();
-        let kept = platter.random.below(platter.pending.len() as u64 + 1) as usize;
-        let pending = std::mem::take(&mut platter.pending);
-        pending.into_iter().take(kept).for_each(|change| platter.synced.apply(change));
+        let least = if has_power { platter.cached } else { 0 };
+        let kept = platter.random.between(least as u64, platter.pending.len() as u64);
+        platter.pending.truncate(kept as usize);
         platter.written = platter.synced.clone();
+        platter.pending.iter().for_each(|change| platter.written.apply(change.clone()));
+        if !has_power {
+            platter.synced = platter.written.clone();
+            platter.pending.clear();
+        }
+        platter.cached = platter.pending.len();
         platter.writes_left = None;
+        platter.cached > 0
     }
 
-    /// The log in it, for a process that has just begun.
-    pub(crate) fn journal(&self) -> impl Journal + use<> {
+    /// Returns whether the log has this entry and would keep it through a power loss.
+    pub(crate) fn is_durable(&self, place: Place) -> bool {
+        self.lock().synced.records.get(&place.index).is_some_and(|record| record.place == place)
+    }
+}
+
+impl inject::Store for Disk {
+    fn open(&self, environment: &Environment) -> io::Result<Opened> {
         let (syncs, wanted) = mpsc::unbounded_channel();
         tokio::spawn(sync(self.clone(), wanted));
-        Open { disk: self.clone(), syncs }
+        let instance = self.lock().instance;
+        let opened = Opened::new(
+            Open { disk: self.clone(), syncs },
+            Archive::new(self.clone(), environment),
+            instance,
+        );
+        opened.inspect_err(|error| {
+            crate::oracle::with(|oracle| oracle.fail(format_args!("a crash left unusable state: {error}")));
+        })
+    }
+}
+
+impl Snapshots for Disk {
+    fn load(&self) -> io::Result<Option<Bytes>> {
+        Ok(self.lock().snapshot.clone())
     }
 
-    /// Which instance of the node has it.
-    pub(crate) fn instance(&self) -> u128 {
-        self.lock().instance
-    }
-
-    pub(crate) fn snapshot(&self) -> Option<Bytes> {
-        self.lock().snapshot.clone()
-    }
-
-    /// Replaces the snapshot, durably.
-    pub(crate) fn keep_snapshot(&self, snapshot: Bytes) -> io::Result<()> {
+    fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
         let mut platter = self.lock();
         platter.count_write()?;
-        platter.snapshot = Some(snapshot);
+        platter.snapshot = Some(snapshot.clone());
         Ok(())
     }
 }
@@ -169,14 +185,17 @@ async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
     while let Some(durable) = wanted.recv().await {
         let (changes, time) = {
             let mut platter = disk.lock();
-            let most = platter.sync_time.as_micros() as u64;
-            (platter.pending.len(), Duration::from_micros(platter.random.between(most / 4, most)))
+            platter.cached = platter.pending.len();
+            let [least, most] =
+                [platter.sync_time.start(), platter.sync_time.end()].map(|time| time.as_micros() as u64);
+            (platter.pending.len(), Duration::from_micros(platter.random.between(least, most)))
         };
         sleep(time).await;
         let outcome = {
             let mut platter = disk.lock();
             let outcome = platter.count_write();
             if outcome.is_ok() {
+                platter.cached = 0;
                 let rest = platter.pending.split_off(changes);
                 let synced = std::mem::replace(&mut platter.pending, rest);
                 synced.into_iter().for_each(|change| platter.synced.apply(change));
@@ -216,14 +235,22 @@ impl Journal for Open {
         (*dropped, records.values().next_back().map(|record| record.place).or(*dropped))
     }
 
-    fn read(&self, range: Range<u64>, _: usize) -> io::Result<Vec<Record>> {
+    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<Record>> {
         let platter = self.disk.lock();
         let range = range.start..range.end.max(range.start);
-        Ok(platter.written.records.range(range).map(|(_, record)| record.clone()).collect())
+        let (mut records, mut size) = (Vec::new(), 0);
+        for (_, record) in platter.written.records.range(range) {
+            records.push(record.clone());
+            size += size_of_record(record);
+            if size >= at_most {
+                break;
+            }
+        }
+        Ok(records)
     }
 
-    fn len(&self) -> u64 {
-        self.disk.lock().written.records.values().map(|record| record.content.len() as u64).sum()
+    fn size(&self) -> u64 {
+        self.disk.lock().written.records.values().map(|record| size_of_record(record) as u64).sum()
     }
 
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()> {
@@ -251,25 +278,19 @@ impl Journal for Open {
     }
 }
 
-/// In place of a thread for what blocks: it is done at once, and its result takes its time.
-pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T) -> JoinHandle<T> {
-    let done = work();
-    tokio::spawn(async move {
-        sleep(Duration::from_millis(3)).await;
-        done
-    })
-}
-
-impl PartialEq for Disk {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+fn size_of_record(record: &Record) -> usize {
+    match &record.content {
+        inject::Content::Change(inject::Change::Batch { commands, .. }) => 32 + commands.len(),
+        _ => 32,
     }
 }
 
-impl Eq for Disk {}
+/// Runs blocking work immediately and delays its result.
+pub(crate) struct Inline;
 
-impl fmt::Debug for Disk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a disk")
+impl Blocking for Inline {
+    fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        work();
+        Box::pin(sleep(Duration::from_millis(3)))
     }
 }

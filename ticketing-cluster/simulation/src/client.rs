@@ -14,7 +14,6 @@ use ticketing_proto::client::{
 };
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::Key;
-use ticketing_testkit::history::{Operation, Outcome};
 use tokio::time::{sleep, timeout};
 
 use super::clock::Clock;
@@ -22,6 +21,7 @@ use super::oracle;
 use super::pipe::Pipe;
 use super::random::Random;
 use super::wires::{CLIENTS, Net};
+use crate::history::{Operation, Outcome};
 
 /// Of each address (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,6 +40,8 @@ pub(crate) struct Service {
     pub(crate) addresses: Vec<String>,
     pub(crate) clients: u64,
     pub(crate) keys: u64,
+    pub(crate) abandon_percent: u64,
+    pub(crate) is_patient: bool,
     /// From then on nothing fails: everybody takes and gives back one more lock, and is done.
     pub(crate) calm_from: Duration,
 }
@@ -208,7 +210,7 @@ impl Client {
         self.turn += 1;
         let wait = Duration::from_secs(self.random.pick(&[0, 1, 3, 10, 30]));
         let options = AcquireOptions::new(Duration::from_millis(self.random.below(1500)))
-            .wait(if is_last { PATIENCE } else { wait })
+            .wait(if is_last || self.service.is_patient { PATIENCE } else { wait })
             .lease(Duration::from_secs(lease));
         // Who has to wait for long can't vouch for a short lease any more: that is no failure of the service.
         let asked = oracle::with(|oracle| oracle.asks(self.number, &key, lease as u16));
@@ -232,9 +234,9 @@ impl Client {
                     (grant.token.value(), self.service.clock.time_of_core(grant.valid_until));
                 self.record(&key, began, Outcome::Granted { lease, token });
                 oracle::with(|oracle| oracle.ticket(self.number, &key, token, valid_until));
-                let releases = is_last || self.random.chance(80);
+                let releases = is_last || !self.random.chance(self.service.abandon_percent);
                 let left = valid_until.saturating_sub(time).as_micros() as u64;
-                let is_short = is_last || self.random.chance(70);
+                let is_short = is_last || self.service.is_patient || self.random.chance(70);
                 let most = if is_short { left.min(300_000) } else { left };
                 let used = if releases { self.random.below(most + 1) } else { left };
                 let until = time + Duration::from_micros(used);

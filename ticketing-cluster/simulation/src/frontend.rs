@@ -1,0 +1,75 @@
+//! The simulated counterpart of `LeadHandle`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ticketing_cluster::inject::Frontend;
+use ticketing_proto::id::Token;
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::lock::{Command, Holds, Inheritance, Keys, Leader};
+use ticketing_proto::server::Role;
+
+use crate::shared::Shared;
+use crate::{oracle, random};
+
+/// The most padding added to one entry, in bytes.
+const PADDING_PER_ENTRY: usize = 200_000;
+
+#[derive(Clone)]
+pub(crate) struct Server(pub(crate) Arc<Shared>);
+
+impl Frontend for Server {
+    async fn wait_for_entry(&self) {
+        self.0.entry_waits.notified().await;
+    }
+
+    fn take_entry(&self) -> Option<Vec<u8>> {
+        self.0.call(|hub| hub.with(self.0.clock.now(), Leader::take_entry)).map(pad)
+    }
+
+    fn handle_committed(&self) {
+        let now = self.0.clock.now();
+        self.0.call(|hub| hub.with(now, |leader| leader.handle_committed(now)));
+    }
+
+    fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance {
+        Inheritance::new(self.0.clock.now(), holds, age, [random::u64(), random::u64()])
+    }
+
+    fn lead(&self, mut with: Inheritance) -> Inheritance {
+        let now = self.0.clock.now();
+        self.0.call(|hub| {
+            hub.with(now, |locks| locks.lead(now, &mut with));
+            hub.set_role(now, Role::Active);
+        });
+        with
+    }
+
+    fn hand_over(&self, role: Role) {
+        self.0.call(|hub| hub.set_role(self.0.clock.now(), role));
+    }
+
+    fn follow(&self, role: Role) {
+        let now = self.0.clock.now();
+        self.0.call(|hub| {
+            hub.with(now, Leader::step_down);
+            hub.set_role(now, role);
+        });
+    }
+}
+
+/// Appends commands without effect while a [burst](crate::plan::Fault::Burst) lasts.
+fn pad(mut entry: Vec<u8>) -> Vec<u8> {
+    let padding = oracle::with(|oracle| {
+        let padding = oracle.padding.min(PADDING_PER_ENTRY);
+        oracle.padding -= padding;
+        padding
+    });
+    let keys = Keys::one(KeyRef::new(&[b'x'; 128]).expect("a valid key"));
+    let command = Command::Release { keys, token: Token::new(1).expect("not 0") };
+    let len = entry.len() + padding;
+    while entry.len() < len {
+        command.write(&mut entry);
+    }
+    entry
+}

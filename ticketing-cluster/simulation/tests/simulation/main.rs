@@ -1,0 +1,88 @@
+//! Clusters in simulated time, under random faults and in fixed scenarios.
+//!
+//! `cargo test --workspace --test simulation -- --ignored` runs many seeds and the mutation tests.
+//!
+//! | Variable | Effect |
+//! | --- | --- |
+//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 100) |
+//! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
+//! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
+
+mod batch;
+mod mutants;
+mod scenarios;
+
+// The core's mutants are shared with the core's own simulation.
+#[path = "../../../../ticketing-proto/planted/src/bugs.rs"]
+mod core_mutants;
+#[path = "../../../../ticketing-proto/planted/src/planting.rs"]
+#[expect(dead_code, reason = "seed limits apply only to the core's simulation")]
+mod planting;
+
+use std::env;
+
+use ticketing_simulation::plan::Plan;
+use ticketing_simulation::tally::Tally;
+use ticketing_simulation::world::{Report, run};
+
+const SEEDS: u64 = 100;
+
+fn number(variable: &str) -> Option<u64> {
+    let text = env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}")))
+}
+
+/// Runs a plan, prints its events, and asserts that no invariant was violated.
+fn run_traced(plan: &Plan) -> Report {
+    println!("{plan:?}");
+    if env::var_os("SIM_LOG").is_some() {
+        // Another test may have installed the subscriber.
+        drop(tracing_subscriber::fmt().without_time().with_ansi(false).try_init());
+    }
+    let report = run(plan, true);
+    println!("{report:?}");
+    assert!(report.violation.is_none(), "{:?}", report.violation);
+    report
+}
+
+fn run_seeds(first: u64, count: u64) -> Tally {
+    let batch::Tally { total, violations } =
+        batch::run_all(first..first + count, |tally| !tally.violations.is_empty());
+    assert!(violations.is_empty(), "{violations:?}; to replay a seed, run `chosen_seed` with SIM_SEED");
+    total
+}
+
+#[test]
+fn few_seeds() {
+    let total = run_seeds(1, 4);
+    assert!(total.grants > 0 && total.crashes > 0, "{total:?}");
+}
+
+#[test]
+#[ignore = "runs 100 seeds"]
+fn many_seeds() {
+    let (first, count) = (number("SIM_SEED").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
+    let total = run_seeds(first, count);
+    println!("{count} seeds from {first}: {total:#?}");
+    if count >= SEEDS {
+        let least =
+            [total.grants / 8, total.expiries, total.unknown / 2, total.leaderships / 3, total.crashes];
+        let least = least.into_iter().chain([5 * total.snapshots, total.transfers, 2 * total.member_changes]);
+        assert!(least.min() >= Some(count), "the runs exercised too little: {total:#?}");
+    }
+}
+
+#[test]
+fn chosen_seed() {
+    let plan = Plan::new(number("SIM_SEED").unwrap_or(0));
+    assert_eq!(run_traced(&plan).trace, run(&plan, false).trace, "the run is not reproducible");
+}
+
+#[test]
+#[ignore = "runs 20 seeds twice"]
+fn runs_are_reproducible() {
+    for seed in 0..20 {
+        let [first, second] = [(); 2].map(|()| run(&Plan::new(seed), false).trace);
+        assert_eq!(first, second, "seed {seed}");
+    }
+}

@@ -1,0 +1,93 @@
+//! The mutants. In an edit, `PLANTED` is true while that mutant is enabled.
+
+use crate::core_mutants::{BUGS, REPLICATED};
+use crate::planting::{Edit, edit};
+
+const SEEDS: &str = "many_seeds";
+const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
+
+#[derive(Clone, Copy)]
+pub(super) struct Mutant {
+    pub(super) name: &'static str,
+    /// The test that must fail.
+    pub(super) test: &'static str,
+    pub(super) package: &'static str,
+    pub(super) edits: &'static [Edit],
+}
+
+pub(super) fn all() -> Vec<Mutant> {
+    // The core's first mutant expires a hold by key instead of by token.
+    let core = REPLICATED.iter().chain(&BUGS[..1]);
+    let core =
+        core.map(|bug| Mutant { name: bug.name, test: SEEDS, package: "ticketing-proto", edits: bug.edits });
+    CLUSTER.iter().copied().chain(core).collect()
+}
+
+const fn mutant(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
+    Mutant { name, test, package: "ticketing-cluster", edits }
+}
+
+const CLUSTER: &[Mutant] = &[
+    mutant(
+        "the leader replies before the entry is committed",
+        SEEDS,
+        &[edit("drive.rs", "window.proposed();", "window.proposed(); if PLANTED { server.handle_committed(); }")],
+    ),
+    mutant(
+        "each node decides by its own clock whether a lease has expired",
+        SEEDS,
+        &[edit(
+            "state/replica.rs",
+            "self.holds.apply(&command);",
+            "if PLANTED {
+                type Deadlines = std::collections::BTreeMap<([u64; 2], u64), tokio::time::Instant>;
+                static DEADLINES: std::sync::Mutex<Deadlines> = std::sync::Mutex::new(Deadlines::new());
+                let (mut deadlines, now) = (DEADLINES.lock().unwrap(), tokio::time::Instant::now());
+                match &command {
+                    Command::Grant { lease, .. } => {
+                        let deadline = now + std::time::Duration::from_secs(lease.secs().into());
+                        deadlines.insert((self.hash_seed, self.holds.last_given() + 1), deadline);
+                    }
+                    Command::Expire { token, .. }
+                        if deadlines.get(&(self.hash_seed, token.value())) > Some(&now) => continue,
+                    _ => {}
+                }
+            }
+            self.holds.apply(&command);",
+        )],
+    ),
+    mutant(
+        "the vote is not persisted",
+        SEEDS,
+        &[edit(
+            "log/mod.rs",
+            "self.write_through(|journal| journal.save_ballot",
+            "if PLANTED { return Ok(()); } self.write_through(|journal| journal.save_ballot",
+        )],
+    ),
+    mutant(
+        "a snapshot with few holds loads as empty, token counter included",
+        SEEDS,
+        &[edit(
+            "state/replica.rs",
+            "let holds = Holds::read(holds, hash_seed)?;",
+            "let holds = Holds::read(holds, hash_seed)?;
+            let holds = if PLANTED && holds.len() <= 2 { Holds::new(first(1), hash_seed) } else { holds };",
+        )],
+    ),
+    mutant(
+        "the log is not synced on reopen",
+        "scenarios::a_restarted_follower_acknowledges_only_synced_entries",
+        &[edit("store/mod.rs", "opened.log.flush().await?;", "if !PLANTED { opened.log.flush().await?; }")],
+    ),
+    mutant(
+        "hold ages from peers are ignored",
+        RESTARTS,
+        &[edit("state/ages.rs", "let reported =", "if PLANTED { return; } let reported =")],
+    ),
+    mutant(
+        "hold ages from peers are overestimated",
+        RESTARTS,
+        &[edit("state/ages.rs", "millis.into()", "u64::from(millis) + if PLANTED { 500 } else { 0 }")],
+    ),
+];

@@ -1,0 +1,61 @@
+//! Fixed scenarios on slow networks and disks. Node 1 bootstraps the cluster and is its first leader.
+
+use std::time::Duration;
+
+use ticketing_simulation::plan::{Fault, Plan};
+
+use crate::run_traced;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// The oracle checks that every applied entry is durable on a quorum.
+#[test]
+fn a_restarted_follower_acknowledges_only_synced_entries() {
+    let faults = vec![
+        (ms(4000), Fault::Crash { node: 3, has_power: true, lasts: ms(5000) }),
+        (ms(5000), Fault::SlowDisk { node: 2, sync_time: ms(8000), lasts: ms(3000) }),
+        (ms(5700), Fault::Crash { node: 2, has_power: true, lasts: ms(50) }),
+    ];
+    let report = run_traced(&Plan { faults, election_timeout: ms(3000), ..Plan::quiet(ms(9000)) });
+    assert!(report.tally.unsynced_restarts > 0, "node 2 had nothing in its page cache");
+}
+
+fn assert_serves(plan: &Plan) {
+    let tally = run_traced(plan).tally;
+    assert!(tally.tickets >= 8 && tally.unknown == 0 && tally.leaderships == 1, "{tally:?}");
+}
+
+#[test]
+fn serves_at_a_200_ms_round_trip() {
+    assert_serves(&Plan { latency: ms(100), ..Plan::quiet(ms(12_000)) });
+}
+
+#[test]
+fn serves_at_450_ms_per_fsync() {
+    assert_serves(&Plan { sync_time: ms(450)..=ms(450), ..Plan::quiet(ms(25_000)) });
+}
+
+#[test]
+fn a_follower_catches_up_on_3_mb_at_4_mbit_per_second() {
+    let faults = vec![
+        (ms(3000), Fault::Crash { node: 3, has_power: true, lasts: ms(7000) }),
+        (ms(3100), Fault::Burst { bytes: 3_000_000 }),
+        (ms(9000), Fault::Throttle { bytes_per_second: 500_000, lasts: ms(20_000) }),
+    ];
+    let report = run_traced(&Plan { faults, snapshot_after: usize::MAX, ..Plan::quiet(ms(20_000)) });
+    assert!(report.lag_when_calm <= 5, "a follower is {} entries behind", report.lag_when_calm);
+    let sent = report.bytes_sent_to[&3];
+    assert!((3_000_000..3_500_000).contains(&sent), "node 3 was sent {sent} bytes");
+}
+
+#[test]
+fn leases_expire_on_time_while_a_node_restarts_every_2_s() {
+    let restart =
+        |n: u64| (ms(4000 + 2000 * n), Fault::Crash { node: n % 3 + 1, has_power: true, lasts: ms(200) });
+    let faults = (0..18).map(restart).collect();
+    let report = run_traced(&Plan { faults, abandon_percent: 100, ..Plan::quiet(ms(40_000)) });
+    assert!(report.tally.expiries >= 5, "{:?}", report.tally);
+    assert!(report.longest_overrun < ms(2500), "a lease expired {:?} late", report.longest_overrun);
+}

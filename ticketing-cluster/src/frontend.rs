@@ -1,0 +1,62 @@
+//! The client-facing server, as [`drive`](crate::drive) sees it.
+
+use std::time::Duration;
+
+use ticketing_host::server::LeadHandle;
+use ticketing_proto::id::Token;
+use ticketing_proto::lock::{Holds, Inheritance};
+use ticketing_proto::server::Role;
+
+/// The operations of [`LeadHandle`], so that a server on a simulated clock can take its place.
+pub trait Frontend: Clone + Send + Sync + 'static {
+    /// See [`LeadHandle::wait_for_entry`].
+    fn wait_for_entry(&self) -> impl Future<Output = ()> + Send;
+
+    /// See [`LeadHandle::take_entry`].
+    fn take_entry(&self) -> Option<Vec<u8>>;
+
+    /// See [`LeadHandle::handle_committed`].
+    fn handle_committed(&self);
+
+    /// See [`LeadHandle::inherit`].
+    fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance;
+
+    /// See [`LeadHandle::lead`].
+    fn lead(&self, with: Inheritance) -> Inheritance;
+
+    /// See [`LeadHandle::hand_over`].
+    fn hand_over(&self, role: Role);
+
+    /// See [`LeadHandle::follow`].
+    fn follow(&self, role: Role);
+}
+
+impl Frontend for LeadHandle {
+    fn wait_for_entry(&self) -> impl Future<Output = ()> + Send {
+        Self::wait_for_entry(self)
+    }
+
+    fn take_entry(&self) -> Option<Vec<u8>> {
+        Self::take_entry(self)
+    }
+
+    fn handle_committed(&self) {
+        Self::handle_committed(self);
+    }
+
+    fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance {
+        Self::inherit(self, holds, age)
+    }
+
+    fn lead(&self, with: Inheritance) -> Inheritance {
+        Self::lead(self, with)
+    }
+
+    fn hand_over(&self, role: Role) {
+        Self::hand_over(self, role);
+    }
+
+    fn follow(&self, role: Role) {
+        Self::follow(self, role);
+    }
+}

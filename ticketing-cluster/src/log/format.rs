@@ -1,0 +1,147 @@
+//! The encoding of the log's header and entries.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::Path;
+
+use raft_log::codeq;
+
+use super::journal::Durable;
+use crate::record::{BASE_LEVEL, Content};
+
+/// The greatest length of an entry, in bytes. More is surely damage.
+const MAX_ENTRY_LEN: u32 = 64 << 20;
+
+/// The length of a log's owner, and where in it its cluster's name begins.
+const OWNER_LEN: usize = 128;
+const OWNER_NAME_AT: usize = 25;
+
+/// The offset of the version (u16), stored relative to [`BASE_LEVEL`]: unversioned logs have zero padding here.
+const OWNER_VERSION_AT: usize = 126;
+
+/// How it is written.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Form;
+
+impl raft_log::Types for Form {
+    /// Term and index.
+    type LogId = (u64, u64);
+    type LogPayload = Content;
+    /// Term, whether it is won, and the node: a later vote is a greater one.
+    type Vote = (u64, (bool, u64));
+    type Callback = OnDurable;
+    type UserData = Owner;
+
+    fn log_index(log_id: &(u64, u64)) -> u64 {
+        log_id.1
+    }
+
+    fn payload_size(content: &Content) -> u64 {
+        content.len() as u64
+    }
+}
+
+/// The log's header, repeated at the start of every segment.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Owner {
+    pub(crate) cluster: String,
+    pub(crate) id: u64,
+    pub(crate) instance: u128,
+    /// The highest feature level ever appended to the log.
+    pub(crate) version: u16,
+}
+
+pub(crate) struct OnDurable(pub(super) Durable);
+
+impl raft_log::Callback for OnDurable {
+    fn send(self, outcome: io::Result<()>) {
+        (self.0)(outcome);
+    }
+}
+
+impl Owner {
+    pub(crate) fn check(&self, directory: &Path, cluster: &str, id: u64) -> io::Result<()> {
+        if (self.cluster.as_str(), self.id) == (cluster, id) {
+            return Ok(());
+        }
+        let message = format!(
+            "{} belongs to node {} of cluster {:?}, not to node {id} of {cluster:?}; check the node id and \
+             cluster name, or use an empty directory for a new node",
+            directory.display(),
+            self.id,
+            self.cluster
+        );
+        Err(io::Error::new(ErrorKind::InvalidInput, message))
+    }
+}
+
+/// The length (u32), its own checksum (u32), and the entry. Without the second one, a length that is damaged would
+/// look like an entry that was never finished, and everything behind it would be cut off.
+impl codeq::Encode for Content {
+    fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
+        let written = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let len = u32::try_from(written.len()).ok().filter(|&len| len <= MAX_ENTRY_LEN);
+        let len = len
+            .ok_or_else(|| io::Error::other(format!("Raft log entry exceeds {MAX_ENTRY_LEN} bytes")))?
+            .to_be_bytes();
+        to.write_all(&len)?;
+        to.write_all(&crc32fast::hash(&len).to_be_bytes())?;
+        to.write_all(&written)?;
+        Ok(8 + written.len())
+    }
+}
+
+impl codeq::Decode for Content {
+    fn decode<R: Read>(mut from: R) -> io::Result<Self> {
+        let invalid = |message: String| io::Error::new(ErrorKind::InvalidData, message);
+        let [mut len, mut checksum] = [[0; 4]; 2];
+        from.read_exact(&mut len)?;
+        from.read_exact(&mut checksum)?;
+        let is_right = crc32fast::hash(&len).to_be_bytes() == checksum;
+        let len = u32::from_be_bytes(len);
+        if !is_right || len > MAX_ENTRY_LEN {
+            return Err(invalid(format!("corrupt Raft log entry length: {len}")));
+        }
+        let mut written = vec![0; len as usize];
+        from.read_exact(&mut written)?;
+        postcard::from_bytes(&written).map_err(|error| invalid(format!("corrupt Raft log entry: {error}")))
+    }
+}
+
+/// Always [`OWNER_LEN`] bytes: the instance, the id, the length of the cluster's name (u8), the padded name, and the version.
+///
+/// A file whose first record, in which this is, ends too soon is taken for one that was never finished, and removed. If
+/// the length were in there, damage to it would look like that. So nothing in that record has a length, and what a single
+/// damaged byte can add to it is less than any record behind it.
+impl codeq::Encode for Owner {
+    fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
+        let name = self.cluster.as_bytes();
+        let len =
+            u8::try_from(name.len()).ok().filter(|&len| usize::from(len) <= OWNER_VERSION_AT - OWNER_NAME_AT);
+        let mut written = [0; OWNER_LEN];
+        written[..16].copy_from_slice(&self.instance.to_be_bytes());
+        written[16..24].copy_from_slice(&self.id.to_be_bytes());
+        written[24] = len.ok_or_else(|| io::Error::other("cluster name is too long"))?;
+        written[OWNER_NAME_AT..][..name.len()].copy_from_slice(name);
+        written[OWNER_VERSION_AT..].copy_from_slice(&(self.version - BASE_LEVEL).to_be_bytes());
+        to.write_all(&written)?;
+        Ok(OWNER_LEN)
+    }
+}
+
+impl codeq::Decode for Owner {
+    fn decode<R: Read>(mut from: R) -> io::Result<Self> {
+        let (mut instance, mut id, mut len) = ([0; 16], [0; 8], [0]);
+        let mut name = [0; OWNER_VERSION_AT - OWNER_NAME_AT];
+        from.read_exact(&mut instance)?;
+        from.read_exact(&mut id)?;
+        from.read_exact(&mut len)?;
+        from.read_exact(&mut name)?;
+        let mut version = [0; 2];
+        from.read_exact(&mut version)?;
+        let version = u16::from_be_bytes(version).saturating_add(BASE_LEVEL);
+        let name = name.get(..usize::from(len[0])).and_then(|name| str::from_utf8(name).ok());
+        let name = name.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "corrupt Raft log header"))?;
+        let (id, instance) = (u64::from_be_bytes(id), u128::from_be_bytes(instance));
+        Ok(Self { cluster: name.to_owned(), id, instance, version })
+    }
+}

@@ -1,0 +1,165 @@
+//! Validation and crash recovery of the log's segment files (`CL-14`).
+//!
+//! The log is append-only, and a segment is fsynced before the next one receives data. A crash can therefore
+//! damage only the end of the last segment with data. Recovery truncates a record that
+//!
+//! - is cut short by the end of the file, or
+//! - runs into zeros that extend to the end of the file from the record's start or from a sector boundary.
+//!   This happens when the file size reaches the disk before the data.
+//!
+//! On a disk that retains synced data, such a record was never synced, and so never acknowledged. Any other
+//! damage is an error. That includes a zeroed page *followed by data*: out-of-order writeback can cause it,
+//! but the later data may also have been acknowledged, and the files cannot show which happened.
+
+use std::fmt::Display;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Read as _};
+use std::path::{Path, PathBuf};
+
+use raft_log::codeq::Decode as _;
+use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
+
+use super::format::{Form, Owner};
+use crate::record::{MAX_LEVEL, Place, unsupported};
+use crate::store::files::at;
+
+/// The smallest unit that a disk writes atomically.
+const SECTOR: usize = 512;
+
+/// Every record ends in a CRC of this size. Fewer zeros could be part of a valid CRC.
+const CRC_LEN: usize = 4;
+
+/// The result of reading every segment.
+#[derive(Default)]
+pub(crate) struct Scan {
+    pub(crate) owner: Option<Owner>,
+    /// Whether the log has ever stored a vote or an entry.
+    pub(crate) is_used: bool,
+    /// The last purged entry, which the snapshot must cover.
+    pub(crate) purged: Option<Place>,
+    torn: Vec<TornTail>,
+}
+
+struct TornTail {
+    path: PathBuf,
+    valid: u64,
+    len: u64,
+}
+
+/// Lists the segments in order, each with its offset in the log.
+pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(at(directory))?,
+    };
+    let mut segments = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(at(directory))?;
+        if let Ok(offset) = chunked_wal::Config::parse_chunk_file_name(&entry.file_name().to_string_lossy()) {
+            segments.push((offset, entry.path()));
+        }
+    }
+    segments.sort_unstable();
+    Ok(segments)
+}
+
+impl Scan {
+    /// Validates the log without modifying or locking it. A running node may be writing to it.
+    pub(crate) fn of(directory: &Path) -> io::Result<Self> {
+        // Measuring the newest file first gives a consistent view: once a segment has data, the older ones
+        // are complete.
+        let mut files = Vec::new();
+        for (offset, path) in segments(directory)?.into_iter().rev() {
+            let file = match File::open(&path) {
+                // A running node has just purged this segment and the older ones.
+                Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => break,
+                file => file.map_err(at(&path))?,
+            };
+            files.push((offset, file.metadata().map_err(at(&path))?.len(), file, path));
+        }
+        let (mut scan, mut end) = (Self::default(), None);
+        for (offset, len, file, path) in files.into_iter().rev() {
+            let mut bytes = Vec::new();
+            file.take(len).read_to_end(&mut bytes).map_err(at(&path))?;
+            let valid = scan.read_segment(&path, &bytes)? as u64;
+            if valid > 0 {
+                if let Some(torn) = scan.torn.first() {
+                    return Err(corrupt(&torn.path, torn.valid, "incomplete record in a closed segment"));
+                }
+                if end.is_some_and(|end| end != offset) {
+                    return Err(corrupt(&path, 0, "the preceding segment is missing or truncated"));
+                }
+                end = Some(offset + valid);
+            }
+            // The owner fits in the first sector and is synced before anything else is written.
+            if scan.owner.is_none() && offset + len > SECTOR as u64 {
+                return Err(corrupt(&path, valid, "the header is missing"));
+            }
+            if valid < len {
+                scan.torn.push(TornTail { path, valid, len });
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Truncates torn tails. The caller must hold the directory lock.
+    pub(crate) fn repair(self) -> io::Result<()> {
+        for TornTail { path, valid, len } in self.torn {
+            let file = OpenOptions::new().write(true).open(&path).map_err(at(&path))?;
+            file.set_len(valid).and_then(|()| file.sync_all()).map_err(at(&path))?;
+            tracing::warn!(
+                file = %path.display(),
+                offset = valid,
+                bytes = len - valid,
+                "truncated an incomplete write at the end of the Raft log"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the length of the segment without its torn tail.
+    fn read_segment(&mut self, path: &Path, bytes: &[u8]) -> io::Result<usize> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            let start = bytes.len() - rest.len();
+            let purged = match RaftLogRecord::<Form>::decode(&mut rest) {
+                Ok(WALRecord::Checkpoint(state)) => {
+                    if let Some(owner) = state.user_data.as_ref().filter(|owner| owner.version > MAX_LEVEL) {
+                        return Err(at(path)(unsupported("Raft log version", owner.version)));
+                    }
+                    self.is_used |= state.vote().is_some() || state.last().is_some();
+                    self.owner.clone_from(&state.user_data);
+                    state.purged().copied()
+                }
+                Ok(WALRecord::Action(action)) => {
+                    self.is_used = true;
+                    if let RaftLogAction::PurgeUpto(id) = action { Some(id) } else { None }
+                }
+                Err(_) if is_torn(bytes, start) => return Ok(start),
+                Err(_) => return Err(corrupt(path, start as u64, "invalid record or checksum")),
+            };
+            self.purged = self.purged.max(purged.map(|(term, index)| Place { term, index }));
+        }
+        Ok(bytes.len())
+    }
+}
+
+/// Returns whether the invalid record at `start` is a write that never completed.
+fn is_torn(bytes: &[u8], start: usize) -> bool {
+    let zeros_from = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    if zeros_from <= start {
+        return true;
+    }
+    let boundary = zeros_from.next_multiple_of(SECTOR);
+    let written = if boundary + CRC_LEN <= bytes.len() { boundary } else { bytes.len() };
+    RaftLogRecord::<Form>::decode(&bytes[start..written])
+        .is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof)
+}
+
+fn corrupt(path: &Path, offset: u64, reason: impl Display) -> io::Error {
+    let message = format!(
+        "Raft log {} is corrupt at byte {offset} ({reason}); truncating it could discard acknowledged entries",
+        path.display()
+    );
+    io::Error::new(ErrorKind::InvalidData, message)
+}

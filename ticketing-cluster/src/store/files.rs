@@ -1,0 +1,56 @@
+//! File system operations that make a state directory durable.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// Returns a function that prefixes an error with `path`.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// Syncs a file left by an earlier process, if it exists, so that later reads return durable data.
+pub(super) fn sync_existing(path: &Path) -> io::Result<()> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        file => file.map_err(at(path))?,
+    };
+    file.sync_data().map_err(at(path))?;
+    // After a failed fsync, Linux can keep the unwritten pages cached and marked clean, so the next fsync
+    // succeeds without writing them. Evicting them makes recovery read what is really on the disk.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed) {
+        tracing::debug!(file = %path.display(), %error, "failed to evict the file from the page cache");
+    }
+    Ok(())
+}
+
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(at(path))
+}
+
+/// Syncs the ancestors of `path` on its file system. An earlier process may have created any of them and
+/// crashed before syncing.
+pub(super) fn sync_ancestors(path: &Path) -> io::Result<()> {
+    let path = path.canonicalize().map_err(at(path))?;
+    let device = path.metadata().map_err(at(&path))?.dev();
+    let is_on_device = |ancestor: &&Path| ancestor.metadata().is_ok_and(|found| found.dev() == device);
+    for ancestor in path.ancestors().skip(1).take_while(is_on_device) {
+        match sync_directory(ancestor) {
+            // A service account may be allowed only to traverse the upper directories.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
+/// Fails if `path` exists and this process may not write to it.
+pub(super) fn check_writable(path: &Path) -> io::Result<()> {
+    match rustix::fs::access(path, rustix::fs::Access::WRITE_OK) {
+        Ok(()) | Err(rustix::io::Errno::NOENT) => Ok(()),
+        Err(error) => Err(at(path)(error.into())),
+    }
+}

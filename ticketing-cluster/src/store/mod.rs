@@ -1,0 +1,144 @@
+//! Opens and validates a node's persistent state: the Raft log and the latest snapshot.
+
+pub(crate) mod files;
+#[cfg(test)]
+mod tests;
+
+use std::fs::DirBuilder;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use self::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
+use crate::config::{NodeConfig, Storage};
+use crate::inject::Environment;
+use crate::log::{Closed, Disk, Journal, Log, Memory, Owner, Scan, segments};
+use crate::record::{BASE_LEVEL, Place};
+use crate::state::{Archive, Machine, SnapshotFile, SnapshotInMemory};
+
+/// The log's subdirectory in the state directory.
+const LOG: &str = "log";
+
+/// A node's log and state machine.
+pub struct Opened {
+    pub(crate) log: Log,
+    pub(crate) closed: Closed,
+    /// The state as of the latest snapshot.
+    pub(crate) machine: Machine,
+    /// A random ID assigned when the log was created. Peers use it to detect a wiped disk.
+    pub(crate) instance: u128,
+}
+
+impl Opened {
+    /// Loads the latest snapshot and checks that it matches the log. May block.
+    pub fn new(journal: impl Journal, archive: Archive, instance: u128) -> io::Result<Self> {
+        let machine = Machine::open(archive)?;
+        let (purged, last) = journal.ends();
+        check_complete(journal.ballot().is_some() || last.is_some(), purged, &machine)?;
+        let (log, closed) = Log::new(journal);
+        Ok(Self { log, closed, machine, instance })
+    }
+}
+
+/// Opens the node's state, or creates it. Everything in the returned log is durable.
+pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
+    let owned = config.clone();
+    let opened = config.environment.unblock(move || open_blocking(&owned)).await?;
+    // Raft acknowledges the entries and the vote that it finds without writing them again, but after a process
+    // crash they may exist only in the page cache.
+    opened.log.flush().await?;
+    Ok(opened)
+}
+
+/// Runs the validation of [`open`] without creating, locking or modifying anything. Blocks.
+pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
+    let Storage::Directory(directory) = &config.storage else { return Ok(()) };
+    let log = directory.join(LOG);
+    Disk::config(&log)?;
+    validate(directory, config)?;
+    let files = segments(&log)?.into_iter().map(|(_, path)| path);
+    files.chain([log, directory.clone()]).try_for_each(|path| check_writable(&path))
+}
+
+fn open_blocking(config: &NodeConfig) -> io::Result<Opened> {
+    let environment = &config.environment;
+    match (&environment.store, &config.storage) {
+        (Some(store), _) => store.open(environment),
+        (None, Storage::Directory(directory)) => open_directory(directory, config),
+        (None, Storage::Memory) => {
+            let archive = Archive::new(SnapshotInMemory::default(), environment);
+            Opened::new(Memory::default(), archive, new_instance(environment))
+        }
+    }
+}
+
+fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
+    let log = directory.join(LOG);
+    // The files contain every key and the tokens that release them.
+    DirBuilder::new().recursive(true).mode(0o700).create(&log).map_err(at(&log))?;
+    let lock = Disk::lock(&log)?;
+    segments(&log)?.iter().try_for_each(|(_, path)| sync_existing(path))?;
+    sync_existing(&SnapshotFile::new(directory).path())?;
+    sync_directory(&log)?;
+    sync_directory(directory)?;
+    sync_ancestors(directory)?;
+
+    let (scan, machine) = validate(directory, config)?;
+    scan.repair()?;
+    drop(lock);
+    let owner = Owner {
+        cluster: config.cluster.name.clone(),
+        id: config.id,
+        instance: new_instance(&config.environment),
+        version: BASE_LEVEL,
+    };
+    let (disk, instance) = Disk::open(&log, owner)?;
+    let (log, closed) = Log::new(disk);
+    Ok(Opened { log, closed, machine, instance })
+}
+
+fn new_instance(environment: &Environment) -> u128 {
+    u128::from_le_bytes(environment.random_bytes())
+}
+
+/// Reads and validates a state directory, and adds the remedy to errors about lost data.
+fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
+    read(directory, config).map_err(|error| {
+        if error.kind() != ErrorKind::InvalidData {
+            return error;
+        }
+        let message = format!(
+            "{error}. To replace this node, give it a new id in the cluster file, start it with an empty state \
+             directory, and run `ticketing cluster replace {} NEW-ID`. If no quorum remains, bootstrap a new \
+             cluster with a first token above all earlier tokens",
+            config.id
+        );
+        io::Error::new(ErrorKind::InvalidData, message)
+    })
+}
+
+fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
+    // Read the log first: a running node saves a snapshot before it purges the entries that it covers.
+    let scan = Scan::of(&directory.join(LOG))?;
+    if let Some(owner) = &scan.owner {
+        owner.check(directory, &config.cluster.name, config.id)?;
+    }
+    let snapshot = SnapshotFile::new(directory);
+    let path = snapshot.path();
+    let machine = Machine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
+    check_complete(scan.is_used, scan.purged, &machine).map_err(at(directory))?;
+    Ok((scan, machine))
+}
+
+/// Checks that the snapshot and the log together hold the node's whole history.
+fn check_complete(is_log_used: bool, purged: Option<Place>, machine: &Machine) -> io::Result<()> {
+    let applied = machine.applied();
+    let problem = match purged {
+        Some(Place { index, .. }) if purged > applied => {
+            format!("the snapshot is missing or outdated: the Raft log starts after entry {index}")
+        }
+        _ if !is_log_used && applied.is_some() => "a snapshot exists but the Raft log is missing".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(io::Error::new(ErrorKind::InvalidData, problem))
+}
