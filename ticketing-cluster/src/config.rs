@@ -23,85 +23,88 @@ use crate::peer::{PeerTls, PeerTlsError};
 const MIN_SECRET: usize = 16;
 /// The greatest length of a cluster's name in bytes.
 const MAX_NAME: usize = 64;
-/// In seconds. Heartbeats come some eight times as often, and each has to be answered before the next one.
+/// In seconds.
 const ELECTION_TIMEOUT: RangeInclusive<f64> = 0.5..=60.0;
 
-/// A cluster as its file describes it, which is the same for all nodes:
+/// The cluster configuration, usually read from a file that is the same on all nodes.
 ///
 /// ```toml
 /// cluster = "shop"
 /// secret-file = "peers.secret"    # or: [tls] with cert, key and ca
-/// election-timeout = 1            # seconds, may be left out
+/// election-timeout = 1            # seconds, optional
 ///
 /// [[node]]
 /// id = 1
-/// peer = "127.0.0.1:5301"         # where the other nodes reach it
-/// client = "127.0.0.1:5225"       # where clients reach it
-/// client-t2 = "127.0.0.1:5227"    # the same for clients of the wire T2, if there are any
+/// peer = "127.0.0.1:5301"         # address for peers
+/// client = "127.0.0.1:5225"       # address for clients
+/// client-t2 = "127.0.0.1:5227"    # address for T2 clients, optional
 /// ```
 ///
-/// The nodes in it found the cluster together, once. From then on the cluster itself knows its members, and of this
-/// list a node takes its own addresses alone.
+/// The listed nodes bootstrap the cluster once. After that, membership is stored in the Raft log, and a
+/// member reads only its own addresses from this list.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
-    /// Its name: 1 to 64 letters, digits, hyphens, underscores or dots. Nodes of other clusters are refused.
+    /// The cluster name: 1 to 64 letters, digits, hyphens, underscores or dots. Peers with another name are
+    /// rejected.
     pub name: String,
     /// The nodes.
     pub nodes: Vec<NodeAddresses>,
-    /// How peers know each other.
+    /// How peers authenticate each other (`CL-17`).
     pub security: Security,
-    /// For so long the other nodes must not have heard of the leader before they elect another one; the election then
-    /// takes place within a fifth of that again. 1 s unless changed, which a busy machine in a local network keeps.
-    /// Where its process has ended, nobody waits for so long.
+    /// How long followers wait for a silent leader. An election starts after 1 to 1.2 times this duration, or
+    /// sooner if the leader's process exits. Defaults to 1 s.
+    ///
+    /// Set it to at least three times the round trip between peers, and at least 1.25 times the sum of one
+    /// round trip and one fsync. [`Status::warnings`](crate::Status::warnings) reports when it is too short.
     pub election_timeout: Duration,
-    /// Whether peers beyond this host may be without TLS, as nobody else reaches their network. [Reading](Self::read) a file checks
-    /// that; who makes a configuration in code sees to it.
+    /// Allows non-loopback peers without TLS, for trusted networks. It is enforced when [reading](Self::read)
+    /// a file, but not for a configuration built in code.
     pub unencrypted_network: bool,
-    /// The files that `security` was read from, for who judges them.
+    /// The files that `security` was loaded from, so that the caller can check them.
     pub security_files: SecurityFiles,
 }
 
-/// The files by which peers know each other.
+/// The paths of the peer credentials.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum SecurityFiles {
-    /// It is from no file.
+    /// The credentials were not loaded from a file.
     #[default]
     None,
-    /// The secret.
+    /// The shared secret file.
     Secret(PathBuf),
-    /// Both are PEM.
+    /// The PEM files for TLS.
     Tls {
-        /// The node's certificate, and those between it and the authority's.
+        /// The node's certificate and any intermediate certificates.
         certificate: PathBuf,
-        /// Its key.
+        /// The node's private key.
         key: PathBuf,
     },
 }
 
-/// A node in the cluster's file.
+/// A `[[node]]` entry in the cluster file.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NodeAddresses {
-    /// Its id, not 0. It is never given to another node, nor to this one after it has lost its state.
+    /// The nonzero node id. Never reuse an id, even for a node that has lost its state.
     pub id: u64,
-    /// Where the other nodes reach it: host and port.
+    /// The `host:port` that peers connect to.
     pub peer: String,
-    /// Where clients reach it: host and port.
+    /// The `host:port` that clients connect to.
     pub client: String,
-    /// The same for clients of the wire T2, which are sent there: spelled as they have it.
+    /// The address to which T2 clients are redirected, spelled exactly as in their configuration.
     pub client_t2: Option<String>,
 }
 
-/// How peers know each other (`CL-17`).
+/// How peers authenticate each other (`CL-17`).
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Security {
-    /// Each proves that it knows the secret. What follows is neither encrypted nor protected, so it is for one host, or
-    /// for a network that nobody else reaches.
+    /// A shared secret. Traffic after the handshake is neither encrypted nor integrity-protected, so use this
+    /// only on one host or a trusted network.
     Secret(Secret),
-    /// TLS with certificates for both.
+    /// Mutual TLS.
     Tls(PeerTls),
 }
 
@@ -111,25 +114,25 @@ impl std::fmt::Debug for Security {
     }
 }
 
-/// A cluster that can't be as it is configured, in its file or in code.
+/// An error in the cluster configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterConfigError {
-    /// A file can't be read.
-    #[error("can't read {}: {error}", .path.display())]
+    /// A file could not be read.
+    #[error("failed to read {}: {error}", .path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
-    /// It is not written as it should be.
+    /// The cluster file could not be parsed.
     #[error("{0}")]
     Syntax(String),
-    /// It says something that can't be.
+    /// A setting has an invalid value.
     #[error("{0}")]
     Invalid(String),
-    /// The certificates or the key can't be used.
+    /// The TLS certificates or private key are invalid.
     #[error("[tls]: {0}")]
     Tls(#[from] PeerTlsError),
 }
@@ -157,7 +160,7 @@ struct TlsFiles {
 }
 
 impl ClusterConfig {
-    /// A cluster with everything else as most want it.
+    /// Creates a configuration with default settings.
     #[must_use]
     pub fn new(name: String, nodes: Vec<NodeAddresses>, security: Security) -> Self {
         let security_files = SecurityFiles::None;
@@ -165,10 +168,11 @@ impl ClusterConfig {
         Self { name, nodes, security, election_timeout, unencrypted_network: false, security_files }
     }
 
-    /// Reads a cluster's file, and the files that it names; their paths are relative to its directory. It blocks.
+    /// Reads a cluster file and the credential files that it names, relative to its directory. Performs
+    /// blocking I/O.
     ///
     /// # Errors
-    /// [`ClusterConfigError`]
+    /// Fails if a file is unreadable or malformed, or a setting is invalid.
     pub fn read(path: &Path) -> Result<Self, ClusterConfigError> {
         let text = String::from_utf8(read(path)?);
         let text =
@@ -176,10 +180,11 @@ impl ClusterConfig {
         Self::parse(&text, path.parent().unwrap_or(Path::new("")))
     }
 
-    /// Reads the text of a cluster's file. The paths in it are relative to `directory`. It blocks.
+    /// Parses the contents of a cluster file and reads its credential files, relative to `directory`.
+    /// Performs blocking I/O.
     ///
     /// # Errors
-    /// [`ClusterConfigError`]
+    /// Fails if a file is unreadable or malformed, or a setting is invalid.
     pub fn parse(text: &str, directory: &Path) -> Result<Self, ClusterConfigError> {
         let file: File = toml::from_str(text).map_err(|error| {
             // Without the line itself: it may have a secret that is there by mistake.
@@ -193,8 +198,8 @@ impl ClusterConfig {
                 let beyond = file.node.iter().find(|node| !is_loopback(&node.peer));
                 if let Some(node) = beyond.filter(|_| !file.unencrypted_network) {
                     return invalid(format!(
-                        "peer = {:?}: with a secret alone, peers speak unencrypted, which is for one host; use [tls], or \
-                         say `unencrypted-network = true` if nobody else reaches that network",
+                        "peer = {:?}: peer traffic would leave this host unencrypted; configure [tls], or \
+                         set `unencrypted-network = true` if the network is trusted",
                         node.peer
                     ));
                 }
@@ -207,23 +212,23 @@ impl ClusterConfig {
                 (Security::Tls(tls), SecurityFiles::Tls { certificate, key })
             }
             (None, None) => {
-                return invalid("peers need to know each other: name a secret-file, or use [tls]");
+                return invalid("peer authentication is not configured: set secret-file or [tls]");
             }
-            (Some(_), Some(_)) => return invalid("there are both a secret-file and [tls]: use one of them"),
+            (Some(_), Some(_)) => return invalid("secret-file and [tls] are both set: remove one of them"),
         };
         let mut config = Self::new(file.cluster, file.node, security);
         (config.unencrypted_network, config.security_files) = (file.unencrypted_network, security_files);
         if let Some(secs) = file.election_timeout {
             if !ELECTION_TIMEOUT.contains(&secs) {
                 let (least, most) = (ELECTION_TIMEOUT.start(), ELECTION_TIMEOUT.end());
-                return invalid(format!("election-timeout = {secs}: it is {least} to {most} seconds"));
+                return invalid(format!("election-timeout = {secs}: must be {least} to {most} seconds"));
             }
             config.election_timeout = Duration::from_secs_f64(secs);
         }
         Ok(config)
     }
 
-    /// Whether name, addresses and secret are such as a file may have. [`Node::start`](crate::Node::start) looks, too.
+    /// Validates the name, addresses and secret. [`Node::start`](crate::Node::start) also calls this.
     ///
     /// # Errors
     /// [`ClusterConfigError::Invalid`]
@@ -231,20 +236,21 @@ impl ClusterConfig {
         check_name(&self.name)?;
         check_nodes(&self.nodes)?;
         match &self.security {
-            Security::Secret(secret) => check_secret(secret.expose(), "the secret of the nodes"),
+            Security::Secret(secret) => check_secret(secret.expose(), "the cluster secret"),
             Security::Tls(_) => Ok(()),
         }
     }
 
-    /// The node with that id.
+    /// Returns the node with the given id.
     #[must_use]
     pub fn node(&self, id: u64) -> Option<&NodeAddresses> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// What clients of the wire V3 are told that the cluster is, besides its addresses: SHA-256 of its name, and of the nodes
-    /// in the order of the file, which is that of the clients' addresses. A node that takes the place of another one, and its
-    /// address, changes nothing.
+    /// Returns the fingerprint by which V3 clients identify the cluster.
+    ///
+    /// It is the SHA-256 of the following text, with the nodes in file order, which must match the order of
+    /// the clients' addresses. Replacing a node at the same address does not change it.
     ///
     /// ```text
     /// ticketing cluster NAME LF
@@ -259,7 +265,7 @@ impl ClusterConfig {
         hash.finalize().into()
     }
 
-    /// What a server tells clients of other wires than the text one of its cluster, to be put into
+    /// Returns the cluster description for T2 and V3 clients, for use as
     /// [`Wires::nodes`](ticketing_proto::server::Wires::nodes).
     #[must_use]
     pub fn known_to_clients(&self) -> Nodes {
@@ -271,36 +277,40 @@ impl ClusterConfig {
     }
 }
 
-/// What a node is told at its start.
+/// The configuration of one node.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct NodeConfig {
     /// The cluster.
     pub cluster: ClusterConfig,
-    /// Which of its nodes this is.
+    /// This node's id.
     pub id: u64,
-    /// Where the log is.
+    /// Where the Raft log and snapshots are stored.
     pub storage: Storage,
-    /// The first token of a new cluster (`FI-8`): of those that its nodes bring, the greatest one counts. Without one, as
-    /// where the clock is wrong, a node founds no cluster; it goes on in the one that it has.
+    /// The proposed first fencing token of a new cluster (`FI-8`). The cluster uses the highest that its
+    /// initial members propose. With `None`, for example when the clock is wrong, the node cannot bootstrap a
+    /// cluster but can run in an existing one.
     pub first_token: Option<Token>,
-    /// While this node leads, it gives no lower token than this one: for a cluster whose nodes have their state from a
-    /// backup, and may not know all tokens that were given (`CL-18`).
+    /// The lowest fencing token that this node issues as leader. Set it after restoring from a backup, which
+    /// may lack recently issued tokens (`CL-18`).
     pub least_token: Option<Token>,
-    /// The first token is that behind all tokens of a server alone, whose locks may be in use for so long from now on. The
-    /// cluster is not founded before, and one that exists does not take this node in (`CL-18`).
+    /// When migrating from a standalone server, how long that server's leases may remain valid. The bootstrap
+    /// waits for this long, and the node cannot join an existing cluster (`CL-18`). `first_token` must exceed
+    /// that server's tokens.
     pub earlier_leases: Option<Duration>,
-    /// For so long after its start a node founds no cluster: one that exists and knows this node, which has lost its state
-    /// then, looks for it meanwhile, also where this node's file does not name the others. Unless changed it is 2 s, and where
-    /// that file names this node alone, twice the election timeout if that is more.
+    /// How long the node waits after starting before it bootstraps a cluster. This lets an existing cluster
+    /// contact a member that has lost its state, even if the member's file lists no other nodes.
+    ///
+    /// Defaults to 2 s. If the file lists only this node, it defaults to twice the election timeout, but at
+    /// least 2 s.
     pub founding_delay: Duration,
-    /// Where connections of other nodes are taken, if not at the node's address for peers: behind a translation of
-    /// addresses, or in a container.
+    /// The bind address for peer connections. Defaults to the node's `peer` address. Set it behind NAT or in
+    /// a container.
     pub listen: Option<String>,
-    /// After so long without an outcome a proposal's outcome counts as unknown (`CL-12`). Twice the election timeout, and 2 s at
-    /// least, unless changed.
+    /// How long a proposal may take before it is reported as indeterminate (`CL-12`). Defaults to twice the
+    /// election timeout, but at least 2 s.
     pub proposal_timeout: Duration,
-    /// How nodes reach each other. TCP unless changed.
+    /// The transport between nodes. Defaults to TCP.
     pub network: Arc<dyn Network>,
     #[doc(hidden)]
     pub environment: Environment,
@@ -310,15 +320,14 @@ pub struct NodeConfig {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Storage {
-    /// In a directory of its own, which is made if it is not there.
+    /// A dedicated directory, created if it is missing.
     Directory(PathBuf),
-    /// In memory: for tests, and for those who say so. Such a node does not come back when it has stopped, but joins
-    /// under a new id (`CL-15`).
+    /// Memory only, mainly for tests. After a restart, the node must join under a new id (`CL-15`).
     Memory,
 }
 
 impl NodeConfig {
-    /// A node with everything else as most want it.
+    /// Creates a configuration with default settings.
     #[must_use]
     pub fn new(
         cluster: ClusterConfig,
@@ -352,36 +361,36 @@ fn check_name(name: &str) -> Result<(), ClusterConfigError> {
         return Ok(());
     }
     invalid(format!(
-        "cluster = {name:?}: a name is 1 to {MAX_NAME} letters, digits, hyphens, underscores or dots"
+        "cluster = {name:?}: the name must be 1 to {MAX_NAME} letters, digits, hyphens, underscores or dots"
     ))
 }
 
 fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
     if nodes.is_empty() {
-        return invalid("there is no [[node]]");
+        return invalid("no nodes are configured: add a [[node]] section");
     }
     let (mut ids, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for node in nodes {
         if node.id == 0 || !ids.insert(node.id) {
-            return invalid(format!("id = {}: ids are distinct, and not 0", node.id));
+            return invalid(format!("id = {}: node ids must be unique and nonzero", node.id));
         }
         let client_t2 = node.client_t2.iter().map(|address| ("client-t2", address));
         for (name, address) in [("peer", &node.peer), ("client", &node.client)].into_iter().chain(client_t2) {
             let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-                return invalid(format!("{name} = {address:?}: an address is host:port"));
+                return invalid(format!("{name} = {address:?}: expected host:port"));
             }
             let is_any = port.is_some_and(|(host, _)| {
                 host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
             });
             if is_any {
                 return invalid(format!(
-                    "{name} = {address:?}: nobody reaches a node there. Say where others do; on which of its addresses a node \
-                     listens is said by its own options"
+                    "{name} = {address:?}: a wildcard address is not reachable; use the address that \
+                     others connect to, and set the bind address in the node's own options"
                 ));
             }
             if !addresses.insert(address) {
-                return invalid(format!("{name} = {address:?}: it is there twice"));
+                return invalid(format!("{name} = {address:?}: duplicate address; each must be unique"));
             }
         }
     }
@@ -404,7 +413,7 @@ fn secret(path: &Path) -> Result<Secret, ClusterConfigError> {
 
 fn check_secret(secret: &[u8], name: &str) -> Result<(), ClusterConfigError> {
     if secret.len() < MIN_SECRET {
-        return invalid(format!("{name} has {} bytes; it needs {MIN_SECRET} at least", secret.len()));
+        return invalid(format!("{name} has {} bytes; at least {MIN_SECRET} are required", secret.len()));
     }
     Ok(())
 }

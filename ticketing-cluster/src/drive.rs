@@ -1,5 +1,7 @@
 //! A node and the server in front of it.
 
+mod window;
+
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -10,13 +12,10 @@ use ticketing_proto::server;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::window::Window;
 use crate::frontend::Frontend;
 use crate::node::{Handover, Handovers, Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role};
 use crate::order::MembersError;
-
-/// So many entries are under way at once. While one is synced to disks the next one is being filled; more would only make
-/// them smaller.
-const MOST_ENTRIES: u64 = 2;
 
 /// So many entries a leader has committed at most before it hands over.
 const LAST_ENTRIES: u32 = 8;
@@ -29,14 +28,16 @@ const _: () = assert!(PART_LEN <= MAX_ENTRY);
 /// What becomes of a part of an entry, and whether it is the entry's last one.
 type Part = Pin<Box<dyn Future<Output = (Proposal, bool)> + Send>>;
 
-/// Has a server lead while its node does, and turn its clients away else, until the node has stopped, which is an error, or
-/// `leaves` is over: then a leader hands over to another node first, if there is one (`CL-11`).
+/// Keeps the server's role in sync with the Raft node.
 ///
-/// Where it is dropped, the node's leadership ends, as nobody knows what becomes of what is under way. It may be called again,
-/// and begins when the earlier one is gone.
+/// The server handles requests while the node is the leader, and redirects or rejects them otherwise. Returns
+/// `Ok` after `leaves` resolves; a leader first tries to transfer leadership (`CL-11`).
+///
+/// Dropping the future ends the leader epoch, because the outcome of entries in flight is lost. Only one call
+/// drives a node at a time: a second call waits for the first to end.
 ///
 /// # Errors
-/// Why the node has stopped.
+/// Returns the reason if the node stops.
 pub async fn drive(node: &Node, server: &LeadHandle, leaves: impl Future<Output = ()>) -> Result<(), String> {
     drive_frontend(node, server, leaves).await
 }
@@ -91,8 +92,9 @@ pub async fn drive_frontend(
             }
         }
         tokio::select! {
+            biased;
             changed = role.changed() => if changed.is_err() {
-                return Err("it has ended".to_owned());
+                return Err("the node was shut down".to_owned());
             },
             () = &mut leaves => return Ok(()),
         }
@@ -139,11 +141,15 @@ async fn lead(
     let mut leaving: Option<Leaving> = None;
     let mut role = node.role();
     let mut parts = VecDeque::<Part>::new();
-    let mut entries = 0;
+    let mut window = Window::default();
     loop {
-        while entries < MOST_ENTRIES && leaving.as_ref().is_none_or(|leaving| leaving.entries_left > 0) {
-            let Some(entry) = server.take_entry() else { break };
-            entries += 1;
+        let mut is_drained = false;
+        while window.is_open() && leaving.as_ref().is_none_or(|leaving| leaving.entries_left > 0) {
+            let Some(entry) = server.take_entry() else {
+                is_drained = true;
+                break;
+            };
+            window.proposed();
             if let Some(leaving) = &mut leaving {
                 leaving.entries_left -= 1;
             }
@@ -159,15 +165,25 @@ async fn lead(
                 }
             }
         }
-        if entries == 0
+        if window.is_empty()
             && let Some(leaving) = leaving.take()
         {
             return leaving.hand_over(node).await;
         }
         tokio::select! {
+            biased;
+            () = &mut leaves, if leaving.is_none() => {
+                let successor = node.status().successor().cloned();
+                window.narrow();
+                leaving = Some(Leaving::begin(server, successor, None));
+            }
+            Handover { to, done } = handovers.next(), if leaving.is_none() => {
+                window.narrow();
+                leaving = Some(Leaving::begin(server, Some(to), Some(done)));
+            }
             Some((proposal, is_last)) = first_of(&mut parts) => match proposal {
                 Proposal::Committed if is_last => {
-                    entries -= 1;
+                    window.committed();
                     server.handle_committed();
                 }
                 Proposal::Committed => {}
@@ -180,14 +196,8 @@ async fn lead(
                     return lost(leaving);
                 }
             }
-            () = server.wait_for_entry(), if entries < MOST_ENTRIES => {}
-            () = &mut leaves, if leaving.is_none() => {
-                let successor = node.status().successor().cloned();
-                leaving = Some(Leaving::begin(server, successor, None));
-            }
-            Handover { to, done } = handovers.next(), if leaving.is_none() => {
-                leaving = Some(Leaving::begin(server, Some(to), Some(done)));
-            }
+            () = server.wait_for_entry(), if is_drained => {}
+            () = window.opened(), if !is_drained && leaving.is_none() => {}
         }
     }
 }
@@ -230,7 +240,7 @@ impl Leaving {
             None => Ok(()),
         };
         if let Err(error) = &handed_over {
-            tracing::warn!(%error, "the lead could not be handed over; the others elect another leader");
+            tracing::warn!(%error, "leadership transfer failed; the other nodes will elect a leader");
         }
         let end = match (&done, &handed_over) {
             (None, _) => End::Left,

@@ -1,16 +1,15 @@
-//! Ticketing is a lock service with leases and fencing tokens. This is what makes several nodes of it one service: a log
-//! that they agree on, and on each node the holds that follow from it.
+//! Raft replication for Ticketing, a lock service with leases and fencing tokens.
 //!
-//! It knows no clients, no waiters and no leases that run out: that is for who leads, and stands above this. What it
-//! says to them is little. A [`Node`] has a [`Role`]; in a [leadership](Role::Leading) it takes [entries](Node::propose),
-//! each some commands that the leader has carried out already; and of each entry it says whether it is
-//! [committed](Proposal::Committed), is [without effect for good](Proposal::NotProposed), or [may be
-//! either](Proposal::Unknown).
+//! This crate maintains the replicated log and the holds that each node derives from it. Clients, waiters and
+//! lease expiry are handled by the server on the leader. A [`Node`] has a [`Role`]. While it is the
+//! [leader](Role::Leading), it accepts [proposals](Node::propose): batches of commands that the server has
+//! already executed. Each proposal is [committed](Proposal::Committed), [definitely not
+//! applied](Proposal::NotProposed) or [indeterminate](Proposal::Unknown).
 //!
-//! # A node in a program of yours
+//! # Embedding a node
 //!
-//! [`drive`] joins it with a server for clients, here that of `ticketing-tokio`. This cluster has one node; three are made in the same
-//! way, each with the same file and an id of its own.
+//! [`drive`] connects a node to a server, here the one from `ticketing-tokio`. This example runs one node.
+//! For a larger cluster, start each node with the same cluster file and its own id.
 //!
 //! ```
 //! use std::time::Duration;
@@ -28,10 +27,10 @@
 //! # );
 //! # std::fs::write(directory.join("cluster.toml"), file)?;
 //! let cluster = ClusterConfig::read(&directory.join("cluster.toml"))?;
-//! let address = cluster.node(1).expect("the file has it").client.clone();
+//! let address = cluster.node(1).expect("node 1 is configured").client.clone();
 //! let tokens = fresh_tokens()?;
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-//! // The secret is that of clients; here they need none.
+//! // An empty client secret lets any client connect.
 //! let config = ServerConfig::new(Secret::default(), tokens.clone());
 //! let (server, lead) = ClusterServer::bind_node(address.as_str(), config, &address).await?;
 //! let handle = server.handle();
@@ -50,7 +49,7 @@
 //! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20));
 //! client.acquire("nightly-report", options).await?.release().await?;
 //!
-//! // The end in good order: another node leads first, where there is one.
+//! // Shut down gracefully. In a larger cluster, this transfers leadership first.
 //! drop(leave);
 //! driving.await??;
 //! handle.shut_down();
@@ -60,7 +59,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # The log by itself
+//! # Using the log directly
 //!
 //! ```
 //! use std::path::Path;
@@ -85,15 +84,15 @@
 //!     client = "{client}"
 //!     "#
 //! );
-//! let cluster = ClusterConfig::parse(&file, directory)?; // in earnest: `ClusterConfig::read("cluster.toml")`
-//! let first_token = Token::new(1).expect("not 0"); // in earnest: that of `TokenRange::fresh`
+//! let cluster = ClusterConfig::parse(&file, directory)?; // in production: `ClusterConfig::read("cluster.toml")`
+//! let first_token = Token::new(1).expect("not 0"); // in production: from `TokenRange::fresh`
 //! let storage = Storage::Directory(directory.join("n1"));
 //!
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
 //! let node = Node::start(NodeConfig::new(cluster, 1, storage, first_token)).await?;
 //! let mut role = node.role();
 //! let role = role.wait_for(|role| matches!(role, Role::Leading { .. })).await?.clone();
-//! let Role::Leading { leadership } = role else { unreachable!("that was waited for") };
+//! let Role::Leading { leadership } = role else { unreachable!("the role matched above") };
 //!
 //! let key = KeyRef::new(b"nightly-report")?;
 //! let mut entry = Vec::new();
@@ -107,16 +106,18 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is asked of the host
+//! # Requirements
 //!
-//! - **Unix**, as files are read and written at the same time.
-//! - **Disks that keep what they have synced.** A node that can't write stops, and the others go on ([`Role::Stopped`]).
-//! - **Clocks that run at about the same rate.** Nothing depends on what they show.
-//! - **A state directory for each node, and no other use of it.** A node that has lost it is another node, and joins
-//!   under a new id ([`Order::Add`]).
+//! - **Unix**, because files are read and written concurrently.
+//! - **Disks that honour fsync.** A node that cannot write stops ([`Role::Stopped`]), and the others
+//!   continue.
+//! - **Clocks that run at about the same rate.** They need not be synchronised.
+//! - **A dedicated state directory per node.** A node that loses it must join under a new id
+//!   ([`Order::Add`]).
+//! - **A peer round trip below a third of the [election timeout](ClusterConfig::election_timeout).**
 //!
-//! Clauses such as `CL-5` are those of the replicated server, clauses such as `FI-6` those of the protocol,
-//! `conformance/SPEC.md` in the project's repository.
+//! Identifiers such as `CL-5` refer to clauses of the cluster specification. Others, such as `FI-6`, refer to
+//! the protocol specification, `conformance/SPEC.md` in the repository.
 #![forbid(unsafe_code)]
 
 mod config;

@@ -1,4 +1,4 @@
-//! How nodes reach each other: TCP, or whatever a test or a simulation has in its place.
+//! The transport between nodes: TCP, or a substitute in tests and simulations.
 
 use std::fmt;
 use std::io;
@@ -11,27 +11,27 @@ use tokio::net::{TcpListener, TcpStream};
 /// A connection between two nodes.
 pub type Stream = Box<dyn Io>;
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// How nodes reach each other.
+/// Opens and accepts peer connections.
 pub trait Network: Send + Sync + 'static {
     /// Opens a connection to the node at an address.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
-    /// Begins to take connections at an address.
+    /// Starts listening on an address.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 }
 
-/// Takes the connections of other nodes.
+/// Accepts connections from peers.
 pub trait Listener: Send {
-    /// The next connection, and where it comes from.
+    /// Returns the next connection and its remote address.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Stream, String)>>;
 }
 
-/// TCP.
+/// The default transport: TCP with `TCP_NODELAY` and keepalive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
 

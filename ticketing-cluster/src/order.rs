@@ -2,102 +2,104 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::Member;
+use crate::record::{BASE_LEVEL, Member};
 
-/// A change of the cluster that an operator wants. Whoever leads carries it out.
+/// A membership change or leadership transfer, executed by the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// A node that was started for this cluster and belongs to none yet gets everything, and has no vote.
+    /// Adds a learner, which receives the log but does not vote. The node must be running, configured for
+    /// this cluster, and not yet a member of any.
     Add {
-        /// Its id.
+        /// The node's id.
         id: u64,
-        /// Where other nodes reach it.
+        /// The node's peer address.
         peer: String,
     },
-    /// A node that was added and has caught up gets a vote.
+    /// Promotes a learner that has caught up to a voter.
     Promote {
-        /// Its id.
+        /// The node's id.
         id: u64,
     },
-    /// A node leaves the cluster for good.
+    /// Removes a node permanently.
     Remove {
-        /// Its id.
+        /// The node's id.
         id: u64,
     },
-    /// One node gets the vote of another one, which leaves the cluster for good.
+    /// Promotes a learner and permanently removes a voter in one change.
     Replace {
-        /// Who leaves.
+        /// The voter to remove.
         old: u64,
-        /// Who was added and has caught up.
+        /// The learner to promote. It must have caught up.
         new: u64,
     },
-    /// Another node leads.
+    /// Transfers leadership.
     Transfer {
-        /// Which; `None`: whichever lacks least.
+        /// The new leader, or `None` for the voter with the least lag.
         to: Option<u64>,
     },
 }
 
-/// Why the members are as they were.
+/// The error returned when an [`Order`] fails.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MembersError {
-    /// Only the leader changes them.
-    #[error("this node does not lead{}", .leader.as_ref().map(|leader| format!("; clients reach the leader at {leader}")).unwrap_or_default())]
+    /// This node is not the leader.
+    #[error("this node is not the leader{}", .leader.as_ref().map(|leader| format!("; the leader's client address is {leader}")).unwrap_or_default())]
     NotLeading {
-        /// Where clients reach the leader.
+        /// The leader's client address, if known.
         leader: Option<String>,
     },
-    /// It can't be done. That is certain.
+    /// The order was rejected and had no effect.
     #[error("{0}")]
     Refused(String),
-    /// It may have been done, wholly or in part: look at the status, and ask again.
-    #[error("it is not known whether that was done: {0}")]
+    /// The order may have been applied in whole or in part. Check the status before retrying.
+    #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
 
-/// What a node says of itself.
+/// The status that a node reports to its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// The version of its program.
+    /// The node's software version.
     pub version: String,
-    /// Whether it knows a leader, and something that one appended was committed in the last seconds (`CL-13`).
+    /// Whether the node knows a leader and has applied an entry of that leader's term in the last 5 seconds
+    /// (`CL-13`).
     pub is_ready: bool,
-    /// The term of the consensus, as far as it knows; 0 in a node that belongs to no cluster yet.
+    /// The node's Raft term, or 0 if it has not joined a cluster.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The leader's id, if known.
     pub leader: Option<u64>,
-    /// The last entry that it has applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// How many bytes its log has.
+    /// The size of the Raft log in bytes.
     pub log_len: u64,
     /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
     /// names the cause and the relevant setting.
-    #[serde(skip)]
+    #[serde(default)]
     pub warnings: Vec<String>,
     /// The feature level that the node has applied. The level determines which formats the cluster may use, and rises
     /// once all members support a higher one.
-    #[serde(skip)]
+    #[serde(default = "base_level")]
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.
-    #[serde(skip)]
+    #[serde(default = "base_level")]
     pub max_feature_level: u32,
 }
 
-/// The cluster as one node and all that it reaches see it.
+/// The status of all members, collected by one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Survey {
     /// The cluster's name.
     pub cluster: String,
-    /// The node that has asked the others: the one that leads, if it can be reached.
+    /// The node that collected the reports. This is the leader if it was reachable.
     pub by: u64,
-    /// Whether that one leads.
+    /// Whether the collecting node is the leader.
     pub is_led: bool,
-    /// The term of the consensus.
+    /// The Raft term.
     pub term: u64,
-    /// The members in the order of their ids.
+    /// The members, ordered by id.
     pub members: Vec<Surveyed>,
 }
 
@@ -105,16 +107,20 @@ pub struct Survey {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Surveyed {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its addresses.
+    /// The node's addresses.
     pub member: Member,
-    /// Whether it votes; else it learns.
+    /// Whether the node is a voter rather than a learner.
     pub is_voter: bool,
-    /// How many entries it lacks. Only a leader knows.
+    /// The replication lag in entries. Only the leader reports it.
     pub lag: Option<u64>,
-    /// How many milliseconds ago it last answered the leader. Only a leader knows.
+    /// Milliseconds since the node last responded to the leader. Only the leader reports it.
     pub silent_millis: Option<u64>,
-    /// What it says of itself, or why it does not.
+    /// The node's own report, or the error from requesting it.
     pub report: Result<Report, String>,
+}
+
+fn base_level() -> u32 {
+    BASE_LEVEL.into()
 }

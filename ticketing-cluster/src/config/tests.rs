@@ -63,33 +63,33 @@ fn what_is_wrong_is_said_with_its_value() {
     let head = "cluster = 'shop'\nsecret-file = 'peers.secret'";
     let node = |peer: &str| format!("\n[[node]]\nid = 1\npeer = '{peer}'\nclient = 'b:1'");
     let cases = [
-        (parse(head, ""), "there is no [[node]]"),
-        (parse("cluster = 'a b'", NODES), "cluster = \"a b\": a name is 1 to 64 letters"),
-        (parse("cluster = ''", NODES), "cluster = \"\": a name is 1 to 64 letters"),
-        (parse("cluster = 'shop'", NODES), "name a secret-file, or use [tls]"),
+        (parse(head, ""), "no nodes are configured"),
+        (parse("cluster = 'a b'", NODES), "cluster = \"a b\": the name must be 1 to 64 letters"),
+        (parse("cluster = ''", NODES), "cluster = \"\": the name must be 1 to 64 letters"),
+        (parse("cluster = 'shop'", NODES), "set secret-file or [tls]"),
         (
             parse("cluster = 'shop'\nsecret-file = 'short'", NODES),
-            "in DIRECTORY/short has 13 bytes; it needs 16",
+            "in DIRECTORY/short has 13 bytes; at least 16",
         ),
-        (parse("cluster = 'shop'\nsecret-file = 'none'", NODES), "can't read DIRECTORY/none: "),
+        (parse("cluster = 'shop'\nsecret-file = 'none'", NODES), "failed to read DIRECTORY/none: "),
         (parse("cluster = 'shop'\nsecrets = 1", NODES), "line 2: unknown field `secrets`"),
         (
             parse(&[head, "\nelection-timeout = 90"].concat(), NODES),
-            "election-timeout = 90: it is 0.5 to 60 seconds",
+            "election-timeout = 90: must be 0.5 to 60 seconds",
         ),
-        (parse(head, &node("127.0.0.1")), "peer = \"127.0.0.1\": an address is host:port"),
-        (parse(head, &node("a:65536")), "peer = \"a:65536\": an address is host:port"),
-        (parse(head, &node("0.0.0.0:1")), "peer = \"0.0.0.0:1\": nobody reaches a node there"),
-        (parse(head, &node("[::]:1")), "peer = \"[::]:1\": nobody reaches a node there"),
-        (parse(head, &node("b:1")), "client = \"b:1\": it is there twice"),
-        (parse(head, &[NODES, &node("c:1")].concat()), "id = 1: ids are distinct, and not 0"),
+        (parse(head, &node("127.0.0.1")), "peer = \"127.0.0.1\": expected host:port"),
+        (parse(head, &node("a:65536")), "peer = \"a:65536\": expected host:port"),
+        (parse(head, &node("0.0.0.0:1")), "peer = \"0.0.0.0:1\": a wildcard address"),
+        (parse(head, &node("[::]:1")), "peer = \"[::]:1\": a wildcard address"),
+        (parse(head, &node("b:1")), "client = \"b:1\": duplicate address"),
+        (parse(head, &[NODES, &node("c:1")].concat()), "id = 1: node ids must be unique"),
         (
             parse(head, &node("10.0.0.1:1")),
-            "peer = \"10.0.0.1:1\": with a secret alone, peers speak unencrypted",
+            "peer = \"10.0.0.1:1\": peer traffic would leave this host unencrypted",
         ),
         (
             parse(&[head, "\ntls = { cert = 'a', key = 'b', ca = 'c' }"].concat(), NODES),
-            "there are both a secret-file and [tls]",
+            "secret-file and [tls] are both set",
         ),
         (
             parse("cluster = 'shop'\ntls = { cert = 'short', key = 'short', ca = 'short' }", NODES),

@@ -38,7 +38,7 @@ pub(super) async fn found(
         let missing = match gather(&outside, &candidate, is_founder).await {
             Ok(members) => match raft.initialize(members).await {
                 Ok(()) => {
-                    tracing::info!(cluster = %outside.acquaintance.cluster, "the cluster is founded");
+                    tracing::info!(cluster = %outside.acquaintance.cluster, "bootstrapped the cluster");
                     return None;
                 }
                 Err(error) => error.to_string(),
@@ -53,13 +53,13 @@ pub(super) async fn found(
             Err(Missing::Invitation) => {
                 let peer = &candidate.member.peer_address;
                 format!(
-                    "the cluster is there already; to add this node: ticketing cluster add {me} {peer}; to put it in the place \
-                     of a lost one: ticketing cluster replace LOST-ID {me}"
+                    "the cluster already exists; to add this node: ticketing cluster add {me} {peer}; to \
+                     replace a failed node: ticketing cluster replace LOST-ID {me}"
                 )
             }
         };
         if missing != told {
-            tracing::info!(waiting_for = %missing, "this node belongs to no cluster yet");
+            tracing::info!(waiting_for = %missing, "this node has not joined a cluster yet");
             told = missing;
         }
         sleep(PAUSE).await;
@@ -81,9 +81,9 @@ enum Missing {
 pub(super) fn without_state(outside: &Outside) -> String {
     let (me, cluster) = (outside.acquaintance.me.id, &outside.acquaintance.cluster);
     format!(
-        "node {me} of cluster {cluster:?} has not the state with which others know it. Is that another directory than \
-         before? If it is lost, nobody may take this node for what it was: give it a new id in the cluster \
-         file, start it with that and an empty state directory, and run `ticketing cluster replace {me} NEW-ID`"
+        "node {me} of cluster {cluster:?} does not have the state with which it joined; check the state \
+         directory. If the state is lost, give the node a new id in the cluster file, start it with that \
+         id and an empty state directory, and run `ticketing cluster replace {me} NEW-ID`"
     )
 }
 
@@ -108,10 +108,10 @@ async fn gather(
                 members.insert(*id, member);
                 continue;
             }
-            Ok((found, Answer::Willing(_))) => format!("node {} is there", found.id),
+            Ok((found, Answer::Willing(_))) => format!("found node {} at that address instead", found.id),
             Ok((_, Answer::Member)) => return Err(Missing::Invitation),
             Ok((_, Answer::Refused(why))) => why,
-            Ok(_) => "it is confused".to_owned(),
+            Ok(_) => "unexpected response".to_owned(),
             Err(HandshakeError::WithoutState(_)) => return Err(Missing::State),
             Err(error) => error.to_string(),
         };
@@ -120,7 +120,7 @@ async fn gather(
     missing.map_err(Missing::Another)?;
     match founders.first() {
         Some((first, ..)) if !is_founder => {
-            Err(Missing::Another(format!("node {first}, which founds the cluster")))
+            Err(Missing::Another(format!("node {first} to bootstrap the cluster")))
         }
         _ => Ok(members),
     }

@@ -9,6 +9,7 @@ use ticketing_proto::id::Token;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, MissedTickBehavior, interval};
+use tokio_util::sync::DropGuard;
 
 use super::proposals::{Leadership, Proposals};
 use crate::engine::Types;
@@ -16,31 +17,31 @@ use crate::peer::{Acquaintance, Heard};
 use crate::record::{Change, Member};
 use crate::state::{Machine, View};
 
-/// What a node is in its cluster.
+/// A node's role in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Role {
-    /// It leads: what was committed before is applied, and nothing that others proposed will have an effect any more. It
-    /// stays so until it proposes something itself.
+    /// This node is the leader. All committed entries are applied, and proposals from earlier epochs can no
+    /// longer take effect, so only its own proposals change the holds.
     Leading {
-        /// In this leadership.
+        /// The current leader epoch.
         leadership: Leadership,
     },
-    /// Another node leads.
+    /// Another node is the leader.
     Following {
-        /// Where clients reach that one.
+        /// The leader's client address.
         leader: String,
     },
-    /// This node hears of no leader, or it has led and reaches no majority any more.
+    /// No leader is in contact with this node, or this node was the leader and has lost its quorum.
     NoLeader,
-    /// The node has stopped: it was told to, or it can't go on. It does not recover by itself.
+    /// The node was shut down or hit a fatal error. It does not recover by itself.
     Stopped {
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// The node has stopped, as the others know it as a member with a state that it does not have. No restart mends that.
+    /// The node stopped because it has lost the state with which it joined. Restarting does not help.
     WithoutState {
-        /// What is to be done.
+        /// The explanation and the recovery steps.
         why: String,
     },
 }
@@ -68,6 +69,8 @@ pub(super) struct Observer {
     /// Whether it has been said that this node may be no member any more.
     pub(super) is_removed: bool,
     pub(super) role: watch::Sender<Role>,
+    /// Signals that the role is final.
+    pub(super) _stopped: DropGuard,
 }
 
 impl Observer {
@@ -80,19 +83,21 @@ impl Observer {
         let mut hindrance = None;
         loop {
             tokio::select! {
+                biased;
+                Ok(why) = &mut self.hindrance, if !self.hindrance.is_terminated() => {
+                    hindrance = Some(why);
+                    break;
+                }
                 changed = server.changed() => if changed.is_err() { break },
                 () = self.proposals.given_up.notified() => {
-                    tracing::warn!("a proposal's outcome is unknown, or it was refused: this leadership is over");
+                    tracing::warn!("a proposal was rejected or timed out; ending the leader epoch");
                     self.tell(Role::NoLeader);
                 }
                 // The first word of a majority, or what comes with it.
                 _ = data.changed(), if is_elected => {}
                 _ = look.tick() => {}
-                Ok(why) = &mut self.hindrance, if !self.hindrance.is_terminated() => {
-                    hindrance = Some(why);
-                    break;
-                }
             }
+            self.acquaintance.require_level(state.level());
             is_elected = self.look().await;
             let term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
             if state.wants_snapshot() {
@@ -108,7 +113,7 @@ impl Observer {
         self.proposals.end();
         self.tell(match (hindrance, &self.raft.metrics().borrow_watched().running_state) {
             (Some(why), _) => Role::WithoutState { why },
-            (None, Ok(())) => Role::Stopped { why: "it was stopped".to_owned() },
+            (None, Ok(())) => Role::Stopped { why: "the node was shut down".to_owned() },
             (None, Err(error)) => Role::Stopped { why: error.to_string() },
         });
     }
@@ -131,21 +136,22 @@ impl Observer {
                 first_token: brought.max().unwrap_or_default(),
                 least_token: self.least_token.map_or(0, Token::value),
             };
-            if !is_leading && let Some(leadership) = self.proposals.lead(term, change).await {
+            if !is_leading && let Some(leadership) = self.begin_epoch(term, change).await {
                 self.tell(Role::Leading { leadership });
             }
             return false;
         }
         self.proposals.end();
-        let is_heard = self.heard.within(self.election_timeout);
-        let leader = server.current_leader.filter(|&leader| leader != server.id && is_heard);
+        let heard = self.heard.within(self.election_timeout);
+        let leader = server.current_leader.filter(|&leader| leader != server.id && heard == Some(leader));
         let removed = members.get_node(&server.id);
         let removed = removed.filter(|_| leader.is_none() && is_removed(members, server.id));
         if let Some(Member { peer_address, .. }) = removed.filter(|_| !self.is_removed) {
             tracing::warn!(
-                "this node hears nothing of its cluster, which was about to remove it: see `ticketing cluster status` at another node. \
-                 If this one is not among the nodes there, stop it; to have it back, start it with a new id and an empty state \
-                 directory, and run `ticketing cluster add NEW-ID {peer_address}`"
+                "this node lost contact with the cluster while being removed; run `ticketing cluster \
+                 status` on another node. If this node is not listed, stop it. To rejoin, start it with a \
+                 new id and an empty state directory, then run `ticketing cluster add NEW-ID \
+                 {peer_address}`"
             );
         }
         self.is_removed = removed.is_some();
@@ -154,6 +160,19 @@ impl Observer {
             None => Role::NoLeader,
         });
         is_elected
+    }
+
+    /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the next leader promptly.
+    async fn begin_epoch(&self, term: u64, change: Change) -> Option<Leadership> {
+        let mut server = self.raft.server_metrics();
+        let deposed = async {
+            while server.borrow_watched().vote.leader_id.term == term && server.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = deposed => None,
+            leadership = self.proposals.lead(term, change) => leadership,
+        }
     }
 
     /// Whether a majority has lately answered this node as its leader.
@@ -173,8 +192,8 @@ impl Observer {
             let is_new = *told != role;
             if is_new {
                 match &role {
-                    Role::Leading { .. } => tracing::info!("this node leads"),
-                    Role::Following { leader } => tracing::info!(%leader, "another node leads"),
+                    Role::Leading { .. } => tracing::info!("this node is the leader"),
+                    Role::Following { leader } => tracing::info!(%leader, "following the leader"),
                     Role::NoLeader => tracing::info!("no leader is known"),
                     // Whoever drives the node says so, and why.
                     Role::Stopped { .. } | Role::WithoutState { .. } => {}

@@ -9,14 +9,15 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::steward::{LOOK, Steward};
+use super::steward::Steward;
 use super::{MemberStatus, Role};
 use crate::engine::Types;
 use crate::order::MembersError;
 use crate::peer::{Answer, Request};
 use crate::record::Member;
 
-/// How many entries a node may lack to get a vote, or to lead. Entries wait for voters.
+/// The maximum lag, in entries, at which a node can be promoted or receive leadership. A lagging voter can
+/// delay commits.
 pub const MAX_LAG: u64 = 1000;
 
 /// For how long a node is waited for that is to join.
@@ -33,25 +34,30 @@ impl Steward {
     pub(super) async fn add(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some() {
-            return Err(MembersError::Refused(format!("node {id} is a member already")));
+            return Err(MembersError::Refused(format!("node {id} is already a member")));
         }
         let refused =
             |why: &dyn std::fmt::Display| MembersError::Refused(format!("node {id} at {peer}: {why}"));
         let asked = self.outside.ask(peer, Request::Join, JOIN_TIMEOUT).await;
         let member = match asked.map_err(|error| refused(&error))? {
             (found, Answer::Willing(member)) if found.id == id => member,
-            (found, Answer::Willing(_)) => return Err(refused(&format_args!("node {} is there", found.id))),
+            (found, Answer::Willing(_)) => {
+                return Err(refused(&format_args!("found node {} at that address instead", found.id)));
+            }
             (_, Answer::Member) => {
                 return Err(refused(
-                    &"it belongs to a cluster already; if that has not come about, begin with an empty state directory",
+                    &"the node already belongs to a cluster; if that cluster never finished bootstrapping, \
+                     restart the node with an empty state directory",
                 ));
             }
             (_, Answer::Refused(why)) => return Err(refused(&why)),
-            _ => return Err(refused(&"it is confused")),
+            _ => return Err(refused(&"unexpected response")),
         };
         if member.peer_address != peer {
             let own = &member.peer_address;
-            return Err(refused(&format_args!("by its own cluster file other nodes reach it at {own}")));
+            return Err(refused(&format_args!(
+                "the node's cluster file gives its peer address as {own}; use that address"
+            )));
         }
         settled(self.raft.add_learner(id, member, false)).await
     }
@@ -60,7 +66,7 @@ impl Steward {
     pub(super) async fn promote(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some_and(|member| member.is_voter) {
-            return Err(MembersError::Refused(format!("node {id} has a vote already")));
+            return Err(MembersError::Refused(format!("node {id} is already a voter")));
         }
         self.check_voters(&self.voters().chain([id]).collect(), Some(id)).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await
@@ -84,12 +90,10 @@ impl Steward {
         self.check_leading()?;
         let refused = |why: String| Err(MembersError::Refused(why));
         if !self.voters().any(|id| id == old) {
-            return refused(format!("node {old} has no vote that node {new} could have"));
+            return refused(format!("node {old} is not a voter, so node {new} cannot replace it"));
         }
         if self.voters().any(|id| id == new) {
-            return refused(format!(
-                "node {new} has a vote already, and only a node without one can have that of node {old}"
-            ));
+            return refused(format!("node {new} is already a voter; only a learner can replace node {old}"));
         }
         let voters: BTreeSet<u64> = self.voters().filter(|&id| id != old).chain([new]).collect();
         self.check_voters(&voters, Some(new)).await?;
@@ -110,9 +114,9 @@ impl Steward {
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         let mut role = self.role.clone();
         let follows = role.wait_for(|role| matches!(role, Role::Following { leader: now } if *now == leader));
-        match timeout(self.limit, follows).await {
+        match timeout(self.transfer_timeout(), follows).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(MembersError::Unknown(format!("node {to} does not lead yet"))),
+            _ => Err(MembersError::Unknown(format!("node {to} has not become the leader yet"))),
         }
     }
 
@@ -127,7 +131,7 @@ impl Steward {
                 if self.is_half_changed()
                     && let Err(error) = self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
                 {
-                    tracing::debug!(%error, "a change of the voters is not complete yet");
+                    tracing::debug!(%error, "membership change is still incomplete");
                 }
                 drop(turn);
                 sleep(PAUSE).await;
@@ -164,7 +168,7 @@ impl Steward {
     /// Refuses a node that does not answer or lacks much: entries would wait for it if it votes, and clients if it leads.
     pub(super) async fn check_able(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
-        let until = Instant::now() + LOOK;
+        let until = Instant::now() + self.query_timeout();
         let address = self.member(id).ok_or_else(|| unknown(id))?.member.peer_address;
         let answer = self.ask_how_it_is(id, &address).await;
         answer.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
@@ -182,17 +186,19 @@ impl Steward {
         match self.member(id).ok_or_else(|| unknown(id))?.lag {
             Some(0..=MAX_LAG) => Ok(()),
             Some(lag) => Err(MembersError::Refused(format!(
-                "node {id} lacks {lag} entries, and {MAX_LAG} at most may be missing to vote or to lead: wait until it has \
-                 caught up"
+                "node {id} is {lag} entries behind, but a voter or leader may be at most {MAX_LAG} \
+                 behind; wait until it has caught up"
             ))),
-            None => Err(MembersError::Refused(format!("node {id} has not got anything yet"))),
+            None => Err(MembersError::Refused(format!(
+                "node {id} has not received any entries yet; wait until it has caught up"
+            ))),
         }
     }
 
     /// Refuses voters of whom not more than half could confirm entries now, and a new one that could not (`CL-16`).
     async fn check_voters(&self, voters: &BTreeSet<u64>, new: Option<u64>) -> Result<(), MembersError> {
         if voters.is_empty() {
-            let why = "it is the last voter, and without one there is no cluster";
+            let why = "cannot remove the last voter; add and promote another node first";
             return Err(MembersError::Refused(why.to_owned()));
         }
         let me = self.outside.acquaintance.me.id;
@@ -209,8 +215,8 @@ impl Steward {
         }
         let why: Vec<String> = unable.values().map(ToString::to_string).collect();
         Err(MembersError::Refused(format!(
-            "then {} would vote, of which more than half must answer and have caught up, or nobody gets a lock any more; {}",
-            if voters.len() == 1 { "1 node".to_owned() } else { format!("{} nodes", voters.len()) },
+            "the change would leave {} without a responsive, up-to-date quorum: {}",
+            if voters.len() == 1 { "1 voter".to_owned() } else { format!("{} voters", voters.len()) },
             why.join("; "),
         )))
     }
@@ -222,8 +228,7 @@ impl Steward {
         match settled(self.raft.change_membership(change, false)).await {
             // It was refused the second step of two.
             Err(MembersError::NotLeading { .. }) if last() != before => Err(MembersError::Unknown(
-                "this node has lost the lead meanwhile, and the next one that leads completes what was begun"
-                    .to_owned(),
+                "this node lost leadership during the change; the next leader will complete it".to_owned(),
             )),
             outcome => outcome,
         }
@@ -231,7 +236,7 @@ impl Steward {
 }
 
 fn unknown(id: u64) -> MembersError {
-    MembersError::Refused(format!("there is no such member: {id}"))
+    MembersError::Refused(format!("no such member: {id}; see `ticketing cluster status`"))
 }
 
 /// Waits for a change, but not for ever: without a majority it does not come.
@@ -239,7 +244,9 @@ async fn settled<T>(
     change: impl Future<Output = Result<T, RaftError<Types, ClientWriteError<Types>>>>,
 ) -> Result<(), MembersError> {
     let Ok(outcome) = timeout(CHANGE_TIMEOUT, change).await else {
-        return Err(MembersError::Unknown("it takes too long; perhaps too few members are there".to_owned()));
+        return Err(MembersError::Unknown(
+            "the change timed out; check that a majority of the voters is running".to_owned(),
+        ));
     };
     outcome.map(drop).map_err(|error| match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {

@@ -1,17 +1,21 @@
 //! One node of a cluster, from its start to its end.
 
+#[cfg(test)]
+mod conditions;
 mod founding;
 mod leadership;
 mod members;
+mod monitor;
 mod proposals;
 mod status;
 mod steward;
 #[cfg(test)]
 mod tests;
+mod timers;
+mod upgrade;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::{Config, Raft, SnapshotPolicy};
 use ticketing_host::server::Limiter;
@@ -20,6 +24,7 @@ use ticketing_proto::lock::Holds;
 use tokio::sync::{MutexGuard, Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use self::leadership::Observer;
 pub use self::leadership::Role;
@@ -30,17 +35,18 @@ pub use self::status::{MemberStatus, Status};
 pub use self::steward::NodeHandle;
 use self::steward::Steward;
 pub(crate) use self::steward::{Handover, Handovers};
+use self::timers::Timing;
 use crate::config::{ClusterConfigError, NodeConfig, Security};
 use crate::inject::Environment;
 use crate::log::Closed;
 use crate::order::MembersError;
-use crate::peer::{Acquaintance, Candidate, Desk, Heard, Identity, Outside, Remotes, Service};
+use crate::peer::{Acquaintance, Candidate, Confirmed, Desk, Heard, Identity, Outside, Remotes, Service};
 use crate::record::Member;
 use crate::runtime;
 use crate::state::Ages;
 use crate::store::{self, Opened};
 
-/// One running node of a cluster. It stops when it is [told to](Self::stop), or dropped.
+/// A running cluster node. It stops when [`stop`](Self::stop) is called or it is dropped.
 pub struct Node {
     steward: Arc<Steward>,
     /// Held by whoever drives the node.
@@ -50,50 +56,53 @@ pub struct Node {
     tasks: JoinSet<()>,
 }
 
-/// Why a node did not start.
+/// The error returned when a node fails to start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The cluster's file does not have the node.
-    #[error("node {id} is not among the nodes of cluster {cluster:?}")]
+    /// The node's id is not in the cluster file.
+    #[error(
+        "node {id} is not among the nodes of cluster {cluster:?}; add a [[node]] section for it or correct \
+     the id"
+    )]
     NoSuchNode {
         /// The id.
         id: u64,
         /// The cluster's name.
         cluster: String,
     },
-    /// The cluster's configuration can't be used.
+    /// The cluster configuration is invalid.
     #[error(transparent)]
     Config(#[from] ClusterConfigError),
-    /// What the node has stored can't be used. Nothing of it was deleted.
-    #[error("can't use the node's log or snapshot: {0}")]
+    /// The Raft log or snapshot could not be opened. Nothing was deleted.
+    #[error("failed to open the Raft log or snapshot: {0}")]
     Storage(io::Error),
-    /// Its address for peers can't be used.
-    #[error("can't listen for peers at {address}: {error}")]
+    /// The peer address could not be bound.
+    #[error("failed to listen for peers on {address}: {error}")]
     Listen {
         /// The address.
         address: String,
-        /// Why not.
+        /// The underlying error.
         error: io::Error,
     },
-    /// The consensus engine does not start.
-    #[error("the consensus engine does not start: {0}")]
+    /// Raft failed to start.
+    #[error("failed to start Raft: {0}")]
     Engine(String),
 }
 
 impl Node {
-    /// Starts a node. It goes on where it stopped, or waits for its cluster to be founded.
+    /// Starts a node. It resumes from its stored state, or waits to bootstrap or join a cluster.
     ///
     /// # Errors
-    /// [`StartError`]
+    /// Fails if the configuration is invalid, or the storage or peer address is unusable.
     pub async fn start(config: NodeConfig) -> Result<Self, StartError> {
         config.cluster.check()?;
         let opened = store::open(&config).await.map_err(StartError::Storage)?;
         Self::start_with(config, opened).await
     }
 
-    /// Whether a node could start with what it has stored, as far as that can be seen without changing anything, and while a
-    /// node may be running with it. It blocks.
+    /// Checks the stored state without modifying it. It is safe to call while the node is running. Performs
+    /// blocking I/O.
     ///
     /// # Errors
     /// [`StartError::Storage`]
@@ -122,12 +131,12 @@ impl Node {
         };
         let (name, election_timeout) = (config.cluster.name, config.cluster.election_timeout);
         let acquaintance = Arc::new(Acquaintance::new(name.clone(), Identity { id, instance }, secret));
-        let outside =
-            Arc::new(Outside { acquaintance: Arc::clone(&acquaintance), network: config.network, tls });
+        let outside = Outside::new(Arc::clone(&acquaintance), config.network, tls);
 
-        let engine = engine_config(name, election_timeout, &config.environment);
-        let lease = Duration::from_millis(engine.election_timeout_max);
+        let timing = Timing::new(election_timeout);
+        let engine = engine_config(name, timing, &config.environment);
         let state = machine.view();
+        acquaintance.require_level(state.level());
         let remotes = Remotes::new(Arc::clone(&outside));
         let raft = Raft::new(id, Arc::new(engine), remotes, log.clone(), machine);
         let raft = runtime::scope(&config.environment, raft).await;
@@ -150,7 +159,9 @@ impl Node {
             proposals: Arc::clone(&proposals),
             role: told,
             limit: config.proposal_timeout,
-            log,
+            log: log.clone(),
+            timing,
+            stopped: CancellationToken::new(),
             leaders_seen: Arc::clone(&leaders_seen),
             handovers: wanted,
             turn: tokio::sync::Mutex::new(()),
@@ -173,6 +184,8 @@ impl Node {
             raft: raft.clone(),
             candidate: Arc::clone(&candidate),
             heard: Arc::clone(&heard),
+            log: log.clone(),
+            confirmed: Confirmed::default(),
             desk: Arc::clone(&steward) as Arc<dyn Desk>,
             relapsed: Arc::clone(&relapsed),
             state: state.clone(),
@@ -182,11 +195,15 @@ impl Node {
         tasks.spawn(service.serve(listener));
         tasks.spawn({
             let steward = Arc::clone(&steward);
-            async move { steward.complete_changes().await }
+            async move {
+                tokio::join!(steward.complete_changes(), steward.monitor_peers(), steward.raise_level());
+            }
         });
+        tasks.spawn(timers::run(raft.clone(), log, timing, config.environment));
         let (hinder, hindrance) = oneshot::channel();
         tasks.spawn(async move {
             let why = tokio::select! {
+                biased;
                 Some(why) = founding::found(raft.clone(), Arc::clone(&outside), candidate) => why,
                 () = relapsed.notified() => founding::without_state(&outside),
             };
@@ -200,7 +217,8 @@ impl Node {
             leaders_seen,
             last_term: 0,
             hindrance,
-            lease,
+            lease: timing.lease(),
+            _stopped: steward.stopped.clone().drop_guard(),
             election_timeout,
             heard,
             is_removed: false,
@@ -210,30 +228,31 @@ impl Node {
         Ok(Self { steward, handovers: tokio::sync::Mutex::new(Handovers(handovers)), closed, tasks })
     }
 
-    /// What this node is in its cluster, and each change of that. Behind [`Role::Stopped`] and [`Role::WithoutState`] there is
-    /// no other, and the channel is closed.
+    /// Subscribes to this node's role. [`Role::Stopped`] and [`Role::WithoutState`] are final, and the
+    /// channel then closes.
     #[must_use]
     pub fn role(&self) -> watch::Receiver<Role> {
         self.steward.role.clone()
     }
 
-    /// For operators, and whoever shows the node to them.
+    /// Returns a handle for status queries and membership changes.
     #[must_use]
     pub fn handle(&self) -> NodeHandle {
         NodeHandle::new(&self.steward)
     }
 
-    /// What this node knows of the cluster.
+    /// Returns this node's view of the cluster.
     #[must_use]
     pub fn status(&self) -> Status {
         self.steward.status()
     }
 
-    /// Hands leadership over to another voter, and waits until this node follows. What is proposed meanwhile is refused,
-    /// so what is under way is best finished before, as [`drive`](crate::drive) does.
+    /// Transfers leadership to another voter and waits until this node follows it.
+    ///
+    /// Proposals are rejected during the transfer, so drain them first, as [`drive`](crate::drive) does.
     ///
     /// # Errors
-    /// [`MembersError`]
+    /// Fails if this node is not the leader, `to` is not a voter, or the transfer times out.
     pub async fn transfer(&self, to: u64) -> Result<(), MembersError> {
         self.steward.transfer(to).await
     }
@@ -243,13 +262,13 @@ impl Node {
         self.handovers.lock().await
     }
 
-    /// Proposes an entry in the leadership in which this node leads: [commands](ticketing_proto::lock::Command) in their
-    /// written form, one behind the other, [`MAX_ENTRY`] bytes at most.
+    /// Proposes an entry in the given leader epoch. The entry is a sequence of encoded
+    /// [commands](ticketing_proto::lock::Command) of at most [`MAX_ENTRY`] bytes.
     ///
-    /// Entries have their effects in the order of the calls, and none has one without those before it. So whoever leads
-    /// may carry out an entry before it is committed, and the next one upon it. When one is not
-    /// [committed](Proposal::Committed), none after it is, and the leadership is over: the [role](Self::role) says so, and
-    /// when this node leads again, it is with the [holds](Self::inspect) as they are then.
+    /// Entries take effect in call order, and only if all earlier ones do. The leader can therefore execute
+    /// an entry, and build on it, before it commits. If an entry is not [committed](Proposal::Committed), the
+    /// epoch ends and the [role](Self::role) changes. The next epoch must start from the replicated
+    /// [holds](Self::inspect).
     ///
     /// The entry is proposed whether or not the future is awaited.
     pub fn propose(
@@ -265,8 +284,7 @@ impl Node {
         self.steward.proposals.give_up(leadership);
     }
 
-    /// Looks at the holds as of all that this node has applied, and at how long it has known each of them. Nothing is
-    /// applied meanwhile.
+    /// Calls `look` with the applied holds and their ages. No entry is applied during the call.
     pub fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
         self.steward.state.inspect(look)
     }
@@ -279,12 +297,12 @@ impl Node {
         self.steward.state.study(look).await
     }
 
-    /// Stops the node, and waits until its log is closed: it can be started again then. What it has proposed may still
-    /// come to be.
+    /// Stops the node and waits for its log to close, after which it can be restarted. Pending proposals may
+    /// still commit.
     pub async fn stop(self) {
         let Self { steward, closed, mut tasks, .. } = self;
         if let Err(error) = steward.raft.shutdown().await {
-            tracing::warn!(%error, "the consensus engine did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         tasks.shutdown().await;
         drop(steward);
@@ -292,18 +310,20 @@ impl Node {
     }
 }
 
-/// The engine counts an election's timeout from the end of a leader's lease, which is as long as the longest timeout.
-fn engine_config(cluster_name: String, election_timeout: Duration, environment: &Environment) -> Config {
-    let timeout = u64::try_from(election_timeout.as_millis()).unwrap_or(u64::MAX).clamp(50, 600_000);
-    let longest = timeout * 6 / 10;
+fn engine_config(cluster_name: String, timing: Timing, environment: &Environment) -> Config {
+    let lease = u64::try_from(timing.lease().as_millis()).expect("the election timeout is bounded");
     Config {
         cluster_name,
-        heartbeat_interval: longest / 5,
-        election_timeout_min: timeout - longest,
-        election_timeout_max: longest,
+        // `timers` triggers heartbeats and elections, so these three are only the heartbeat timeout, the vote timeout and
+        // the leader lease. openraft requires them to increase.
+        heartbeat_interval: lease - 2,
+        election_timeout_min: lease - 1,
+        election_timeout_max: lease,
+        enable_heartbeat: false,
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // With five nodes, a leader that reaches one other one would keep that from electing a better one.
-        quorum_loss_probe_interval: Some(2 * longest),
+        quorum_loss_probe_interval: Some(2 * lease),
         // It would lead with what it had applied, and not know what it had committed.
         enable_leader_restore: Some(false),
         // The node asks for snapshots itself: by bytes, not by entries, whose lengths differ by thousands.

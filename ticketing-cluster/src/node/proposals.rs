@@ -4,10 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -15,24 +18,25 @@ use crate::engine::Types;
 use crate::record::Change;
 use crate::state::Machine;
 
-/// The greatest length of an entry in bytes: with what belongs to it, it fits into one message to a peer.
+/// The maximum size of an entry in bytes. An entry of this size fits into one peer message.
 pub const MAX_ENTRY: usize = 4 << 20;
 
-/// One time during which a node leads. A later one is greater, whichever node it is.
+/// A leader epoch: one uninterrupted period in which a node serves as leader. Later epochs compare greater,
+/// across all nodes. A Raft term may contain several.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Leadership(pub(super) u64);
 
-/// What has become of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Proposal {
-    /// It is in the log for good and applied, upon all that was proposed before it in that leadership.
+    /// The entry is committed and applied, as are all earlier entries of its epoch.
     Committed,
-    /// It has no effect and never will, on no node (`CL-10`).
+    /// The entry will never take effect on any node (`CL-10`).
     NotProposed {
-        /// Where clients reach the node that leads instead, if that is known.
+        /// The current leader's client address, if known.
         leader: Option<String>,
     },
-    /// It may have an effect, now or later, or none (`CL-10`).
+    /// The outcome is indeterminate: the entry may take effect now, later or never (`CL-10`).
     Unknown,
 }
 
@@ -40,7 +44,10 @@ pub enum Proposal {
 pub(super) struct Proposals {
     /// `None` unless this node leads.
     current: Mutex<Option<Current>>,
+    raft: Raft<Types, Machine>,
+    /// Writes that Raft could not take immediately, and their number.
     queue: mpsc::UnboundedSender<Submission>,
+    queued: Arc<AtomicU64>,
     limit: Duration,
     /// Told when a leadership has ended by a proposal that was not committed.
     pub(super) given_up: Notify,
@@ -72,19 +79,18 @@ struct Current {
     next: u64,
 }
 
-struct Submission {
-    change: Change,
-    term: u64,
-    outcome: ProgressResponder<Types, ClientWriteResult<Types>>,
-}
+type Submission = BoxFuture<'static, ()>;
 
 impl Proposals {
     pub(super) fn new(raft: Raft<Types, Machine>, limit: Duration) -> Arc<Self> {
         let (queue, submitted) = mpsc::unbounded_channel();
-        tokio::spawn(submit(raft, submitted));
+        let queued = Arc::default();
+        tokio::spawn(drain(submitted, Arc::clone(&queued)));
         Arc::new(Self {
             current: Mutex::new(None),
+            raft,
             queue,
+            queued,
             limit,
             given_up: Notify::new(),
             under_way: AtomicU64::new(0),
@@ -94,11 +100,15 @@ impl Proposals {
     /// Begins a leadership: a first entry that makes void whatever was proposed before. `None`: this node does not lead
     /// in that term, or no majority has answered in time.
     pub(super) async fn lead(&self, term: u64, lead: Change) -> Option<Leadership> {
-        let outcome = self.submit(lead, term);
-        let written = timeout(self.limit, outcome).await.ok()?.ok()?.ok()?;
-        let leadership = Leadership(written.log_id.index);
+        let leadership = Leadership(self.commit(term, lead).await?);
         *self.current() = Some(Current { leadership, term, next: 0 });
         Some(leadership)
+    }
+
+    /// Appends a change in `term`. Returns its index if it is applied in time.
+    pub(super) async fn commit(&self, term: u64, change: Change) -> Option<u64> {
+        let written = timeout(self.limit, self.submit(change, term)).await.ok()?.ok()?.ok()?;
+        Some(written.log_id.index)
     }
 
     /// How many proposals have no outcome yet.
@@ -162,8 +172,21 @@ impl Proposals {
 
     fn submit(&self, change: Change, term: u64) -> oneshot::Receiver<ClientWriteResult<Types>> {
         let (outcome, told) = ProgressResponder::complete_only();
-        // If the queue is closed, the outcome is dropped with what it would have taken.
-        drop(self.queue.send(Submission { change, term, outcome }));
+        let raft = self.raft.clone();
+        let mut write: Submission = Box::pin(async move {
+            // Raft appends the entry in that term or not at all.
+            if let Err(error) = raft.write(change).with_leader(term).responder(outcome).await {
+                tracing::debug!(%error, "Raft has stopped accepting proposals");
+            }
+        });
+        // Bypass the queue's task, unless that would overtake an earlier write or the caller is outside a runtime.
+        if self.queued.load(Ordering::Acquire) > 0
+            || (Handle::try_current().ok()).and_then(|_| (&mut write).now_or_never()).is_none()
+        {
+            self.queued.fetch_add(1, Ordering::AcqRel);
+            // If the queue is closed, dropping the write fails its outcome.
+            drop(self.queue.send(write));
+        }
         told
     }
 
@@ -173,11 +196,9 @@ impl Proposals {
 }
 
 /// Hands proposals to the engine, one after the other.
-async fn submit(raft: Raft<Types, Machine>, mut submitted: mpsc::UnboundedReceiver<Submission>) {
-    while let Some(Submission { change, term, outcome }) = submitted.recv().await {
-        // The engine appends it in that term or not at all.
-        if let Err(error) = raft.write(change).with_leader(term).responder(outcome).await {
-            tracing::debug!(%error, "the engine takes no proposals any more");
-        }
+async fn drain(mut submitted: mpsc::UnboundedReceiver<Submission>, queued: Arc<AtomicU64>) {
+    while let Some(write) = submitted.recv().await {
+        write.await;
+        queued.fetch_sub(1, Ordering::AcqRel);
     }
 }

@@ -10,7 +10,7 @@ use ticketing_proto::histogram::Histogram;
 
 use super::Role;
 use super::steward::Steward;
-use crate::record::Member;
+use crate::record::{MAX_LEVEL, Member};
 
 /// A node that has applied nothing of its leader for so long is not ready.
 const READY: Duration = Duration::from_secs(5);
@@ -19,36 +19,37 @@ const READY: Duration = Duration::from_secs(5);
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// The node that says so.
+    /// This node's id.
     pub id: u64,
-    /// Its role.
+    /// This node's role.
     pub role: Role,
-    /// Whether it knows a leader, and something that one appended was committed in the last seconds (`CL-13`): a leader
-    /// without proposals appends an empty entry now and then.
+    /// Whether the node knows a leader and has applied an entry of that leader's term in the last 5 seconds
+    /// (`CL-13`). An idle leader periodically appends an empty entry.
     pub is_ready: bool,
-    /// The term of the consensus.
+    /// The Raft term.
     pub term: u64,
-    /// The node that leads, as far as this one knows.
+    /// The leader's id, if known.
     pub leader: Option<u64>,
-    /// The last entry in this node's log.
+    /// The index of the last entry in this node's log.
     pub last_entry: u64,
-    /// The last entry that this node has applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The last token given in what it has applied, or the one before the first.
+    /// The last fencing token issued by the applied entries, or the first token minus one if none was issued.
     pub last_token: u64,
-    /// The last entry in its latest snapshot.
+    /// The index of the last entry in the latest snapshot.
     pub snapshot: Option<u64>,
-    /// The last entry that its log has dropped since a snapshot has it: who lacks more gets the snapshot.
+    /// The index of the last entry purged from the log. A follower that is further behind is sent the
+    /// snapshot.
     pub dropped: Option<u64>,
-    /// How many bytes its log has.
+    /// The size of the Raft log in bytes.
     pub log_len: u64,
-    /// How many proposals of this node are under way.
+    /// The number of this node's proposals in flight.
     pub proposals: u64,
-    /// How many leaders it has seen since its start, those included that had led before.
+    /// The number of terms with a leader that the node has seen since it started.
     pub leaders_seen: u64,
-    /// How long it took since its start until entries were durable in its log.
+    /// The latency from appending entries to their fsync, since the node started.
     pub writes: Histogram,
-    /// The members in the order of their ids.
+    /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
     /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
     /// names the cause and the relevant setting.
@@ -64,15 +65,15 @@ pub struct Status {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its addresses.
+    /// The member's addresses.
     pub member: Member,
-    /// Whether it votes; else it learns.
+    /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
-    /// How many entries it lacks. Only the leader knows.
+    /// The replication lag in entries. Only the leader reports it.
     pub lag: Option<u64>,
-    /// How long ago it has last answered. Only the leader knows.
+    /// The time since the member last responded. Only the leader reports it.
     pub silent_for: Option<Duration>,
 }
 
@@ -85,6 +86,12 @@ impl Status {
 }
 
 impl Steward {
+    fn warnings(&self) -> Vec<String> {
+        let links = self.outside.round_trips().into_iter();
+        let disk = self.timing.disk_warning(self.log.sync_latency(), self.outside.longest_round_trip());
+        links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk).collect()
+    }
+
     /// What this node knows of the cluster.
     pub(super) fn status(&self) -> Status {
         let metrics = self.raft.metrics().borrow_watched().clone();
@@ -127,9 +134,9 @@ impl Steward {
             leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             writes,
             members: members.collect(),
-            warnings: Vec::new(),
-            feature_level: 1,
-            max_feature_level: 1,
+            warnings: self.warnings(),
+            feature_level: self.state.level().into(),
+            max_feature_level: MAX_LEVEL.into(),
         }
     }
 }

@@ -9,19 +9,21 @@ use futures_util::future::{BoxFuture, join_all};
 use openraft::Raft;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::proposals::Proposals;
+use super::timers::Timing;
 use super::{MemberStatus, Role, Status};
 use crate::engine::Types;
 use crate::log::Log;
 use crate::order::{MembersError, Order, Report, Survey, Surveyed};
-use crate::peer::{Answer, Desk, HandshakeError, Outside, Request, late};
+use crate::peer::{Answer, CONNECT_ROUND_TRIPS, Desk, HandshakeError, Outside, Request, late};
 use crate::state::{Machine, View};
 
 /// For how long a node is waited for that is asked how it is.
-pub(super) const LOOK: Duration = Duration::from_secs(1);
-/// For how long a leader is waited for that is asked how all are.
-const SURVEY: Duration = Duration::from_secs(4);
+const LOOK: Duration = Duration::from_secs(1);
+/// For how long a leader is waited for that is asked how all are, in addition to its own queries.
+const SURVEY: Duration = Duration::from_secs(3);
 /// For how long a leader is waited for that carries something out.
 const ORDER: Duration = Duration::from_secs(12);
 /// For how long an order waits until there is a leader.
@@ -40,6 +42,9 @@ pub(super) struct Steward {
     pub(super) role: watch::Receiver<Role>,
     pub(super) limit: Duration,
     pub(super) log: Log,
+    pub(super) timing: Timing,
+    /// Cancelled once the role is final.
+    pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,
     /// For whoever drives the node.
     pub(super) handovers: mpsc::Sender<Handover>,
@@ -68,8 +73,8 @@ impl Handovers {
     }
 }
 
-/// Looks at a node's cluster and changes its members, from any thread and any tokio runtime. A clone is one more handle; it
-/// outlives the node.
+/// A cloneable handle for status queries and membership changes. It works from any thread or tokio runtime,
+/// and may outlive the node.
 #[derive(Clone)]
 pub struct NodeHandle {
     steward: Weak<Steward>,
@@ -81,53 +86,47 @@ impl NodeHandle {
         Self { steward: Arc::downgrade(steward), role: steward.role.clone() }
     }
 
-    /// What this node knows of the cluster. `None`: it has stopped.
+    /// Returns this node's view of the cluster, or `None` if the node has stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         self.steward.upgrade().map(|steward| steward.status())
     }
 
-    /// How all members are: as the leader sees them, if it can be reached, else this node. Takes some seconds at most.
+    /// Collects the status of all members through the leader, or directly if the leader is unreachable.
+    /// Queries to unresponsive nodes time out after a few seconds.
     ///
     /// # Errors
-    /// Why this node has stopped.
+    /// Returns the reason if this node has stopped.
     pub async fn survey(&self) -> Result<Survey, String> {
         self.unless_stopped(async |steward| steward.ask_leader_for_survey().await).await
     }
 
-    /// Has whoever leads carry something out (`CL-16`). What would leave less than a majority of voters that answer
-    /// and have caught up is refused. The lead is handed over by way of [`drive`](crate::drive), which must run.
+    /// Executes an order on the leader (`CL-16`).
+    ///
+    /// The order is rejected if it would leave no quorum of responsive, up-to-date voters. A leadership
+    /// transfer requires [`drive`](crate::drive) to be running.
     ///
     /// # Errors
-    /// [`MembersError`]
+    /// Fails if the order is rejected or its outcome is unknown.
     pub async fn order(&self, order: Order) -> Result<(), MembersError> {
         self.unless_stopped(async |steward| steward.pass_on(order).await).await.unwrap_or_else(|why| {
-            Err(MembersError::Unknown(format!("the node that was asked has stopped: {why}")))
+            Err(MembersError::Unknown(format!("the node handling the request has stopped: {why}")))
         })
     }
 
     /// Who works on something when the node stops does not keep it from that.
     async fn unless_stopped<T>(&self, work: impl AsyncFnOnce(&Steward) -> T) -> Result<T, String> {
-        let mut role = self.role.clone();
-        let stopped = async {
-            let has_stopped = |role: &Role| matches!(role, Role::Stopped { .. } | Role::WithoutState { .. });
-            match role.wait_for(has_stopped).await.as_deref() {
-                Ok(Role::Stopped { why } | Role::WithoutState { why }) => why.clone(),
-                _ => "it has ended".to_owned(),
+        if let Some(steward) = self.steward.upgrade() {
+            tokio::select! {
+                biased;
+                () = steward.stopped.cancelled() => {}
+                done = work(&steward) => return Ok(done),
             }
-        };
-        let steward = self.steward.upgrade();
-        let work = async {
-            match &steward {
-                Some(steward) => Ok(work(steward).await),
-                None => Err("it has ended".to_owned()),
-            }
-        };
-        tokio::select! {
-            biased;
-            why = stopped => Err(why),
-            done = work => done,
         }
+        Err(match &*self.role.borrow() {
+            Role::Stopped { why } | Role::WithoutState { why } => why.clone(),
+            _ => "the node was shut down".to_owned(),
+        })
     }
 }
 
@@ -211,6 +210,16 @@ impl Desk for Steward {
 }
 
 impl Steward {
+    /// Returns the time allowed for connecting to a peer and receiving its report.
+    pub(super) fn query_timeout(&self) -> Duration {
+        LOOK + (CONNECT_ROUND_TRIPS + 1) * self.outside.longest_round_trip()
+    }
+
+    /// Returns the time allowed for a leadership transfer, during which votes are synced four times in a row.
+    pub(super) fn transfer_timeout(&self) -> Duration {
+        self.limit.saturating_add(4 * self.log.sync_latency().min(self.timing.lease()))
+    }
+
     /// Where the node is that leads, if it is another one.
     async fn leader(&self) -> Option<(u64, String)> {
         let Status { id, leader, members, role, .. } = self.status();
@@ -225,7 +234,8 @@ impl Steward {
     /// As the nodes know it that the cluster's file has: for one that belongs to no cluster yet.
     async fn leader_of_others(&self) -> Option<(u64, String)> {
         for address in &self.peers {
-            if let Ok((_, Answer::Survey(survey))) = self.outside.ask(address, Request::Survey, SURVEY).await
+            if let Ok((_, Answer::Survey(survey))) =
+                self.outside.ask(address, Request::Survey, SURVEY + self.query_timeout()).await
                 && let Some(leader) =
                     survey.members.iter().find_map(|member| member.report.as_ref().ok()?.leader)
                 && let Some(leader) = survey.members.into_iter().find(|member| member.id == leader)
@@ -238,7 +248,8 @@ impl Steward {
 
     async fn ask_leader_for_survey(&self) -> Survey {
         if let Some((_, address)) = self.leader().await
-            && let Ok((_, Answer::Survey(survey))) = self.outside.ask(&address, Request::Survey, SURVEY).await
+            && let Ok((_, Answer::Survey(survey))) =
+                self.outside.ask(&address, Request::Survey, SURVEY + self.query_timeout()).await
         {
             return survey;
         }
@@ -246,11 +257,12 @@ impl Steward {
     }
 
     pub(super) async fn ask_how_it_is(&self, id: u64, address: &str) -> Result<Report, String> {
-        match timeout(LOOK, self.outside.ask(address, Request::Report, LOOK)).await {
+        let within = self.query_timeout();
+        match timeout(within, self.outside.ask(address, Request::Report, within)).await {
             Ok(Ok((found, Answer::Report(report)))) if found.id == id => Ok(report),
-            Ok(Ok((found, _))) => Err(format!("node {} is at {address}", found.id)),
+            Ok(Ok((found, _))) => Err(format!("found node {} at {address} instead", found.id)),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(late(address, LOOK).to_string()),
+            Err(_) => Err(late(address, within).to_string()),
         }
     }
 
@@ -264,14 +276,17 @@ impl Steward {
                 Some((id, address)) => {
                     match self.outside.ask(&address, Request::Order(order.clone()), ORDER).await {
                         Ok((_, Answer::Order(outcome))) => outcome,
-                        Ok(_) => Err(MembersError::Unknown(format!("node {id}, which leads, is confused"))),
-                        Err(HandshakeError::Unanswered(error)) => {
-                            Err(MembersError::Unknown(format!("node {id}, which leads: {error}")))
-                        }
+                        Ok(_) => Err(MembersError::Unknown(format!(
+                            "the leader (node {id}) sent an unexpected response"
+                        ))),
+                        Err(HandshakeError::Unanswered(error)) => Err(MembersError::Unknown(format!(
+                            "the leader (node {id}) did not respond: {error}"
+                        ))),
                         // Perhaps another one leads soon.
                         Err(error) => {
-                            out_of_reach =
-                                Some(format!("node {id}, which leads, can't be reached from here: {error}"));
+                            out_of_reach = Some(format!(
+                                "the leader (node {id}) is unreachable from this node: {error}"
+                            ));
                             Err(MembersError::NotLeading { leader: None })
                         }
                     }
@@ -281,8 +296,8 @@ impl Steward {
                 Err(MembersError::NotLeading { .. }) if Instant::now() < until => sleep(PAUSE).await,
                 Err(MembersError::NotLeading { .. }) => {
                     return Err(MembersError::Refused(out_of_reach.unwrap_or_else(|| {
-                        "this node hears of no leader, so it can have nothing changed: ask another one, or see that more than \
-                         half of the voters are there"
+                        "this node knows no leader; try another node, or check that a majority of the \
+                         voters is running"
                             .to_owned()
                     })));
                 }
@@ -303,12 +318,23 @@ impl Steward {
             Some(id) => status.members.into_iter().find(|member| member.id == id && member.is_voter),
             None => status.successor().cloned(),
         };
-        let refused = || MembersError::Refused("there is no such voter that could lead".to_owned());
+        let refused = || {
+            MembersError::Refused(
+                "no such voter to transfer leadership to; see `ticketing cluster status`".to_owned(),
+            )
+        };
         let to = to.ok_or_else(refused)?;
         self.check_able(to.id).await?;
         let (done, outcome) = oneshot::channel();
-        let nobody = || MembersError::Unknown("nobody drives this node".to_owned());
+        let nobody = || {
+            MembersError::Unknown(
+                "the leader did not complete the transfer; check `ticketing cluster status`".to_owned(),
+            )
+        };
         self.handovers.try_send(Handover { to, done }).map_err(|_| nobody())?;
-        timeout(self.limit.saturating_mul(2), outcome).await.map_err(|_| nobody())?.map_err(|_| nobody())?
+        timeout(self.limit.saturating_add(self.transfer_timeout()), outcome)
+            .await
+            .map_err(|_| nobody())?
+            .map_err(|_| nobody())?
     }
 }

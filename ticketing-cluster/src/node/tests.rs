@@ -125,10 +125,10 @@ async fn no_node_starts_with_a_secret_or_nodes_that_no_file_may_have() {
     };
     let mut open = config(1, Storage::Memory);
     open.cluster.security = Security::Secret(Secret::default());
-    assert_eq!(refusal(open).await, "the secret of the nodes has 0 bytes; it needs 16 at least");
+    assert_eq!(refusal(open).await, "the cluster secret has 0 bytes; at least 16 are required");
     let mut twice = config(1, Storage::Memory);
     twice.cluster.nodes.push(twice.cluster.nodes[0].clone());
-    assert_eq!(refusal(twice).await, "id = 1: ids are distinct, and not 0");
+    assert_eq!(refusal(twice).await, "id = 1: node ids must be unique and nonzero");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
         assert_eq!(proposal.await, Proposal::Committed);
     }
     let why = order(&leader, Order::Remove { id: 3 }).await.unwrap_err().to_string();
-    assert!(why.starts_with("then 2 nodes would vote") && why.contains("node 2 lacks 1"), "{why}");
+    assert!(why.starts_with("the change would leave 2 voters") && why.contains("node 2 is 1"), "{why}");
 }
 
 /// That nobody leads would have an operator look for a majority that is there.
@@ -187,7 +187,7 @@ async fn a_node_that_does_not_reach_its_leader_says_so_to_who_wants_a_change() {
     timeout(PATIENCE, follows).await.unwrap().unwrap();
     network.0.store(true, Ordering::Relaxed);
     let why = node.handle().order(Order::Transfer { to: None }).await.unwrap_err().to_string();
-    assert!(why.starts_with("node 1, which leads, can't be reached from here: "), "{why}");
+    assert!(why.starts_with("the leader (node 1) is unreachable from this node: "), "{why}");
 }
 
 /// Whoever took the first step is gone.
@@ -216,5 +216,5 @@ async fn start_rejects_an_unusable_directory_and_an_unknown_id() {
         Node::start(config(2, Storage::Directory(PathBuf::from("/dev/null/2")))).await.err().unwrap();
     assert!(matches!(missing, StartError::Storage(_)), "{missing}");
     let missing = Node::start(config(2, Storage::Memory)).await.err().unwrap();
-    assert_eq!(missing.to_string(), "node 2 is not among the nodes of cluster \"test\"");
+    assert!(missing.to_string().starts_with("node 2 is not among the nodes of cluster \"test\""));
 }

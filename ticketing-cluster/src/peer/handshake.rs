@@ -1,8 +1,8 @@
 //! How two nodes find out that they belong together, before anything else is said (`CL-17`).
 //!
 //! ```text
-//! dialler   "ticketing peer" VERSION, Hello: cluster, who I am, whom I expect, nonce
-//! acceptor  Welcome: who I am, nonce                      or Refused: why
+//! dialler   "ticketing peer" lowest protocol, Hello: cluster, who I am, whom I expect, nonce; Versions
+//! acceptor  Welcome: who I am, nonce; Versions            or Refused: why
 //! dialler   proof: HMAC-SHA256(secret, "dialler", both messages)
 //! acceptor  proof: HMAC-SHA256(secret, "acceptor", both messages)     or Refused: why
 //!           or WithoutState: the same with "without state", to a member with another state than it joined with
@@ -15,7 +15,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -23,14 +25,24 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use ticketing_proto::wire::auth::Secret;
+use tokio::time::timeout;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::message::{MAX_MESSAGE, VERSION, decode, encode};
+use super::message::{MAX_MESSAGE, decode, encode};
+use super::versions::{MAX_PROTOCOL, MIN_PROTOCOL, Versions};
 use crate::network::Stream;
+use crate::record::BASE_LEVEL;
 
 const MAGIC: &[u8; 14] = b"ticketing peer";
 /// The greatest length in bytes of a message of the handshake: a stranger can't have a node keep more.
 const MAX_GREETING: usize = 1024;
+/// The timeout for each round trip while connecting.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const NOT_A_PEER: &str =
+    "the remote end does not use the Ticketing peer protocol; check the peer address and TLS settings";
+pub(super) const WRONG_SECRET: &str =
+    "authentication failed: wrong cluster secret; use the same secret-file on all nodes";
 
 /// A connection that carries whole messages.
 pub(super) type Frames = Framed<Stream, LengthDelimitedCodec>;
@@ -52,6 +64,8 @@ pub(crate) struct Acquaintance {
     pub(crate) secret: Option<Secret>,
     /// The instances of the members.
     known: Mutex<BTreeMap<u64, u128>>,
+    /// The applied feature level.
+    level: AtomicU16,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,7 +103,7 @@ pub(crate) enum HandshakeError {
     #[error("{0}")]
     Unwanted(String),
     /// The other one does not want to.
-    #[error("it refuses this node: {0}")]
+    #[error("rejected by the peer: {0}")]
     Refused(String),
     /// The other one has proved who it is, and knows this node as a member with another state.
     #[error("{0}")]
@@ -111,14 +125,23 @@ impl From<io::Error> for HandshakeError {
 /// An error of a connection, as it is told: of an end inside TLS without a farewell, rustls says where one may read about it.
 pub(super) fn in_words(error: io::Error) -> io::Error {
     match error.kind() {
-        ErrorKind::UnexpectedEof => io::Error::new(ErrorKind::UnexpectedEof, "the connection has ended"),
+        ErrorKind::UnexpectedEof => io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"),
         _ => error,
     }
 }
 
 impl Acquaintance {
     pub(crate) const fn new(cluster: String, me: Identity, secret: Option<Secret>) -> Self {
-        Self { cluster, me, secret, known: Mutex::new(BTreeMap::new()) }
+        Self { cluster, me, secret, known: Mutex::new(BTreeMap::new()), level: AtomicU16::new(BASE_LEVEL) }
+    }
+
+    /// Refuses peers that do not support this feature level from now on.
+    pub(crate) fn require_level(&self, level: u16) {
+        self.level.fetch_max(level, Ordering::Relaxed);
+    }
+
+    fn versions(&self) -> Versions {
+        Versions::at_level(self.level.load(Ordering::Relaxed))
     }
 
     /// Remembers who the members are.
@@ -142,12 +165,12 @@ impl Acquaintance {
 
     fn lost(&self, id: u64) -> String {
         format!(
-            "node {id} has lost the state with which it joined cluster {:?}; replace it by one with a new id",
+            "node {id} has lost the state with which it joined cluster {:?}; replace it with a node that has a new id",
             self.cluster
         )
     }
 
-    fn proof(&self, who: &str, messages: &[&[u8]]) -> Hmac<Sha256> {
+    pub(super) fn proof(&self, who: &str, messages: &[&[u8]]) -> Hmac<Sha256> {
         let secret = self.secret.as_ref().map_or(&[][..], Secret::expose);
         let mut proof = Hmac::new_from_slice(secret).expect("any length will do");
         proof.update(who.as_bytes());
@@ -158,42 +181,45 @@ impl Acquaintance {
         proof
     }
 
-    /// Greets the node at the other end of a connection that this node has opened.
+    /// Greets the node at the other end of a connection that this node has opened. Also returns the protocol version.
     pub(super) async fn greet(
         &self,
         stream: Stream,
         expected: Option<Expected>,
-    ) -> Result<(Frames, Identity), HandshakeError> {
+    ) -> Result<(Frames, Identity, u16), HandshakeError> {
         let mut frames = frames(stream);
         let hello = Hello { cluster: self.cluster.clone(), from: self.me, to: expected, nonce: nonce() };
-        let hello: Bytes = [MAGIC, &VERSION.to_be_bytes()[..], &encode(&hello)].concat().into();
+        let hello: Bytes =
+            [MAGIC, &MIN_PROTOCOL.to_be_bytes()[..], &encode(&(hello, self.versions()))].concat().into();
         frames.send(hello.clone()).await?;
-        let answer = next(&mut frames).await?;
-        let peer = match decode(&answer) {
-            Ok(Reply::Welcome { from, .. }) => from,
-            Ok(Reply::Refused(why)) => return Err(HandshakeError::Refused(why)),
-            Ok(Reply::Proof(_) | Reply::WithoutState(_)) | Err(_) => {
-                return Err(unwanted("it does not answer as a node does"));
-            }
+        let answer = reply(&mut frames).await?;
+        let (peer, versions) = match postcard::take_from_bytes(&answer) {
+            Ok((Reply::Welcome { from, .. }, versions)) => (from, versions),
+            Ok((Reply::Refused(why), _)) => return Err(HandshakeError::Refused(why)),
+            _ => return Err(unwanted(NOT_A_PEER)),
         };
+        let protocol = self.versions().negotiate(self.me.id, peer.id, versions).map_err(unwanted)?;
         if let Some(Expected { id, .. }) = expected
             && peer.id != id
         {
-            return Err(unwanted(format_args!("node {id} was expected there, and node {} answers", peer.id)));
+            return Err(unwanted(format_args!(
+                "expected node {id} at this address, but found node {}",
+                peer.id
+            )));
         }
         let messages = [&hello[..], &answer[..]];
         let mine = self.proof("dialler", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
-        match decode(&next(&mut frames).await?) {
+        match decode(&reply(&mut frames).await?) {
             Ok(Reply::Proof(proof)) if self.proof("acceptor", &messages).verify_slice(&proof).is_ok() => {}
             Ok(Reply::WithoutState(proof))
                 if self.proof("without state", &messages).verify_slice(&proof).is_ok() =>
             {
                 let why = self.lost(self.me.id);
-                return Err(HandshakeError::WithoutState(format!("it refuses this node: {why}")));
+                return Err(HandshakeError::WithoutState(format!("rejected by the peer: {why}")));
             }
             Ok(Reply::Refused(why)) => return Err(HandshakeError::Refused(why)),
-            _ => return Err(unwanted("it does not know the cluster's secret")),
+            _ => return Err(unwanted(WRONG_SECRET)),
         }
         let is_expected =
             expected.and_then(|expected| expected.instance).is_none_or(|it| it == peer.instance);
@@ -201,23 +227,23 @@ impl Acquaintance {
             return Err(HandshakeError::Unwanted(self.lost(peer.id)));
         }
         frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok((frames, peer))
+        Ok((frames, peer, protocol))
     }
 
     /// Receives whoever has opened a connection to this node.
-    pub(super) async fn receive(&self, stream: Stream) -> Result<(Frames, Identity), HandshakeError> {
+    pub(super) async fn receive(&self, stream: Stream) -> Result<(Frames, Identity, u16), HandshakeError> {
         let mut frames = frames(stream);
         let hello = next(&mut frames).await?;
-        let (peer, expected) = match self.judge(&hello) {
+        let (peer, expected, protocol) = match self.judge(&hello) {
             Ok(judged) => judged,
             Err(why) => return refuse(frames, why).await,
         };
-        let welcome = encode(&Reply::Welcome { from: self.me, nonce: nonce() });
+        let welcome = encode(&(Reply::Welcome { from: self.me, nonce: nonce() }, self.versions()));
         frames.send(welcome.clone()).await?;
         let messages = [&hello[..], &welcome[..]];
         match decode(&next(&mut frames).await?) {
             Ok(Reply::Proof(proof)) if self.proof("dialler", &messages).verify_slice(&proof).is_ok() => {}
-            _ => return refuse(frames, "it does not know the cluster's secret".to_owned()).await,
+            _ => return refuse(frames, WRONG_SECRET.to_owned()).await,
         }
         if expected.is_some_and(|instance| instance != self.me.instance) {
             let why = self.lost(self.me.id);
@@ -227,8 +253,9 @@ impl Acquaintance {
                 // One of the two is left of an earlier cluster, and must not end a node of the later one.
                 _ if self.has_joined() => {
                     let why = format!(
-                        "nodes {} and {} belong to different clusters {:?}, as after one was begun anew: stop what is left of the \
-                         earlier one; with an empty state directory it can join the later one",
+                        "nodes {} and {} belong to different clusters {:?}, probably because the cluster \
+                         was recreated; stop the old cluster's nodes, which can rejoin with empty state \
+                         directories",
                         peer.id, self.me.id, self.cluster
                     );
                     refuse(frames, why).await
@@ -247,44 +274,48 @@ impl Acquaintance {
         let mine = self.proof("acceptor", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
         frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok((frames, peer))
+        Ok((frames, peer, protocol))
     }
 
-    /// Who says that, and which instance of this node it looks for; or why it is not wanted.
-    fn judge(&self, hello: &BytesMut) -> Result<(Identity, Option<u128>), String> {
-        let rest = hello.strip_prefix(MAGIC).ok_or("it does not speak as a node does")?;
-        let (version, rest) = rest.split_first_chunk().ok_or("it says no version")?;
+    /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the protocol version.
+    fn judge(&self, hello: &BytesMut) -> Result<(Identity, Option<u128>, u16), String> {
+        let rest = hello.strip_prefix(MAGIC).ok_or(NOT_A_PEER)?;
+        let (version, rest) = rest.split_first_chunk().ok_or(NOT_A_PEER)?;
         let version = u16::from_be_bytes(*version);
-        if version != VERSION {
+        if !(1..=MAX_PROTOCOL).contains(&version) {
             return Err(format!(
-                "it speaks version {version} of the peers' protocol, node {} version {VERSION}",
+                "peer protocol {version} is required, but node {0} supports {MIN_PROTOCOL} to {MAX_PROTOCOL}; upgrade node {0}",
                 self.me.id
             ));
         }
-        let Hello { cluster, from, to, .. } =
-            postcard::from_bytes(rest).map_err(|_| "it does not speak as a node does")?;
+        let (Hello { cluster, from, to, .. }, versions) =
+            postcard::take_from_bytes(rest).map_err(|_| NOT_A_PEER)?;
         if cluster != self.cluster {
             return Err(format!(
-                "it belongs to cluster {cluster:?}, node {} to cluster {:?}",
+                "the connecting node belongs to cluster {cluster:?}, but node {} belongs to {:?}",
                 self.me.id, self.cluster
             ));
         }
         if let Some(to) = to.filter(|to| to.id != self.me.id) {
-            return Err(format!("it looks for node {}, this is node {}", to.id, self.me.id));
+            return Err(format!("expected node {} at this address, but found node {}", to.id, self.me.id));
         }
         if from.id == self.me.id {
-            return Err(format!("there are two nodes {}", from.id));
+            return Err(format!("two nodes use id {}; give each a unique id", from.id));
         }
-        Ok((from, to.and_then(|to| to.instance)))
+        Ok((from, to.and_then(|to| to.instance), self.versions().negotiate(self.me.id, from.id, versions)?))
     }
 }
 
-fn frames(stream: Stream) -> Frames {
+pub(super) fn frames(stream: Stream) -> Frames {
     Framed::new(stream, LengthDelimitedCodec::builder().max_frame_length(MAX_GREETING).new_codec())
 }
 
 async fn next(frames: &mut Frames) -> io::Result<BytesMut> {
     frames.next().await.unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()))
+}
+
+async fn reply(frames: &mut Frames) -> io::Result<BytesMut> {
+    timeout(STEP_TIMEOUT, next(frames)).await?
 }
 
 async fn refuse<T>(mut frames: Frames, why: String) -> Result<T, HandshakeError> {

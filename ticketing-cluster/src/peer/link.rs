@@ -1,236 +1,257 @@
-//! This node's way to one other node: one connection, for all that is asked there.
+//! Control connections, which carry heartbeats, votes and probes.
+//!
+//! A node keeps one open to every member, so that an election does not wait for handshakes. Entries and snapshots use
+//! [separate connections](super::replication) and never queue in front of a heartbeat.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use futures_util::{SinkExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::handshake::{Acquaintance, Expected, Frames, HandshakeError, Identity, in_words};
-use super::message::{Answer, Numbered, Request, decode, encode};
+use super::confirmed::Confirmed;
+use super::connection::Connection;
+use super::handshake::{Acquaintance, Expected, HandshakeError, Identity, STEP_TIMEOUT};
+use super::message::{Answer, Numbered, Request};
 use super::tls::PeerTls;
 use crate::network::Network;
-use crate::record::Ballot;
+use crate::record::Member;
 
-/// Until a connection is there and both nodes know each other.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A peer that owes answers and says nothing for so long is gone, though its connection is not.
-const SILENCE: Duration = Duration::from_secs(5);
-/// Between two tries to connect: first, and at most.
+/// How long a peer that owes responses may be silent before the connection is replaced.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The first and the longest pause between connection attempts.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
-/// How many requests wait for a connection at most.
+/// The maximum number of requests waiting for a connection.
 const MAX_WAITING: usize = 64;
+/// The round trips needed to connect: one each for TCP and TLS, and two for the handshake.
+pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
-/// What a node needs to speak to others.
+/// What a node needs to connect to its peers.
 pub(crate) struct Outside {
     pub(crate) acquaintance: Arc<Acquaintance>,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) tls: Option<PeerTls>,
+    network: Arc<dyn Network>,
+    pub(super) tls: Option<PeerTls>,
+    /// By id, instance and address.
+    links: Mutex<BTreeMap<(u64, u128, String), Weak<Link>>>,
 }
 
-/// A way to one other node. The connection is opened when there is something to ask, and again when it broke. It is
-/// closed with the last clone.
-#[derive(Clone, Debug)]
+/// The control connection to one peer. It reconnects until it is dropped.
 pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
-    confirmed: Arc<Mutex<Option<(Ballot, u64)>>>,
+    pub(super) route: Arc<Route>,
+    /// What the peer has acknowledged to this node, on any connection.
+    pub(super) confirmed: Confirmed,
 }
 
-/// A link that does not keep the connection open.
-#[derive(Debug)]
-pub(crate) struct WeakLink(mpsc::WeakSender<Call>, Arc<Mutex<Option<(Ballot, u64)>>>);
+/// How to reach one peer.
+pub(super) struct Route {
+    outside: Arc<Outside>,
+    pub(super) address: String,
+    pub(super) peer: Expected,
+    /// The latest samples, or zero while disconnected.
+    round_trips: Mutex<[Duration; 3]>,
+}
 
-#[derive(Debug)]
 struct Call {
     request: Request,
     answer: oneshot::Sender<Result<Answer, String>>,
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of the lock panics")
+}
+
 impl Outside {
-    /// Opens a connection, and makes sure who is at its other end.
+    pub(crate) fn new(
+        acquaintance: Arc<Acquaintance>,
+        network: Arc<dyn Network>,
+        tls: Option<PeerTls>,
+    ) -> Arc<Self> {
+        Arc::new(Self { acquaintance, network, tls, links: Mutex::default() })
+    }
+
+    /// Returns the link to a member, opening one if necessary.
+    pub(crate) fn link(self: &Arc<Self>, id: u64, member: &Member) -> Arc<Link> {
+        let key = (id, member.instance, member.peer_address.clone());
+        let mut links = lock(&self.links);
+        if let Some(link) = links.get(&key).and_then(Weak::upgrade) {
+            return link;
+        }
+        let route = Arc::new(Route {
+            outside: Arc::clone(self),
+            address: member.peer_address.clone(),
+            peer: Expected { id, instance: Some(member.instance) },
+            round_trips: Mutex::default(),
+        });
+        let (calls, waiting) = mpsc::channel(MAX_WAITING);
+        tokio::spawn(Arc::clone(&route).keep_connected(waiting));
+        let link = Arc::new(Link { calls, route, confirmed: Confirmed::default() });
+        links.retain(|_, link| link.strong_count() > 0);
+        links.insert(key, Arc::downgrade(&link));
+        link
+    }
+
+    /// Returns the id and round-trip time of each peer.
+    pub(crate) fn round_trips(&self) -> Vec<(u64, Duration)> {
+        let links = lock(&self.links);
+        links.values().filter_map(Weak::upgrade).map(|link| (link.route.peer.id, link.round_trip())).collect()
+    }
+
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        self.round_trips().into_iter().map(|(_, time)| time).max().unwrap_or_default()
+    }
+
+    /// Opens a connection and authenticates the peer.
     async fn connect(
         &self,
         address: &str,
         expected: Option<Expected>,
-    ) -> Result<(Frames, Identity), HandshakeError> {
-        let connected = timeout(CONNECT_TIMEOUT, async {
-            let mut stream = self.network.connect(address).await?;
-            if let Some(tls) = &self.tls {
-                stream = tls.connect(address, stream).await?;
+        stall_timeout: Duration,
+    ) -> Result<(Connection, Identity), HandshakeError> {
+        let timed_out = |_| late(address, STEP_TIMEOUT);
+        let mut stream = timeout(STEP_TIMEOUT, self.network.connect(address)).await.map_err(timed_out)??;
+        if let Some(tls) = &self.tls {
+            stream = timeout(STEP_TIMEOUT, tls.connect(address, stream)).await.map_err(timed_out)??;
+        }
+        match self.acquaintance.greet(stream, expected).await {
+            Ok((frames, peer, protocol)) => Ok((Connection::new(frames, protocol, stall_timeout), peer)),
+            Err(HandshakeError::Broken(error)) if error.kind() == io::ErrorKind::TimedOut => {
+                Err(late(address, STEP_TIMEOUT).into())
             }
-            self.acquaintance.greet(stream, expected).await
-        });
-        connected.await.unwrap_or_else(|_| Err(late(address, CONNECT_TIMEOUT).into()))
+            Err(error) => Err(error),
+        }
     }
 
-    /// Asks the node at an address one thing, whoever it is. Once it is connected, the answer may take so long.
+    /// Sends one request on a new connection to whichever node is at `address`. `within` starts once connected.
     pub(crate) async fn ask(
         &self,
         address: &str,
         request: Request,
         within: Duration,
     ) -> Result<(Identity, Answer), HandshakeError> {
-        let (mut frames, peer) = self.connect(address, None).await?;
-        let exchange = async {
-            frames.send(encode(&Numbered { number: 0, body: request })).await?;
-            let answer = frames.next().await.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))?;
-            let Numbered { body, .. } = decode(&answer).map_err(io::Error::other)?;
-            Ok(body)
-        };
-        let answer = timeout(within, exchange).await.unwrap_or_else(|_| Err(late(address, within)));
-        Ok((peer, answer.map_err(|error| HandshakeError::Unanswered(in_words(error)))?))
+        let (mut connection, peer) = self.connect(address, None, 2 * within).await?;
+        connection.queue(request);
+        let answer =
+            timeout(within, connection.receive()).await.unwrap_or_else(|_| Err(late(address, within)));
+        Ok((peer, answer.map_err(HandshakeError::Unanswered)?.body))
     }
 }
 
-/// What is said of a node that has not answered in time.
+/// Returns the error for a node that did not respond in time.
 pub(crate) fn late(address: &str, within: Duration) -> io::Error {
     let why = format!("no answer from {address} within {} s", within.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
 impl Link {
-    /// A link to a node, which is not there yet.
-    pub(crate) fn new(outside: Arc<Outside>, address: String, peer: Expected) -> Self {
-        let (calls, waiting) = mpsc::channel(MAX_WAITING);
-        tokio::spawn(keep(outside, address, peer, waiting));
-        Self { calls, confirmed: Arc::default() }
-    }
-
-    pub(crate) fn downgrade(&self) -> WeakLink {
-        WeakLink(self.calls.downgrade(), Arc::clone(&self.confirmed))
-    }
-
-    /// The node has everything up to this entry, as it has said to this one as the leader with that ballot.
-    pub(crate) fn confirm(&self, ballot: Ballot, index: u64) {
-        let mut confirmed = self.confirmed.lock().expect("nothing panics that has it");
-        let earlier = confirmed.filter(|(by, _)| *by == ballot).map_or(0, |(_, earlier)| earlier);
-        *confirmed = Some((ballot, index.max(earlier)));
-    }
-
-    /// Whether it has said that it has this entry.
-    pub(crate) fn has_confirmed(&self, ballot: Ballot, index: u64) -> bool {
-        let confirmed = self.confirmed.lock().expect("nothing panics that has it");
-        confirmed.is_some_and(|(by, last)| by == ballot && index <= last)
-    }
-
-    /// Asks the node. Whether it has done what an error is told about, nobody knows.
+    /// Sends a request. After an error, the peer may or may not have processed it.
     pub(crate) async fn ask(&self, request: Request) -> Result<Answer, String> {
         let (answer, answered) = oneshot::channel();
-        let gone = |_| "the connection has ended".to_owned();
-        self.calls.send(Call { request, answer }).await.map_err(|_| "the link is closed".to_owned())?;
-        answered.await.map_err(gone)?
+        self.calls.send(Call { request, answer }).await.map_err(|_| "the link is closed")?;
+        answered.await.map_err(|_| "the connection was closed")?
+    }
+
+    /// Returns the shortest recent round trip, so that one scheduling delay does not count. Zero while disconnected.
+    pub(crate) fn round_trip(&self) -> Duration {
+        lock(&self.route.round_trips).iter().copied().min().unwrap_or_default()
     }
 }
 
-impl WeakLink {
-    pub(crate) fn upgrade(&self) -> Option<Link> {
-        self.0.upgrade().map(|calls| Link { calls, confirmed: Arc::clone(&self.1) })
+impl Route {
+    pub(super) async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
+        Ok(self.outside.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
     }
-}
 
-/// Connects whenever something is asked, or a good connection has ended, and serves the calls.
-async fn keep(outside: Arc<Outside>, address: String, peer: Expected, mut calls: mpsc::Receiver<Call>) {
-    let mut pause = PAUSES[0];
-    // What went wrong last, so that it is said once.
-    let mut told = String::new();
-    // A connection that was good has ended. There is to be another one at once, though nothing is asked: the peer takes a leader
-    // without a connection for one whose process has ended.
-    let mut is_missed = false;
-    loop {
-        let call = match is_missed {
-            true => None,
-            false => match calls.recv().await {
-                None => return,
-                call => call,
-            },
-        };
-        is_missed = false;
-        let why = match outside.connect(&address, Some(peer)).await {
-            Ok((frames, _)) => {
-                tracing::info!(peer = peer.id, %address, "connected to a peer");
-                (pause, told) = (PAUSES[0], String::new());
-                let since = Instant::now();
-                let why = in_words(converse(frames, call, &mut calls).await).to_string();
-                is_missed = since.elapsed() > PAUSES[1];
-                why
-            }
-            Err(error) => {
-                let why = error.to_string();
-                if let Some(call) = call {
-                    drop(call.answer.send(Err(why.clone())));
-                }
-                why
-            }
-        };
-        if calls.is_closed() {
-            return;
-        }
-        if why != told {
-            tracing::warn!(peer = peer.id, %address, error = %why, "no connection to a peer");
-            told.clone_from(&why);
-        }
-        if is_missed {
-            continue;
-        }
-        let until = Instant::now() + pause;
-        pause = (2 * pause).min(PAUSES[1]);
+    /// Reconnects even when idle, because followers conclude that a leader without a connection has exited.
+    async fn keep_connected(self: Arc<Self>, mut calls: mpsc::Receiver<Call>) {
+        let (peer, address) = (self.peer.id, &self.address);
+        let (mut pause, mut logged, mut urgent) = (PAUSES[0], String::new(), None);
         loop {
+            let start = Instant::now();
+            let why = match self.connect(STALL_TIMEOUT).await {
+                Ok(connection) => {
+                    tracing::info!(peer, %address, protocol = connection.protocol, "connected to a peer");
+                    logged.clear();
+                    let connected = Instant::now();
+                    *lock(&self.round_trips) = [start.elapsed() / CONNECT_ROUND_TRIPS; 3];
+                    let error = self.serve(connection, urgent.take(), &mut calls).await;
+                    *lock(&self.round_trips) = Default::default();
+                    // A peer that keeps closing new connections gets the same backoff as one that refuses them.
+                    if connected.elapsed() >= PAUSES[0] {
+                        pause = Duration::ZERO;
+                    }
+                    error.to_string()
+                }
+                Err(error) => error.to_string(),
+            };
+            if calls.is_closed() {
+                return;
+            }
+            if why != logged {
+                tracing::warn!(peer, %address, error = %why, "no connection to a peer");
+                logged.clone_from(&why);
+            }
+            if let Some(Call { answer, .. }) = urgent.take() {
+                drop(answer.send(Err(why.clone())));
+            }
+            let until = Instant::now() + pause;
+            pause = (2 * pause).clamp(PAUSES[0], PAUSES[1]);
+            while urgent.is_none() && Instant::now() < until {
+                match timeout_at(until, calls.recv()).await {
+                    // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the pause.
+                    Ok(Some(Call { request: Request::Append { .. } | Request::Report, answer })) => {
+                        drop(answer.send(Err(why.clone())));
+                    }
+                    Ok(Some(call)) => urgent = Some(call),
+                    Ok(None) => return,
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
+    /// Carries calls until the connection fails or the link is dropped.
+    async fn serve(
+        &self,
+        mut connection: Connection,
+        mut next: Option<Call>,
+        calls: &mut mpsc::Receiver<Call>,
+    ) -> io::Error {
+        let mut callers = BTreeMap::new();
+        loop {
+            if let Some(Call { request, answer }) = next.take().filter(|call| !call.answer.is_closed()) {
+                if request.protocol() > connection.protocol {
+                    drop(
+                        answer.send(Err(format!("the peer supports only protocol {}", connection.protocol))),
+                    );
+                } else if connection.has_capacity() {
+                    callers.insert(connection.queue(request), (Instant::now(), answer));
+                } else {
+                    drop(answer.send(Err("too many requests to the peer are unanswered".to_owned())));
+                }
+            }
             tokio::select! {
-                () = sleep_until(until) => break,
+                biased;
+                response = connection.receive() => match response {
+                    Ok(Numbered { number, body }) => {
+                        let Some((sent, caller)) = callers.remove(&number) else { continue };
+                        // A report waits for neither Raft nor the disk, so it measures the network.
+                        if matches!(body, Answer::Report(_)) {
+                            let mut samples = lock(&self.round_trips);
+                            samples.rotate_right(1);
+                            samples[0] = sent.elapsed();
+                        }
+                        drop(caller.send(Ok(body)));
+                    }
+                    Err(error) => return error,
+                },
                 call = calls.recv() => match call {
-                    Some(call) => drop(call.answer.send(Err(why.clone()))),
-                    None => return,
+                    Some(call) => next = Some(call),
+                    None => return io::ErrorKind::ConnectionAborted.into(),
                 },
             }
         }
     }
-}
-
-/// Carries calls and their answers until the connection ends, and says why it did.
-async fn converse(frames: Frames, first: Option<Call>, calls: &mut mpsc::Receiver<Call>) -> io::Error {
-    let (mut sink, mut stream) = frames.split();
-    let asked = Mutex::new(HashMap::new());
-    let write = async {
-        let mut next = first;
-        for number in 0.. {
-            let call = match next.take().or_else(|| calls.try_recv().ok()) {
-                Some(call) => call,
-                None => {
-                    sink.flush().await?;
-                    calls.recv().await.ok_or(io::ErrorKind::ConnectionAborted)?
-                }
-            };
-            let is_install = matches!(call.request, Request::Snapshot { is_last: true, .. });
-            asked.lock().expect("nothing panics that has it").insert(number, (is_install, call.answer));
-            sink.feed(encode(&Numbered { number, body: call.request })).await?;
-        }
-        Ok::<_, io::Error>(())
-    };
-    let read = async {
-        loop {
-            let answer = match timeout(SILENCE, stream.next()).await {
-                Ok(answer) => answer.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))?,
-                Err(silent) => {
-                    let asked = asked.lock().expect("nothing panics that has it");
-                    // It says nothing while it installs a snapshot. Who has sent that knows for how long to wait.
-                    let installs =
-                        asked.values().any(|(is_install, asker)| *is_install && !asker.is_closed());
-                    if installs || asked.is_empty() {
-                        continue;
-                    }
-                    return Err(silent.into());
-                }
-            };
-            let Numbered { number, body } = decode(&answer).map_err(io::Error::other)?;
-            let asker = asked.lock().expect("nothing panics that has it").remove(&number);
-            if let Some((_, asker)) = asker {
-                drop(asker.send(Ok(body)));
-            }
-        }
-    };
-    let ended: Result<(), io::Error> = tokio::select! { ended = write => ended, ended = read => ended };
-    ended.err().unwrap_or_else(|| io::ErrorKind::ConnectionAborted.into())
 }

@@ -1,20 +1,19 @@
-//! What nodes say to each other once they know each other. The handshake has made sure that both speak this version.
+//! The messages that peers exchange after the handshake.
+//!
+//! The encoding is positional, and includes the types that the messages contain. Never change or reorder a released
+//! variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`] does.
 
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::v1;
 use crate::order::{MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member, Place, Record};
-
-/// The version of all that peers say.
-pub(super) const VERSION: u16 = 1;
+use crate::state::AgeReport;
 
 /// The greatest length of a message in bytes. One entry fits into it, whatever its length, with what belongs to it.
 pub(super) const MAX_MESSAGE: usize = 8 << 20;
-
-/// How much of a snapshot is in one message, in bytes: what else there is to say does not wait for more.
-pub(super) const SNAPSHOT_PART: usize = 256 << 10;
 
 /// A request or an answer, with the number by which they belong together.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,6 +48,15 @@ pub(crate) enum Request {
     Order(Order),
     /// You lack what you had confirmed to the sender, who leads.
     Relapsed,
+    /// Requests lower bounds on the ages of holds. Since protocol 2.
+    Ages,
+}
+
+impl Request {
+    /// Returns the protocol version that introduced the request.
+    pub(super) const fn protocol(&self) -> u16 {
+        if matches!(self, Self::Ages) { 2 } else { 1 }
+    }
 }
 
 /// What it gets for an answer.
@@ -72,9 +80,15 @@ pub(crate) enum Answer {
     Member,
     /// What was asked can't be done.
     Refused(String),
+    ReportV1(v1::Report),
+    SurveyV1(v1::Survey),
+    Order(Result<(), MembersError>),
+    // Since protocol 2:
     Report(Report),
     Survey(Survey),
-    Order(Result<(), MembersError>),
+    Ages(AgeReport),
+    /// A request is still being received or processed. The message's number is ignored.
+    Busy,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,15 +1,21 @@
 //! How nodes speak to each other: who may, in which words, over which connections.
 
+mod confirmed;
+mod connection;
 mod handshake;
 mod link;
 mod message;
 mod remote;
+mod replication;
 mod service;
 mod succession;
 mod tls;
+mod v1;
+mod versions;
 
+pub(crate) use self::confirmed::Confirmed;
 pub(crate) use self::handshake::{Acquaintance, HandshakeError, Identity};
-pub(crate) use self::link::{Outside, late};
+pub(crate) use self::link::{CONNECT_ROUND_TRIPS, Link, Outside, late};
 pub(crate) use self::message::{Answer, Request};
 pub(crate) use self::remote::Remotes;
 pub(crate) use self::service::{Candidate, Desk, Heard, Service};

@@ -1,5 +1,6 @@
 //! What a node answers to others.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -8,46 +9,56 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{FutureExt as _, SinkExt, StreamExt as _};
 use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
 use ticketing_host::server::Limiter;
-use tokio::sync::{Mutex, Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::task::{coop::unconstrained, yield_now};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
+use super::confirmed::Confirmed;
 use super::handshake::{Frames, HandshakeError, Identity};
 use super::link::Outside;
 use super::message::{Answer, Appended, NotTransferred, Numbered, Request, decode, encode};
 use super::succession::{Callers, last_entry, succeed};
 use crate::engine::{EngineVote, Types, entry_of};
+use crate::log::Log;
 use crate::network::{Listener, Stream};
 use crate::order::{MembersError, Order, Report, Survey};
-use crate::record::{Ballot, Member};
+use crate::record::{Ballot, Member, Place};
 use crate::state::{Machine, View};
 
 /// For a handshake, TLS included.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many connections at once may be without a handshake: what strangers can have of a node.
-const MAX_STRANGERS: usize = 1024;
-/// How many requests of one connection are worked on at once.
-const MAX_REQUESTS: usize = 64;
+/// The maximum number of unauthenticated connections. Another one replaces the oldest.
+const MAX_STRANGERS: usize = 32;
+/// The maximum number of requests in progress on one connection.
+const MAX_REQUESTS: usize = 256;
+/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose disk hangs falls silent after
+/// this many, which is four election timeouts.
+const MAX_EARLY_ACKS: usize = 32;
+/// The interval of [`Answer::Busy`].
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// The system has no descriptor or memory left for another connection: it may have soon.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// When a leader was heard last.
+/// Which leader last contacted this node, and when.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(std::sync::Mutex<Option<Instant>>);
+pub(crate) struct Heard(std::sync::Mutex<Option<(u64, Instant)>>);
 
 impl Heard {
-    /// Whether that is no longer ago than this.
-    pub(crate) fn within(&self, span: Duration) -> bool {
-        self.0.lock().expect("nothing panics that has it").is_some_and(|at| at.elapsed() <= span)
+    /// Returns that leader, unless the contact is older than `span`.
+    pub(crate) fn within(&self, span: Duration) -> Option<u64> {
+        let (leader, at) = (*self.0.lock().expect("nothing panics that has it"))?;
+        (at.elapsed() <= span).then_some(leader)
     }
 
-    fn now(&self) {
-        *self.0.lock().expect("nothing panics that has it") = Some(Instant::now());
+    fn now(&self, leader: u64) {
+        *self.0.lock().expect("nothing panics that has it") = Some((leader, Instant::now()));
     }
 }
 
@@ -56,8 +67,11 @@ pub(crate) struct Service {
     pub(crate) outside: Arc<Outside>,
     pub(crate) raft: Raft<Types, Machine>,
     pub(crate) state: View,
+    pub(crate) log: Log,
     pub(crate) candidate: Arc<Candidate>,
     pub(crate) heard: Arc<Heard>,
+    /// What this node has acknowledged since it started.
+    pub(crate) confirmed: Confirmed,
     pub(crate) desk: Arc<dyn Desk>,
     /// Told when this node turns out to lack what it had confirmed.
     pub(crate) relapsed: Arc<Notify>,
@@ -95,18 +109,20 @@ impl Candidate {
     pub(crate) fn check_founding(&self) -> Result<(), String> {
         if self.member.first_token == 0 {
             return Err(
-                "it does not know where tokens begin, as its clock is wrong; set that, and start it again"
+                "the node cannot choose a first fencing token because its clock is wrong; set the clock \
+                 and restart it"
                     .to_owned(),
             );
         }
         let left = self.earlier_leases.map(|leases| leases.saturating_sub(self.started.elapsed()));
         match left {
             Some(left) if !left.is_zero() => Err(format!(
-                "locks of the server whose state directory it takes over may be in use for {} s more",
+                "leases granted by the previous standalone server may remain valid for another {} s",
                 10 * (left.as_secs() / 10 + 1)
             )),
             _ if self.started.elapsed() < self.founding_delay => {
-                Err("it has just started, and a cluster that is there already may look for it".to_owned())
+                Err("the node has just started and is waiting in case an existing cluster contacts it"
+                    .to_owned())
             }
             _ => Ok(()),
         }
@@ -115,8 +131,8 @@ impl Candidate {
     fn check_joining(&self) -> Result<(), String> {
         match self.earlier_leases {
             Some(_) => {
-                Err("its state directory is that of a server alone, whose tokens only a new cluster can \
-                            take over"
+                Err("the state directory belongs to a standalone server, which only a new cluster can take \
+                 over; use an empty directory"
                     .to_owned())
             }
             None => Ok(()),
@@ -129,27 +145,37 @@ impl Service {
     pub(crate) async fn serve(self, mut listener: Box<dyn Listener>) {
         let service = Arc::new(self);
         let callers = Arc::new(Callers::default());
-        let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
+        let mut strangers = VecDeque::<oneshot::Sender<()>>::new();
         let mut connections = tokio::task::JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            let place = Arc::clone(&strangers).acquire_owned().await.expect("nobody closes it");
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "can't accept a peer's connection");
+                    tracing::warn!(%error, "failed to accept a peer connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             };
+            strangers.retain(|stranger| !stranger.is_closed());
+            if strangers.len() == MAX_STRANGERS {
+                strangers.pop_front();
+                // Let its task close the descriptor.
+                yield_now().await;
+            }
+            let (slot, evicted) = oneshot::channel();
+            strangers.push_back(slot);
             let (service, callers) = (Arc::clone(&service), Arc::clone(&callers));
             connections.spawn(async move {
-                let greeted = timeout(HANDSHAKE_TIMEOUT, service.greet(stream)).await;
-                drop(place);
+                let greeted = tokio::select! {
+                    biased;
+                    greeted = timeout(HANDSHAKE_TIMEOUT, service.greet(stream)) => greeted,
+                    _ = evicted => return service.tell_refused(&from, &"too many unauthenticated connections"),
+                };
                 match greeted {
-                    Ok(Ok((frames, peer))) => {
+                    Ok(Ok((frames, peer, protocol))) => {
                         callers.come(peer.id);
-                        drop(service.answer(frames, &callers).await);
+                        drop(service.answer(frames, protocol, &callers).await);
                         callers.go(peer.id);
                         succeed(&service.raft, &service.outside, &callers, peer.id).await;
                     }
@@ -157,7 +183,7 @@ impl Service {
                     Ok(Err(HandshakeError::Broken(error)))
                         if error.kind() == io::ErrorKind::UnexpectedEof => {}
                     Ok(Err(error)) => service.tell_refused(&from, &error),
-                    Err(_) => service.tell_refused(&from, &"it did not say who it is"),
+                    Err(_) => service.tell_refused(&from, &"handshake timed out"),
                 }
             });
         }
@@ -165,41 +191,85 @@ impl Service {
 
     fn tell_refused(&self, from: &str, error: &dyn fmt::Display) {
         if let Some(suppressed) = self.told.admit(std::time::Instant::now()) {
-            tracing::warn!(%from, %error, suppressed, "refused a connection to the port for peers");
+            tracing::warn!(%from, %error, suppressed, "rejected a peer connection");
         }
     }
 
-    async fn greet(&self, mut stream: Stream) -> Result<(Frames, Identity), HandshakeError> {
+    async fn greet(&self, mut stream: Stream) -> Result<(Frames, Identity, u16), HandshakeError> {
         if let Some(tls) = &self.outside.tls {
             stream = tls.accept(stream).await?;
         }
         self.outside.acquaintance.receive(stream).await
     }
 
-    /// Answers requests as they are done, several at once: a heartbeat does not wait for a disk.
-    async fn answer(&self, frames: Frames, callers: &Callers) -> io::Result<()> {
-        let (mut sink, mut stream) = frames.split();
-        let snapshot = Mutex::new(Vec::new());
+    /// Starts requests in the order of their arrival, and responds to each as it completes.
+    async fn answer(&self, mut frames: Frames, protocol: u16, callers: &Callers) -> io::Result<()> {
+        let snapshot = &Mutex::new(Vec::new());
         let mut work = FuturesUnordered::new();
+        let mut busy = interval_at(Instant::now() + BUSY_INTERVAL, BUSY_INTERVAL);
+        busy.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut early_acks, mut buffered) = (0, 0);
         loop {
             tokio::select! {
-                request = stream.next(), if work.len() < MAX_REQUESTS => {
+                biased;
+                mut completed = work.next(), if !work.is_empty() => {
+                    // One fsync completes many appends. Their responses share a write.
+                    while let Some(response) = completed {
+                        match response {
+                            Some(response) => frames.feed(response).await?,
+                            None => early_acks -= 1,
+                        }
+                        completed = work.next().now_or_never().flatten();
+                    }
+                    SinkExt::<Bytes>::flush(&mut frames).await?;
+                }
+                _ = busy.tick(), if protocol > 1 => {
+                    let before = std::mem::replace(&mut buffered, frames.read_buffer().len());
+                    if buffered != before || !work.is_empty() {
+                        frames.send(encode(&Numbered { number: 0, body: Answer::Busy })).await?;
+                    }
+                }
+                request = frames.next(), if work.len() < MAX_REQUESTS => {
                     let Some(request) = request else { return Ok(()) };
                     let Numbered { number, body } = decode(&request?).map_err(io::Error::other)?;
-                    let snapshot = &snapshot;
-                    work.push(async move { Numbered { number, body: self.handle(body, snapshot, callers).await } });
+                    let respond = move |body: Answer| encode(&Numbered { number, body: body.downgrade(protocol) });
+                    let mut is_acked = false;
+                    if let Request::Append { ballot, previous, records, .. } = &body && self.accepts(*ballot) {
+                        self.heard.now(ballot.node);
+                        is_acked = records.is_empty() && self.may_ack_early(*ballot, *previous, early_acks);
+                    }
+                    if is_acked {
+                        early_acks += 1;
+                        frames.send(respond(Answer::Append(Appended::All))).await?;
+                    }
+                    // A forced yield would let a later append or snapshot part overtake this one.
+                    let handled = unconstrained(self.handle(body, snapshot, callers));
+                    work.push(handled.map(move |answer| (!is_acked).then(|| respond(answer))));
                 }
-                Some(answer) = work.next() => sink.send(encode(&answer)).await?,
             }
         }
+    }
+
+    /// Returns whether Raft is running and has seen no vote that supersedes `ballot`.
+    fn accepts(&self, ballot: Ballot) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.running_state.is_ok() && EngineVote::from(ballot) >= metrics.vote
+    }
+
+    /// openraft responds to a heartbeat only when all earlier entries are durable, which costs the leader its lease on a
+    /// slow disk. Responding sooner is safe if it only repeats an earlier acknowledgement: nothing new can commit.
+    fn may_ack_early(&self, ballot: Ballot, previous: Option<Place>, early_acks: usize) -> bool {
+        early_acks < MAX_EARLY_ACKS && self.confirmed.covers(ballot, previous)
     }
 
     /// `snapshot`: what has come of one on this connection.
     async fn handle(&self, request: Request, snapshot: &Mutex<Vec<u8>>, callers: &Callers) -> Answer {
         let answer = match request {
             Request::Append { ballot, previous, records, committed } => {
+                let last = records.last().map(|record| record.place).or(previous);
                 let entries = records.into_iter().map(entry_of).collect::<Result<_, _>>();
-                let Ok(entries) = entries else { return refuse("the entries can't be read") };
+                let Ok(entries) = entries else { return refuse("the entries contain an invalid membership") };
                 let request = AppendEntriesRequest {
                     vote: ballot.into(),
                     prev_log_id: previous.map(Into::into),
@@ -207,8 +277,8 @@ impl Service {
                     leader_commit: committed.map(Into::into),
                 };
                 let answer = self.raft.append_entries(request).await;
-                if !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-                    self.heard.now();
+                if matches!(answer, Ok(AppendEntriesResponse::Success)) {
+                    self.confirmed.advance(ballot, last);
                 }
                 answer.map(|answer| Answer::Append(answer.into()))
             }
@@ -225,7 +295,7 @@ impl Service {
             }
             Request::Miss { leader, last } => {
                 // Who has just started has not been found by its leader yet, and misses nobody.
-                let is_missed = self.heard.within(Duration::MAX) && !callers.has(leader);
+                let is_missed = self.heard.within(Duration::MAX).is_some() && !callers.has(leader);
                 return Answer::Missed(is_missed && last >= last_entry(&self.raft));
             }
             Request::Transfer { ballot, to, last } => {
@@ -251,7 +321,10 @@ impl Service {
             Request::Found { nodes } => {
                 let checked = match nodes == self.candidate.founders {
                     true => self.candidate.check_founding(),
-                    false => Err("its cluster file has other nodes".to_owned()),
+                    false => {
+                        Err("its cluster file lists different nodes; use the same file on all nodes"
+                            .to_owned())
+                    }
                 };
                 return self.join(checked).await;
             }
@@ -259,9 +332,10 @@ impl Service {
             Request::Report => return Answer::Report(self.desk.report()),
             Request::Survey => return Answer::Survey(self.desk.survey().await),
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
+            Request::Ages => return Answer::Ages(self.state.age_report()),
             Request::Relapsed => {
                 self.relapsed.notify_one();
-                return refuse("it ends");
+                return refuse("the node is shutting down");
             }
         };
         answer.unwrap_or_else(refuse)
@@ -273,7 +347,10 @@ impl Service {
             Err(error) => return refuse(error),
         };
         match self.raft.install_full_snapshot(EngineVote::from(ballot), snapshot).await {
-            Ok(answer) => Answer::Snapshot(Some(answer.vote.into())),
+            // openraft skips a snapshot whose entries are already in the log, even if they are not durable yet.
+            Ok(answer) => {
+                self.log.flush().await.map_or_else(refuse, |()| Answer::Snapshot(Some(answer.vote.into())))
+            }
             Err(error) => refuse(error),
         }
     }

@@ -12,7 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{sleep, timeout};
 
-use super::link::Outside;
+use super::link::{CONNECT_ROUND_TRIPS, Outside};
 use super::message::{Answer, Request};
 use crate::engine::Types;
 use crate::record::Place;
@@ -71,7 +71,9 @@ pub(super) async fn succeed(
     let members = seen.membership_config.membership();
     let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
     let Some(turn) = voters.iter().position(|&id| id == seen.id).filter(|_| is_missed()) else { return };
-    let turn = TURN * (1 + u32::try_from(turn).unwrap_or(u32::MAX - 1));
+    // A leader that is still running needs time to reconnect.
+    let round_trip = outside.longest_round_trip();
+    let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + u32::try_from(turn).unwrap_or(u32::MAX - 1));
     let mut pause = turn;
     for patience in 1..=ROUNDS {
         sleep(pause).await;
@@ -81,7 +83,7 @@ pub(super) async fn succeed(
         }
         let others = voters.iter().filter(|&&id| id != seen.id).filter_map(|id| members.get_node(id));
         let last = last_entry(raft);
-        let within = patience * TURN;
+        let within = patience * TURN + (CONNECT_ROUND_TRIPS + 2) * round_trip;
         let asked = others.map(|other| {
             timeout(within, outside.ask(&other.peer_address, Request::Miss { leader, last }, within))
         });
@@ -89,11 +91,11 @@ pub(super) async fn succeed(
         let missing = asked.filter(|answer| ready(matches!(answer, Ok(Ok((_, Answer::Missed(true)))))));
         let most = members.voter_ids().count() / 2;
         if missing.take(most).count().await == most && is_missed() {
-            tracing::info!(leader, "the leader's process has ended");
+            tracing::info!(leader, "the leader disconnected from a quorum; starting an election");
             // As if it had handed over: the others need not wait until its lease is over.
             let request = TransferLeaderRequest::new(seen.vote, seen.id, None);
             if let Err(error) = raft.handle_transfer_leader(request).await {
-                tracing::debug!(%error, "the engine elects nobody any more");
+                tracing::debug!(%error, "cannot start an election because Raft has stopped");
             }
             return;
         }

@@ -1,5 +1,7 @@
 //! Who may speak to a node, and what a stranger gets of it.
 
+mod released;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,22 +11,21 @@ use futures_util::future::BoxFuture;
 use futures_util::{SinkExt as _, StreamExt as _};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
-use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::handshake::{Acquaintance, Expected, Frames, HandshakeError, Identity};
-use super::link::Link;
+use super::handshake::{Acquaintance, Expected, Frames, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET};
 use super::message::{Appended, Numbered, decode, encode};
+use super::replication::{pipeline, send_snapshot};
 use super::tls::PeerTls;
-use super::{Answer, Candidate, Outside, Remotes, Request};
+use super::{Answer, Candidate, Outside, Request};
 use crate::engine::{EngineEntry, EngineVote};
 use crate::network::{Listener, Network, Stream};
-use crate::record::{Ballot, Change, Member, Place};
+use crate::record::{Ballot, Member, Place};
 
 const SECRET: &[u8] = b"correct horse battery staple";
 
@@ -46,13 +47,13 @@ async fn meet(
     let (here, there) = duplex(64 << 10);
     let (greeted, received) =
         tokio::join!(dialler.greet(Box::new(here), expected), acceptor.receive(Box::new(there)));
-    [greeted, received].map(|met| met.map(|(_, peer)| peer.id).map_err(|error| error.to_string()))
+    [greeted, received].map(|met| met.map(|(_, peer, _)| peer.id).map_err(|error| error.to_string()))
 }
 
 #[test]
 fn the_end_of_a_connection_is_told_without_the_manual_of_a_library() {
     let without_farewell = io::Error::new(io::ErrorKind::UnexpectedEof, "no close_notify: https://docs.rs");
-    assert_eq!(HandshakeError::from(without_farewell).to_string(), "the connection has ended");
+    assert_eq!(HandshakeError::from(without_farewell).to_string(), "the connection was closed");
 }
 
 #[tokio::test]
@@ -65,17 +66,22 @@ async fn nodes_of_one_cluster_know_each_other() {
 #[tokio::test]
 async fn whoever_does_not_belong_there_is_refused_and_both_say_why() {
     let one = node("shop", 1, SECRET);
-    let refused = |why: &str| [Err(format!("it refuses this node: {why}")), Err(why.to_owned())];
+    let refused = |why: &str| [Err(format!("rejected by the peer: {why}")), Err(why.to_owned())];
     let met = meet(&node("shop", 2, b"another secret that is long enough"), None, &one).await;
-    assert_eq!(met, refused("it does not know the cluster's secret"));
+    assert_eq!(met, refused(WRONG_SECRET));
     let met = meet(&node("mill", 2, SECRET), None, &one).await;
-    assert_eq!(met, refused("it belongs to cluster \"mill\", node 1 to cluster \"shop\""));
+    assert_eq!(
+        met,
+        refused("the connecting node belongs to cluster \"mill\", but node 1 belongs to \"shop\"")
+    );
     let met = meet(&node("shop", 2, SECRET), expected(3, 30), &one).await;
-    assert_eq!(met, refused("it looks for node 3, this is node 1"));
-    assert_eq!(meet(&node("shop", 1, SECRET), None, &one).await, refused("there are two nodes 1"));
+    assert_eq!(met, refused("expected node 3 at this address, but found node 1"));
+    assert_eq!(
+        meet(&node("shop", 1, SECRET), None, &one).await,
+        refused("two nodes use id 1; give each a unique id")
+    );
 
-    let lost =
-        "node 1 has lost the state with which it joined cluster \"shop\"; replace it by one with a new id";
+    let lost = "node 1 has lost the state with which it joined cluster \"shop\"; replace it with a node that has a new id";
     assert_eq!(meet(&node("shop", 2, SECRET), expected(1, 11), &one).await, refused(lost));
     let two = node("shop", 2, SECRET);
     two.know([(1, 11)].into_iter());
@@ -132,12 +138,12 @@ async fn say(bytes: &[u8]) -> (Vec<u8>, HandshakeError) {
 #[tokio::test]
 async fn a_stranger_gets_a_reason_at_most_and_no_memory() {
     let (answer, error) = say(b"\0\0\0\x10GET / HTTP/1.1\r\n").await;
-    assert_eq!(error.to_string(), "it does not speak as a node does");
-    assert!(answer.ends_with(b"it does not speak as a node does"));
-    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x02").await;
-    assert_eq!(error.to_string(), "it speaks version 2 of the peers' protocol, node 1 version 1");
+    assert_eq!(error.to_string(), NOT_A_PEER);
+    assert!(answer.ends_with(NOT_A_PEER.as_bytes()));
+    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x03").await;
+    assert_eq!(error.to_string(), "peer protocol 3 is required, but node 1 supports 1 to 2; upgrade node 1");
     let (_, error) = say(b"\0\0\0\x0fticketing peer\0").await;
-    assert_eq!(error.to_string(), "it says no version");
+    assert_eq!(error.to_string(), NOT_A_PEER);
     for length in [b"GET ", b"\0\0\x04\x01", b"\xff\xff\xff\xff"] {
         let (answer, error) = say(length).await;
         assert!(matches!(error, HandshakeError::Broken(_)), "{error}");
@@ -164,7 +170,7 @@ impl Network for Wires {
 fn outside() -> (Arc<Outside>, mpsc::UnboundedReceiver<Stream>) {
     let (wires, connected) = mpsc::unbounded_channel();
     let acquaintance = Arc::new(node("shop", 1, SECRET));
-    (Arc::new(Outside { acquaintance, network: Arc::new(Wires(wires)), tls: None }), connected)
+    (Outside::new(acquaintance, Arc::new(Wires(wires)), None), connected)
 }
 
 /// Answers the next request.
@@ -174,78 +180,78 @@ async fn answer(frames: &mut Frames, answer: Answer) -> Request {
     body
 }
 
-/// Else they would be sent again and again.
+const BALLOT: Ballot = Ballot { term: 1, node: 1, is_won: true };
+
+fn member_two() -> Member {
+    Member { instance: 20, ..Member::default() }
+}
+
+/// Accepts the next connection as node 2.
+async fn accept(connected: &mut mpsc::UnboundedReceiver<Stream>) -> Frames {
+    node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap().0
+}
+
 #[tokio::test(start_paused = true)]
-async fn many_entries_have_time_for_a_slow_link() {
+async fn a_conflict_stops_a_follower_only_if_it_had_acknowledged_the_entry_before() {
     let (outside, mut connected) = outside();
-    let member = Member { instance: 20, ..Member::default() };
-    let mut remote = Remotes::new(outside).new_client(2, &member).await;
-    let at = |index| Place { term: 1, index }.into();
-    let batch = Change::Batch { leadership: 1, number: 0, commands: vec![0; 1 << 20].into() };
-    let request = AppendEntriesRequest {
-        vote: EngineVote::new_committed(1, 1),
-        prev_log_id: None,
-        entries: vec![EngineEntry::new(at(1), EntryPayload::Normal(batch))],
+    let link = outside.link(2, &member_two());
+    let mut control = accept(&mut connected).await;
+    let append = |index: u64| AppendEntriesRequest {
+        vote: EngineVote::from(BALLOT),
+        prev_log_id: Some(Place { term: 1, index: index - 1 }.into()),
+        entries: vec![EngineEntry::new(Place { term: 1, index }.into(), EntryPayload::Blank)],
         leader_commit: None,
     };
-    let served = async {
-        let (mut frames, _) = node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap();
-        sleep(Duration::from_millis(900)).await;
+    let mut connection = None;
+    let sent = pipeline(&link, &mut connection, futures_util::stream::iter([append(5), append(6)]));
+    let (outcomes, mut frames) = tokio::join!(sent.collect::<Vec<_>>(), async {
+        let mut frames = accept(&mut connected).await;
         answer(&mut frames, Answer::Append(Appended::All)).await;
+        answer(&mut frames, Answer::Append(Appended::Conflict)).await;
         frames
-    };
-    let option = RPCOption::new(Duration::from_millis(100));
-    let (appended, _frames) = tokio::join!(remote.append_entries(request, option), served);
-    assert!(matches!(appended, Ok(AppendEntriesResponse::Success)), "{appended:?}");
+    });
+    assert!(matches!(&outcomes[..], [Ok(Ok(_)), Err(error)] if error.to_string().contains("out of order")));
+
+    let sent = pipeline(&link, &mut connection, futures_util::stream::iter([append(6)]));
+    let (outcomes, request) = tokio::join!(sent.collect::<Vec<_>>(), async {
+        answer(&mut frames, Answer::Append(Appended::Conflict)).await;
+        answer(&mut control, Answer::Refused(String::new())).await
+    });
+    assert!(matches!((&outcomes[..], request), ([Err(_)], Request::Relapsed)));
 }
 
-/// A leader that has nothing to say would else come back with its next heartbeat only, and be replaced by then.
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_breaks_is_replaced_before_anything_is_asked() {
+async fn an_idle_link_reconnects_immediately_but_backs_off_if_the_peer_keeps_closing() {
     let (outside, mut connected) = outside();
-    let link = Link::new(outside, String::new(), expected(2, 20).unwrap());
-    let two = node("shop", 2, SECRET);
-    let mut accept = async || {
-        let stream = timeout(Duration::from_secs(60), connected.recv()).await.ok().flatten()?;
-        Some(two.receive(stream).await.unwrap().0)
-    };
-
-    let served = async {
-        let mut frames = accept().await.unwrap();
-        answer(&mut frames, Answer::Member).await;
-        frames
-    };
-    let (answered, frames) = tokio::join!(link.ask(Request::Join), served);
-    assert!(matches!(answered, Ok(Answer::Member)));
-    sleep(Duration::from_secs(5)).await;
+    let _link = outside.link(2, &member_two());
+    let frames = accept(&mut connected).await;
+    sleep(Duration::from_millis(100)).await;
     drop(frames);
-    let mut frames = accept().await.expect("there is another connection");
-    let (answered, asked) = tokio::join!(link.ask(Request::Join), answer(&mut frames, Answer::Member));
-    assert!(matches!((answered, asked), (Ok(Answer::Member), Request::Join)));
-
-    drop(frames);
-    assert!(
-        accept().await.is_none(),
-        "a peer that closes at once is left alone until there is something to ask"
-    );
+    let start = Instant::now();
+    accept(&mut connected).await;
+    assert_eq!(start.elapsed(), Duration::ZERO);
+    for _ in 0..10 {
+        accept(&mut connected).await;
+    }
+    assert!(start.elapsed() > Duration::from_secs(2));
 }
 
-/// Else it would be sent all of it again, and again.
 #[tokio::test(start_paused = true)]
-async fn a_peer_may_be_silent_while_it_installs_a_snapshot() {
+async fn a_snapshot_times_out_only_when_the_peer_stops_making_progress() {
     let (outside, mut connected) = outside();
-    let link = Link::new(outside, String::new(), expected(2, 20).unwrap());
-    let ballot = Ballot { term: 1, node: 1, is_won: true };
-    let last = Request::Snapshot { ballot, at: 0, part: Bytes::new(), is_last: true };
-    let served = async {
-        let (mut frames, _) = node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap();
-        sleep(Duration::from_secs(50)).await;
-        answer(&mut frames, Answer::Snapshot(Some(ballot))).await;
+    let link = outside.link(2, &member_two());
+    let _control = accept(&mut connected).await;
+    let start = Instant::now();
+    let (sent, _frames) = tokio::join!(send_snapshot(&link, BALLOT, Bytes::new()), async {
+        let mut frames = accept(&mut connected).await;
+        for _ in 0..100 {
+            sleep(Duration::from_secs(1)).await;
+            frames.send(encode(&Numbered { number: 0, body: Answer::Busy })).await.unwrap();
+        }
         frames
-    };
-    let (installed, _frames) = tokio::join!(link.ask(last), served);
-    assert!(matches!(installed, Ok(Answer::Snapshot(Some(_)))), "{installed:?}");
-    assert!(link.ask(Request::Report).await.is_err(), "it is gone");
+    });
+    assert!(sent.unwrap_err().to_string().contains("no progress for 5 s"));
+    assert_eq!(start.elapsed(), Duration::from_secs(105));
 }
 
 /// `FI-8`

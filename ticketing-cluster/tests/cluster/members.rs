@@ -41,7 +41,7 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
     world.has_caught_up(leader, 5).await;
     let other = left.iter().copied().find(|&id| id != leader && id != 4).unwrap();
     let why = world.refusal(leader, Order::Replace { old: 4, new: other }).await;
-    assert!(why.starts_with(&format!("node {other} has a vote already")), "{why}");
+    assert!(why.starts_with(&format!("node {other} is already a voter")), "{why}");
     world.stop(5).await;
     for order in [Order::Replace { old: 4, new: 5 }, Order::Promote { id: 5 }] {
         let why = world.refusal(leader, order).await;
@@ -88,7 +88,7 @@ async fn leadership_is_handed_over() {
     assert_eq!((survey.by, survey.is_led, answers), (new, true, vec![true; 3]));
     world.stop(third).await;
     let why = world.refusal(old, Order::Remove { id: old }).await;
-    assert!(why.starts_with("then 2 nodes would vote"), "{why}");
+    assert!(why.starts_with("the change would leave 2 voters"), "{why}");
     assert!(why.contains(&format!("node {third} does not answer")), "{why}");
     world.order(old, Order::Remove { id: third }).await.unwrap();
     assert_eq!(voters(&world, new).len(), 2);

@@ -1,0 +1,294 @@
+//! Clusters on slow networks and disks, in simulated time.
+
+mod network;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ticketing_proto::id::Token;
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::limits::LeaseSecs;
+use ticketing_proto::lock::{Command, Keys};
+use ticketing_proto::wire::auth::Secret;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use self::network::SlowNetwork;
+use super::{Leadership, Node, Opened, Proposal, Role};
+use crate::config::{ClusterConfig, NodeAddresses, NodeConfig, Security, Storage};
+use crate::log::tests::Scripted;
+use crate::order::Order;
+use crate::state::Archive;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Cluster {
+    network: SlowNetwork,
+    nodes: BTreeMap<u64, Node>,
+    fsync: Duration,
+    election_timeout: Duration,
+}
+
+fn peer(id: u64) -> String {
+    format!("node-{id}:5301")
+}
+
+/// Returns `count` grants of about 100 bytes each.
+fn grants(prefix: usize, count: usize) -> Vec<u8> {
+    let mut entry = Vec::new();
+    for number in 0..count {
+        let key = format!("{prefix}-{number:-<90}");
+        let keys = Keys::one(KeyRef::new(key.as_bytes()).unwrap());
+        Command::Grant { keys, lease: LeaseSecs::new(250).unwrap() }.write(&mut entry);
+    }
+    entry
+}
+
+async fn until(what: &str, limit: Duration, condition: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < limit, "timed out after {limit:?} waiting for {what}");
+        sleep(5 * MS).await;
+    }
+}
+
+impl Cluster {
+    async fn start(round_trip: Duration, fsync: Duration, election_timeout: Duration) -> Self {
+        let network = SlowNetwork::default();
+        network.set_round_trip(round_trip);
+        let mut cluster = Self { network, nodes: BTreeMap::new(), fsync, election_timeout };
+        for id in 1..=3 {
+            cluster.start_node(id).await;
+        }
+        cluster
+    }
+
+    async fn start_node(&mut self, id: u64) {
+        let addresses =
+            |id| NodeAddresses { id, peer: peer(id), client: format!("node-{id}:5225"), client_t2: None };
+        let security = Security::Secret(Secret::new(*b"correct horse battery staple"));
+        let mut cluster =
+            ClusterConfig::new("test".to_owned(), (1..=id.max(3)).map(addresses).collect(), security);
+        cluster.election_timeout = self.election_timeout;
+        let mut config = NodeConfig::new(cluster, id, Storage::Memory, Token::new(1));
+        config.network = Arc::new(self.network.host(peer(id)));
+        let fsync = self.fsync;
+        let journal = Scripted::new(move |durable| {
+            tokio::spawn(async move {
+                sleep(fsync).await;
+                durable(Ok(()));
+            });
+        });
+        let opened = Opened::new(journal, Archive::in_memory(), id.into()).unwrap();
+        self.nodes.insert(id, Node::start_with(config, opened).await.unwrap());
+    }
+
+    async fn leader(&self) -> (&Node, Leadership) {
+        let find = || {
+            self.nodes.values().find_map(|node| match *node.role().borrow() {
+                Role::Leading { leadership } => Some((node, leadership)),
+                _ => None,
+            })
+        };
+        until("a leader", 30 * SECOND, || find().is_some()).await;
+        find().unwrap()
+    }
+
+    /// Checks that one leader commits a steady load, before and after an idle period. Returns the median latency.
+    async fn serves(&self) -> Duration {
+        let (leader, leadership) = self.leader().await;
+        let mut proposals = JoinSet::new();
+        for number in 0..200 {
+            let (start, proposal) = (Instant::now(), leader.propose(leadership, grants(number, 1)));
+            proposals.spawn(async move {
+                assert_eq!(proposal.await, Proposal::Committed);
+                start.elapsed()
+            });
+            sleep(if number == 100 { 5 * SECOND } else { 17 * MS }).await;
+        }
+        let mut latencies = proposals.join_all().await;
+        latencies.sort();
+        latencies[latencies.len() / 2]
+    }
+
+    /// Partitions the leader from the other nodes, without closing its connections.
+    async fn isolate_leader(&mut self) -> Node {
+        let id = self.leader().await.0.status().id;
+        self.network.isolate(peer(id));
+        self.nodes.remove(&id).unwrap()
+    }
+
+    async fn survives_transfer_and_failover(&mut self, limit: Duration) {
+        self.serves().await;
+        let (leader, _) = self.leader().await;
+        leader.transfer(leader.status().id % 3 + 1).await.unwrap();
+        self.serves().await;
+        let _isolated = self.isolate_leader().await;
+        let start = Instant::now();
+        self.leader().await;
+        assert!(start.elapsed() < limit, "failover took {:?}", start.elapsed());
+        self.serves().await;
+    }
+
+    fn all_warn(&self, cause: &str) -> bool {
+        let matches = |warning: &String| warning.contains(cause) && warning.contains("election-timeout");
+        self.nodes.values().all(|node| node.status().warnings.iter().any(matches))
+    }
+
+    /// Adds node 4 and waits until it has all holds.
+    async fn add_learner(&mut self, limit: Duration) {
+        self.start_node(4).await;
+        let (leader, leadership) = self.leader().await;
+        leader.handle().order(Order::Add { id: 4, peer: peer(4) }).await.unwrap();
+        let holds = |node: &Node| node.inspect(|holds, _| holds.len());
+        until("the learner to catch up", limit, || holds(&self.nodes[&4]) == holds(leader)).await;
+        assert_eq!(leader.status().role, Role::Leading { leadership });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn defaults_serve_at_a_round_trip_of_200_and_300_ms() {
+    for round_trip in [200 * MS, 300 * MS] {
+        let mut cluster = Cluster::start(round_trip, MS, SECOND).await;
+        cluster.serves().await;
+        for member in cluster.nodes[&2].handle().survey().await.unwrap().members {
+            assert_eq!(member.report.unwrap().warnings, [""; 0]);
+        }
+        cluster.survives_transfer_and_failover(SECOND + 10 * round_trip).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_excessive_round_trip_is_reported_until_it_recovers() {
+    let cluster = Cluster::start(1200 * MS, MS, SECOND).await;
+    until("a warning", 60 * SECOND, || cluster.nodes[&1].status().warnings.len() == 2).await;
+    cluster.network.set_round_trip(2 * MS);
+    sleep(10 * SECOND).await;
+    cluster.serves().await;
+    assert!(cluster.nodes.values().all(|node| node.status().warnings.is_empty()));
+    cluster.network.set_round_trip(700 * MS);
+    until("warnings", 10 * SECOND, || cluster.all_warn("slow peer link")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_longer_election_timeout_allows_a_longer_round_trip() {
+    let mut cluster = Cluster::start(SECOND, MS, 4 * SECOND).await;
+    cluster.survives_transfer_and_failover(15 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_commit_and_elect_with_a_warning() {
+    let mut cluster = Cluster::start(2 * MS, 450 * MS, SECOND).await;
+    cluster.survives_transfer_and_failover(5 * SECOND).await;
+    assert!(cluster.all_warn("slow disk"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_proposals_take_one_round_trip() {
+    let median = Cluster::start(50 * MS, MS, SECOND).await.serves().await;
+    assert!(median <= 55 * MS, "{median:?}");
+}
+
+/// Checks that a new node receives the cluster's state about once, at about the link's speed.
+async fn catches_up(entries: usize, grants_each: usize, bytes_per_second: u32, from_snapshot: bool) {
+    let mut cluster = Cluster::start(100 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    let mut len = 0;
+    for number in 0..entries {
+        let entry = grants(number, grants_each);
+        len += u32::try_from(entry.len()).unwrap();
+        assert_eq!(leader.propose(leadership, entry).await, Proposal::Committed);
+    }
+    if from_snapshot {
+        leader.steward.raft.trigger().snapshot().await.unwrap();
+        until("a snapshot", SECOND, || leader.status().snapshot.is_some()).await;
+        leader.steward.raft.trigger().purge_log(leader.status().applied).await.unwrap();
+        until("the purge", 5 * SECOND, || leader.status().dropped.is_some()).await;
+    }
+    cluster.network.limit(peer(4), bytes_per_second);
+    let budget = len + len / 4;
+    cluster.add_learner(2 * SECOND + SECOND * budget / bytes_per_second).await;
+    let sent = cluster.network.sent_to(&peer(4));
+    assert!(sent < budget, "sent {sent} bytes for {len}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_catches_up_from_the_log_at_4_mbit() {
+    catches_up(100, 300, 500_000, false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_may_take_longer_than_the_stall_timeout_to_arrive() {
+    catches_up(1, 5000, 30_000, false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_catches_up_from_a_snapshot_on_a_slow_link() {
+    catches_up(20, 300, 30_000, true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_name_the_new_leader_before_it_serves() {
+    let mut cluster = Cluster::start(2 * MS, 5 * MS, SECOND).await;
+    cluster.serves().await;
+    let _isolated = cluster.isolate_leader().await;
+    let leader = cluster.leader().await.0.status().id;
+    assert!(cluster.nodes.values().all(|node| node.status().leader == Some(leader)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_leader_survives_repeated_connection_resets() {
+    let cluster = Cluster::start(2 * MS, MS, 10 * SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    for _ in 0..20 {
+        sleep(300 * MS).await;
+        cluster.network.reset();
+    }
+    assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_feature_level_rises_only_when_all_members_respond() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    until("the bootstrap", 5 * SECOND, || !cluster.nodes[&1].status().members.is_empty()).await;
+    cluster.network.isolate(peer(3));
+    cluster.serves().await;
+    let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
+    assert!(all_at(1));
+    cluster.network.heal();
+    until("level 2", 15 * SECOND, || all_at(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_learns_hold_ages_from_its_peers() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    let granted = Instant::now();
+    assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+    sleep(20 * SECOND).await;
+    cluster.add_learner(SECOND).await;
+    sleep(SECOND).await;
+    let age = cluster.nodes[&4].inspect(|_, ages| ages.age(Token::new(1).unwrap(), Instant::now()));
+    assert!(19 * SECOND < age && age <= granted.elapsed(), "{age:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_unauthenticated_connections_are_bounded_and_do_not_block_peers() {
+    use futures_util::FutureExt as _;
+    use tokio::io::AsyncReadExt as _;
+
+    use crate::network::Network as _;
+
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.leader().await;
+    let (host, mut idle) = (cluster.network.host(peer(9)), Vec::new());
+    for _ in 0..100 {
+        idle.push(host.connect(&peer(2)).await.unwrap());
+    }
+    let survey = cluster.nodes[&1].handle().survey().await.unwrap();
+    assert!(survey.members.iter().all(|member| member.report.is_ok()), "{survey:?}");
+    idle.retain_mut(|stream| stream.read_u8().now_or_never().is_none());
+    assert!(idle.len() <= 32, "{} connections are open", idle.len());
+}

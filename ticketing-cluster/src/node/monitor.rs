@@ -1,0 +1,81 @@
+//! Keeps in contact with every member, to measure round trips and to learn hold ages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, pending};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::steward::Steward;
+use crate::peer::{Answer, Link, Request};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a restarted leader stays disconnected, so that its followers notice the exit and replace it promptly.
+const SUCCESSION_DELAY: Duration = Duration::from_millis(500);
+
+impl Steward {
+    /// Returns the links to all other members, by id.
+    pub(super) fn links(&self) -> BTreeMap<u64, Arc<Link>> {
+        let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let others = members.nodes().filter(|(id, _)| *id != self.raft.node_id());
+        others.map(|(&id, member)| (id, self.outside.link(id, member))).collect()
+    }
+
+    /// Probes all other members until Raft stops.
+    pub(super) async fn monitor_peers(&self) {
+        let mut server = self.raft.server_metrics();
+        let vote = server.borrow_watched().vote.leader_id;
+        if vote.term > 0 && vote.voted_for == *self.raft.node_id() {
+            sleep(SUCCESSION_DELAY).await;
+        }
+        let mut probes = BTreeMap::<u64, Probe>::new();
+        loop {
+            let renewed = self.links().into_iter().map(|(id, link)| {
+                (id, Probe { link, warned: probes.get(&id).and_then(|probe| probe.warned) })
+            });
+            probes = renewed.collect();
+            let probing = async {
+                join_all(probes.iter_mut().map(|(&id, probe)| self.probe(id, probe))).await;
+                pending::<()>().await;
+            };
+            // Starting over after a change of leader or membership also refreshes the hold ages.
+            tokio::select! {
+                biased;
+                changed = server.changed() => if changed.is_err() { return },
+                () = probing => {}
+            }
+        }
+    }
+
+    async fn probe(&self, id: u64, Probe { link, warned }: &mut Probe) {
+        // A snapshot contains holds but not their ages, so they are requested again after each one.
+        let mut learned_at = None;
+        loop {
+            let snapshot = self.raft.data_metrics().borrow_watched().snapshot;
+            if learned_at != Some(snapshot)
+                && let Ok(Answer::Ages(report)) = link.ask(Request::Ages).await
+            {
+                self.state.learn_ages(&report);
+                learned_at = Some(snapshot);
+            }
+            // The link records the round trip, even of a late response.
+            drop(timeout(PROBE_INTERVAL, link.ask(Request::Report)).await);
+            if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+                && let Some(warning) = self.timing.link_warning(id, link.round_trip())
+            {
+                tracing::warn!(peer = id, "{warning}");
+                *warned = Some(Instant::now());
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+}
+
+struct Probe {
+    link: Arc<Link>,
+    /// When the link was last logged as slow.
+    warned: Option<Instant>,
+}

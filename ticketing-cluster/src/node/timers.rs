@@ -1,0 +1,129 @@
+//! The heartbeat and election timers.
+//!
+//! openraft uses its heartbeat interval as the timeout of a heartbeat, and its minimum election timeout as the timeout of
+//! a vote. Values short enough for a prompt failover leave no time for a long round trip or an fsync. The node therefore
+//! configures openraft with long timeouts, and triggers heartbeats and elections itself. Safety depends on none of them.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{Instant as _, Raft, ServerState};
+use tokio::time::{Instant, timeout};
+
+use crate::engine::Types;
+use crate::inject::Environment;
+use crate::log::Log;
+use crate::state::Machine;
+
+/// An fsync that takes this long is reported in the status.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+
+/// The intervals and limits that follow from `election-timeout`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timing(Duration);
+
+impl Timing {
+    pub(super) fn new(election_timeout: Duration) -> Self {
+        Self(election_timeout.clamp(Duration::from_millis(50), Duration::from_secs(600)))
+    }
+
+    /// How long after a heartbeat the leader accepts writes and followers reject other candidates.
+    pub(super) fn lease(self) -> Duration {
+        self.0 * 9 / 10
+    }
+
+    fn heartbeat(self) -> Duration {
+        self.0 / 8
+    }
+
+    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat interval.
+    pub(super) fn link_warning(self, peer: u64, round_trip: Duration) -> Option<String> {
+        let limit = self.0 / 3;
+        (round_trip > limit).then(|| {
+            format!(
+                "slow peer link: the round trip to node {peer} takes {} ms, but election-timeout = {} allows {} ms; set \
+                 election-timeout to at least {} on all nodes",
+                round_trip.as_millis(),
+                self.0.as_secs_f64(),
+                limit.as_millis(),
+                (3 * round_trip).as_secs() + 1,
+            )
+        })
+    }
+
+    /// A vote takes one round trip and one fsync, and times out with the lease.
+    pub(super) fn disk_warning(self, sync: Duration, round_trip: Duration) -> Option<String> {
+        (sync >= SLOW_SYNC).then(|| {
+            let (setting, needed) = (self.0.as_secs_f64(), (sync + round_trip) * 5 / 4);
+            let effect = if needed > self.0 {
+                format!(
+                    "which is too long for election-timeout = {setting}; use a faster disk, or set election-timeout to at \
+                     least {} on all nodes",
+                    needed.as_secs() + 1
+                )
+            } else {
+                format!("which delays acquires but is within election-timeout = {setting}; use a faster disk")
+            };
+            format!("slow disk: Raft log fsync takes {} ms, {effect}", sync.as_millis())
+        })
+    }
+}
+
+/// Triggers heartbeats and elections until Raft stops.
+pub(super) async fn run(raft: Raft<Types, Machine>, log: Log, timing: Timing, environment: Environment) {
+    let Timing(period) = timing;
+    let draw_jitter = || {
+        let mut byte = [0];
+        environment.random.fill(&mut byte);
+        period / 20 * u32::from(byte[0]) / 256
+    };
+    let (started, mut jitter) = (Instant::now(), draw_jitter());
+    let mut attempted: Option<Instant> = None;
+    let mut server = raft.server_metrics();
+    let me = *raft.node_id();
+    loop {
+        // Unlike the metrics, this waits while Raft is persisting a vote.
+        let state = raft.with_raft_state(|state| {
+            let voters: Vec<u64> = state.membership_state.effective().voter_ids().collect();
+            (state.server_state, *state.vote_ref(), state.vote_last_modified(), voters)
+        });
+        let Ok((role, vote, touched, mut voters)) = state.await else { return };
+        let pause = if role == ServerState::Leader {
+            drop(raft.trigger().heartbeat().await);
+            timing.heartbeat()
+        } else {
+            let is_alone = voters == [me];
+            // Candidates take turns by id. Random timeouts alone would often split the vote on a slow link.
+            voters.retain(|&id| !vote.committed || id != vote.leader_id.voted_for);
+            let rank: u32 = voters.iter().map(|&id| u32::from(id < me)).sum();
+            let last_rank = u32::try_from(voters.len()).unwrap_or(u32::MAX).max(2) - 1;
+            let turn = period * 3 / 20 * rank / last_rank + jitter;
+
+            let uptime = started.elapsed();
+            let silence = touched.map_or(uptime, |at| at.elapsed());
+            let allowed = if is_alone && role != ServerState::Candidate {
+                Duration::ZERO
+            } else if silence >= uptime {
+                // There has been no leader or candidate since the start, so there is no lease to wait for.
+                period / 2 + turn
+            } else if vote.committed {
+                period + turn
+            } else {
+                // An election is in progress, in which the candidate and the voters fsync one after the other.
+                period + 2 * log.sync_latency().min(period) + 3 * turn
+            };
+            let retry =
+                attempted.map_or(Duration::ZERO, |at| (period / 2 + turn).saturating_sub(at.elapsed()));
+            let remaining = allowed.saturating_sub(silence).max(retry);
+            if remaining.is_zero() {
+                // Raft ignores the trigger on a node that may not campaign.
+                drop(raft.trigger().elect(!is_alone).await);
+                (attempted, jitter) = (Some(Instant::now()), draw_jitter());
+            }
+            remaining
+        };
+        if let Ok(Err(_)) = timeout(pause, server.changed()).await {
+            return;
+        }
+    }
+}

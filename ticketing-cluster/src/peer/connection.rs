@@ -1,0 +1,116 @@
+//! An outgoing peer connection with many requests in flight.
+//!
+//! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily long. The
+//! connection fails only if responses are outstanding and nothing arrives. From protocol 2 on, a peer that is still
+//! receiving or processing a request sends [`Answer::Busy`].
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt as _};
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::handshake::{Frames, in_words};
+use super::message::{Answer, Numbered, Request, decode, encode};
+
+/// Limits on unacknowledged data. They bound memory use and what a broken connection wastes.
+const WINDOW_BYTES: usize = 1 << 20;
+const WINDOW_REQUESTS: usize = 128;
+
+pub(super) struct Connection {
+    frames: Frames,
+    /// The negotiated protocol version.
+    pub(super) protocol: u16,
+    /// How long the peer may be silent while responses are outstanding.
+    pub(super) stall_timeout: Duration,
+    next_number: u64,
+    unsent: VecDeque<Bytes>,
+    /// The length of each unanswered request, by number.
+    outstanding: BTreeMap<u64, usize>,
+    progress_at: Instant,
+    /// Reset only when it fires, which keeps timer updates off the path of each request.
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Connection {
+    pub(super) fn new(frames: Frames, protocol: u16, stall_timeout: Duration) -> Self {
+        Self {
+            frames,
+            protocol,
+            stall_timeout,
+            next_number: 0,
+            unsent: VecDeque::new(),
+            outstanding: BTreeMap::new(),
+            progress_at: Instant::now(),
+            timer: Box::pin(sleep(stall_timeout)),
+        }
+    }
+
+    pub(super) fn has_capacity(&self) -> bool {
+        self.outstanding.len() < WINDOW_REQUESTS && self.outstanding.values().sum::<usize>() < WINDOW_BYTES
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.outstanding.is_empty()
+    }
+
+    /// Queues a request for [`receive`](Self::receive) to write, and returns its number.
+    pub(super) fn queue(&mut self, body: Request) -> u64 {
+        if self.is_idle() {
+            self.progress_at = Instant::now();
+        }
+        let number = self.next_number;
+        self.next_number += 1;
+        let message = encode(&Numbered { number, body });
+        self.outstanding.insert(number, message.len());
+        self.unsent.push_back(message);
+        number
+    }
+
+    /// Writes queued requests and returns the next response. Responses arrive in any order. Cancel safe.
+    pub(super) async fn receive(&mut self) -> io::Result<Numbered<Answer>> {
+        poll_fn(|cx| self.poll_receive(cx)).await.map_err(in_words)
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            ready!(SinkExt::<Bytes>::poll_ready_unpin(&mut self.frames, cx))?;
+            match self.unsent.pop_front() {
+                Some(message) => self.frames.start_send_unpin(message)?,
+                None => return SinkExt::<Bytes>::poll_flush_unpin(&mut self.frames, cx),
+            }
+        }
+    }
+
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Numbered<Answer>>> {
+        if let Poll::Ready(sent) = self.poll_send(cx) {
+            sent?;
+        }
+        let buffered = self.frames.read_buffer().len();
+        while let Poll::Ready(frame) = self.frames.poll_next_unpin(cx) {
+            let frame = frame.ok_or(ErrorKind::UnexpectedEof)??;
+            let Numbered::<Answer> { number, body } = decode(&frame).map_err(io::Error::other)?;
+            self.progress_at = Instant::now();
+            if !matches!(body, Answer::Busy) && self.outstanding.remove(&number).is_some() {
+                return Poll::Ready(Ok(Numbered { number, body: body.upgrade() }));
+            }
+        }
+        if self.frames.read_buffer().len() != buffered {
+            self.progress_at = Instant::now();
+        }
+        while !self.is_idle() {
+            ready!(self.timer.as_mut().poll(cx));
+            if self.progress_at.elapsed() >= self.stall_timeout {
+                let why = format!("the peer made no progress for {} s", self.stall_timeout.as_secs());
+                return Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, why)));
+            }
+            self.timer.as_mut().reset(self.progress_at + self.stall_timeout);
+        }
+        Poll::Pending
+    }
+}

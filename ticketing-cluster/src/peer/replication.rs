@@ -1,0 +1,306 @@
+//! Pipelined transfer of entries and snapshots.
+//!
+//! openraft's replication task drives the connection itself, so no other task lies between the log and the socket.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{BoxStream, unfold};
+use futures_util::{Stream, StreamExt as _};
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::connection::Connection;
+use super::link::Link;
+use super::message::{Answer, Appended, Numbered, Request};
+use super::remote::{unexpected, unreachable};
+use crate::engine::Types;
+use crate::record::{Ballot, Place, Record};
+
+/// The payload of one message in bytes, unless a single entry is larger.
+const CHUNK_LEN: usize = 64 << 10;
+/// The largest payload that is sent before the follower's log is known to match.
+const PROBE_LEN: usize = 4 << 10;
+/// How long a follower that owes responses may be silent.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a protocol 1 follower, which is silent while it installs a snapshot.
+const V1_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a new commit index waits for entries to travel with, before it gets a message of its own.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
+
+pub(super) type Outcome = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+/// What is needed to interpret the response to an append.
+struct Append {
+    ballot: Ballot,
+    previous: Option<Place>,
+    last: Option<Place>,
+    /// Whether the follower had acknowledged `previous` before the append was sent.
+    was_confirmed: bool,
+}
+
+impl Append {
+    fn new(link: &Link, ballot: Ballot, previous: Option<Place>, records: &[Record]) -> Self {
+        let last = records.last().map(|record| record.place).or(previous);
+        Self { ballot, previous, last, was_confirmed: link.confirmed.covers(ballot, previous) }
+    }
+
+    async fn outcome(&self, link: &Link, answer: Answer) -> Outcome {
+        let matched = match (answer, self.previous) {
+            (Answer::Append(Appended::All), _) => self.last,
+            (Answer::Append(Appended::Until(last)), _) if (self.previous..=self.last).contains(&last) => last,
+            // Acknowledged entries count towards commits, so a follower that lost them must stop.
+            (Answer::Append(Appended::Conflict), Some(_)) if self.was_confirmed => {
+                drop(timeout(STALL_TIMEOUT, link.ask(Request::Relapsed)).await);
+                return Err(unreachable("the peer lost entries that it had acknowledged"));
+            }
+            (Answer::Append(Appended::Conflict), Some(previous)) => {
+                if link.confirmed.covers(self.ballot, self.previous) {
+                    return Err(unreachable("the peer processed appends out of order"));
+                }
+                return Ok(Err(StreamAppendError::Conflict(previous.into())));
+            }
+            (Answer::Append(Appended::Outvoted(ballot)), _) => {
+                return Ok(Err(StreamAppendError::HigherVote(ballot.into())));
+            }
+            (other, _) => return Err(unexpected(other)),
+        };
+        link.confirmed.advance(self.ballot, matched);
+        Ok(Ok(matched.map(Into::into)))
+    }
+}
+
+/// Sends one append on the control connection. openraft enforces the timeout.
+pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>) -> Outcome {
+    let (ballot, previous) = (request.vote.into(), request.prev_log_id.map(Place::from));
+    let records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
+    let append = Append::new(link, ballot, previous, &records);
+    let request =
+        Request::Append { ballot, previous, records, committed: request.leader_commit.map(Place::from) };
+    append.outcome(link, link.ask(request).await.map_err(unreachable)?).await
+}
+
+/// Sends appends without waiting for responses, and yields their outcomes in order. Opens `connection` if necessary.
+pub(super) fn pipeline<'a>(
+    link: &'a Link,
+    connection: &'a mut Option<Connection>,
+    requests: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+) -> BoxStream<'a, Outcome> {
+    // Appends left over from an earlier pipeline are obsolete.
+    connection.take_if(|connection| !connection.is_idle());
+    let requests = unfold(requests.fuse(), next_worth_sending).boxed();
+    let pipeline =
+        Pipeline { link, connection, requests, is_open: true, is_first: true, sent: VecDeque::new() };
+    unfold(pipeline, |mut pipeline| async { Some((pipeline.next().await?, pipeline)) }).boxed()
+}
+
+struct Pipeline<'a> {
+    link: &'a Link,
+    connection: &'a mut Option<Connection>,
+    requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    /// Whether further requests are taken.
+    is_open: bool,
+    /// Whether no request has been taken yet.
+    is_first: bool,
+    sent: VecDeque<Chunk>,
+}
+
+struct Chunk {
+    number: u64,
+    append: Append,
+    /// Whether success is yielded. The first request may be a probe, for which openraft expects a single outcome.
+    is_reported: bool,
+    answer: Option<Answer>,
+}
+
+impl Pipeline<'_> {
+    async fn next(&mut self) -> Option<Outcome> {
+        let mut unreported = None;
+        let last = loop {
+            let (chunk, answer) = match self.next_answer().await.transpose()? {
+                Ok(answered) => answered,
+                Err(error) => {
+                    *self.connection = None;
+                    break unreported.unwrap_or(Err(error));
+                }
+            };
+            let outcome = chunk.append.outcome(self.link, answer).await;
+            if !matches!(outcome, Ok(Ok(matched)) if matched.map(Place::from) == chunk.append.last) {
+                break outcome;
+            }
+            if chunk.is_reported {
+                return Some(outcome);
+            }
+            unreported = Some(outcome);
+        };
+        self.is_open = false;
+        self.sent.clear();
+        Some(last)
+    }
+
+    /// Keeps the window full until the oldest chunk is answered.
+    async fn next_answer(&mut self) -> Result<Option<(Chunk, Answer)>, RPCError<Types>> {
+        while self.is_open || !self.sent.is_empty() {
+            if let Some(answer) = self.sent.front_mut().and_then(|chunk| chunk.answer.take()) {
+                return Ok(self.sent.pop_front().zip(Some(answer)));
+            }
+            let request = match self.connection.as_mut() {
+                // openraft backs off inside the request stream, so connecting first would retry without a pause.
+                None => self.requests.next().await,
+                Some(connection) => tokio::select! {
+                    biased;
+                    request = self.requests.next(), if self.is_open && connection.has_capacity() => request,
+                    response = connection.receive() => {
+                        let Numbered { number, body } = response.map_err(|error| broken(self.link, &error))?;
+                        if let Some(chunk) = self.sent.iter_mut().find(|chunk| chunk.number == number) {
+                            chunk.answer = Some(body);
+                        }
+                        continue;
+                    }
+                },
+            };
+            match request {
+                Some(request) => self.send(request).await?,
+                None => self.is_open = false,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn send(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), RPCError<Types>> {
+        let connection = match &mut *self.connection {
+            Some(connection) => connection,
+            none => none.insert(self.link.route.connect(STALL_TIMEOUT).await.map_err(unreachable)?),
+        };
+        let (ballot, committed) = (request.vote.into(), request.leader_commit.map(Place::from));
+        let mut previous = request.prev_log_id.map(Place::from);
+        let mut records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
+        let is_first = std::mem::take(&mut self.is_first);
+        // openraft finds the end of the follower's log by binary search, with a full payload at each step.
+        if is_first
+            && !self.link.confirmed.covers(ballot, previous)
+            && fitting(&records, PROBE_LEN) < records.len()
+        {
+            records.clear();
+            self.is_open = false;
+        }
+        loop {
+            let rest = records.split_off(fitting(&records, CHUNK_LEN).max(1).min(records.len()));
+            let append = Append::new(self.link, ballot, previous, &records);
+            let number = connection.queue(Request::Append { ballot, previous, records, committed });
+            (previous, records) = (append.last, rest);
+            self.sent.push_back(Chunk {
+                number,
+                append,
+                is_reported: !is_first || records.is_empty(),
+                answer: None,
+            });
+            if records.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Returns how many leading records fit into `limit` bytes.
+fn fitting(records: &[Record], limit: usize) -> usize {
+    let mut len = 0;
+    let fits = |record: &&Record| {
+        len += record.content.len();
+        len <= limit
+    };
+    records.iter().take_while(fits).count()
+}
+
+/// Sends a snapshot on a new connection. Returns the follower's vote once the snapshot is installed.
+pub(super) async fn send_snapshot(
+    link: &Link,
+    ballot: Ballot,
+    mut rest: Bytes,
+) -> Result<Ballot, RPCError<Types>> {
+    let mut connection = link.route.connect(STALL_TIMEOUT).await.map_err(unreachable)?;
+    // A protocol 1 follower may reorder concurrent parts.
+    let is_pipelined = connection.protocol > 1;
+    if !is_pipelined {
+        connection.stall_timeout = V1_SNAPSHOT_TIMEOUT;
+    }
+    let (mut at, mut is_last) = (0, false);
+    loop {
+        while !is_last && (connection.is_idle() || is_pipelined && connection.has_capacity()) {
+            let part = rest.split_to(rest.len().min(CHUNK_LEN));
+            let len = part.len() as u64;
+            is_last = rest.is_empty();
+            connection.queue(Request::Snapshot { ballot, at, part, is_last });
+            at += len;
+        }
+        match connection.receive().await.map_err(|error| broken(link, &error))?.body {
+            Answer::Snapshot(Some(ballot)) => return Ok(ballot),
+            Answer::Snapshot(None) if !(is_last && connection.is_idle()) => {}
+            other => return Err(unexpected(other)),
+        }
+    }
+}
+
+/// Logs a stall, which may affect only large messages. The control connection logs all other failures.
+fn broken(link: &Link, error: &io::Error) -> RPCError<Types> {
+    if error.kind() == io::ErrorKind::TimedOut {
+        let (peer, address) = (link.route.peer.id, &link.route.address);
+        tracing::warn!(peer, %address, %error, "replication stalled; reconnecting");
+    }
+    unreachable(error)
+}
+
+/// The next request that has entries, or the latest one without, if there is none soon: each says what all before it say.
+async fn next_worth_sending<S>(mut requests: S) -> Option<(AppendEntriesRequest<Types>, S)>
+where
+    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+{
+    let mut next = requests.next().await?;
+    let latest = Instant::now() + COMMIT_DELAY;
+    while next.entries.is_empty() {
+        match timeout_at(latest, requests.next()).await {
+            Ok(Some(later)) => next = later,
+            Ok(None) | Err(_) => break,
+        }
+    }
+    Some((next, requests))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream::{iter, pending};
+    use openraft::EntryPayload;
+    use openraft::entry::RaftEntry as _;
+
+    use super::*;
+    use crate::engine::{EngineEntry, EngineVote};
+
+    fn request(committed: u64, entries: &[u64]) -> AppendEntriesRequest<Types> {
+        let at = |index| Place { term: 1, index }.into();
+        AppendEntriesRequest {
+            vote: EngineVote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: entries.iter().map(|&index| EngineEntry::new(at(index), EntryPayload::Blank)).collect(),
+            leader_commit: Some(at(committed)),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_committed_is_told_with_the_next_entries_or_soon() {
+        let requests = [request(1, &[]), request(2, &[]), request(3, &[4]), request(4, &[])];
+        let requests = iter(requests).chain(pending());
+        let (first, requests) = next_worth_sending(requests).await.expect("there is more");
+        assert_eq!((first.leader_commit, first.entries.len()), (request(3, &[]).leader_commit, 1));
+        let begun = Instant::now();
+        let (second, _) = next_worth_sending(requests).await.expect("there is more");
+        assert_eq!((second.leader_commit, begun.elapsed()), (request(4, &[]).leader_commit, COMMIT_DELAY));
+
+        let last = iter([request(5, &[])]).fuse();
+        let (last, requests) = next_worth_sending(last).await.expect("there is one");
+        assert_eq!(last.leader_commit, request(5, &[]).leader_commit);
+        assert!(next_worth_sending(requests).await.is_none());
+    }
+}

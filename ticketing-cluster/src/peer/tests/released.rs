@@ -1,0 +1,166 @@
+//! Compatibility with peer messages captured from release 741c9fa.
+
+use bytes::BytesMut;
+use hmac::Mac as _;
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::limits::LeaseSecs;
+use ticketing_proto::lock::{Command, Keys};
+
+use super::*;
+use crate::order::Order;
+use crate::peer::handshake::frames;
+use crate::record::{Change, Content};
+
+/// Returns a captured request and its response.
+fn captured(name: &str) -> [BytesMut; 2] {
+    let mut lines = include_str!("741c9fa.txt").lines();
+    let line = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
+    <[&str; 2]>::from(line.split_once(' ').unwrap()).map(|hex| {
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    })
+}
+
+/// Decodes an exchange, and checks that this version encodes it identically.
+fn decoded([request, response]: [BytesMut; 2]) -> (Request, Answer) {
+    let asked: Numbered<Request> = decode(&request).unwrap();
+    let answer = decode::<Numbered<Answer>>(&response).unwrap().body.upgrade();
+    assert_eq!(encode(&asked), request);
+    assert_eq!(encode(&Numbered { number: asked.number, body: answer.clone().downgrade(1) }), response);
+    (asked.body, answer)
+}
+
+macro_rules! assert_exchange {
+    ($name:literal, $($pattern:tt)+) => {
+        let exchange = decoded(captured($name));
+        assert!(matches!(&exchange, $($pattern)+), "{exchange:?}");
+    };
+}
+
+#[test]
+fn elections_keep_their_encoding() {
+    const LAST: Option<Place> = Some(Place { term: 1, index: 4 });
+    const VOTE: Ballot = Ballot { is_won: false, ..BALLOT };
+    assert_exchange!(
+        "vote",
+        (
+            Request::Vote { ballot: VOTE, is_transfer: false, is_trial: false, .. },
+            Answer::Vote { ballot: VOTE, last: None, is_granted: true }
+        )
+    );
+    assert_exchange!(
+        "transfer",
+        (Request::Transfer { ballot: BALLOT, to: 2, last: LAST }, Answer::Transfer(None))
+    );
+    assert_exchange!(
+        "transfer_vote",
+        (Request::Vote { last: LAST, is_transfer: true, is_trial: false, .. }, _)
+    );
+    assert_exchange!(
+        "miss",
+        (Request::Miss { leader: 2, last: Some(Place { term: 2, index: 8 }) }, Answer::Missed(true))
+    );
+}
+
+#[test]
+fn appends_keep_their_encoding() {
+    let contents = |name| match decoded(captured(name)) {
+        (Request::Append { ballot: BALLOT, records, .. }, Answer::Append(Appended::All)) => {
+            records.into_iter().map(|record| record.content).collect::<Vec<_>>()
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(contents("heartbeat"), []);
+    let [Content::Members(members), Content::Blank] = &contents("members")[..] else {
+        panic!("not the first entries")
+    };
+    assert_eq!(members.voters, [[1, 2, 3].into()]);
+    assert_eq!(members.nodes[&3].client_address, "127.77.0.1:7223");
+    let lead = Change::Lead { first_token: 1_885_518_390_998_691, least_token: 0 };
+    assert_eq!(contents("lead"), [Content::Change(lead)]);
+    let (keys, mut commands) = (Keys::one(KeyRef::new(b"report").unwrap()), Vec::new());
+    Command::Grant { keys, lease: LeaseSecs::new(30).unwrap() }.write(&mut commands);
+    let batch = Change::Batch { leadership: 2, number: 0, commands: commands.into() };
+    assert_eq!(contents("grant"), [Content::Change(batch)]);
+}
+
+#[test]
+fn membership_messages_keep_their_encoding() {
+    assert_exchange!("refused", (_, Answer::Refused(why)) if why.starts_with("it has just started"));
+    assert_exchange!("bootstrap", (Request::Found { nodes }, Answer::Willing(_)) if nodes[2].1 == "127.77.0.1:7303");
+    assert_exchange!("member", (Request::Found { .. }, Answer::Member));
+    assert_exchange!("join", (Request::Join, Answer::Willing(it)) if it.peer_address == "127.77.0.1:7304");
+    assert_exchange!("add", (Request::Order(Order::Add { id: 4, .. }), Answer::Order(Ok(()))));
+    assert_exchange!("order", (Request::Order(Order::Transfer { to: Some(2) }), Answer::Order(Ok(()))));
+}
+
+#[test]
+fn reports_keep_their_encoding_and_imply_feature_level_1() {
+    let (Request::Report, Answer::Report(report)) = decoded(captured("report")) else {
+        panic!("not a report")
+    };
+    assert_eq!((&*report.version, report.leader, report.applied, report.log_len), ("0.1.0", Some(1), 4, 618));
+    assert_eq!((report.feature_level, report.max_feature_level), (1, 1));
+    let (Request::Survey, Answer::Survey(survey)) = decoded(captured("survey")) else {
+        panic!("not a survey")
+    };
+    assert_eq!((&*survey.cluster, survey.by, survey.members.len()), ("shop", 1, 3));
+    let follower = &survey.members[1];
+    assert_eq!((follower.lag, follower.silent_millis, &follower.report), (Some(0), Some(169), &Ok(report)));
+}
+
+/// These bytes follow from the release's type definitions. The captured run transferred no snapshot.
+#[test]
+fn snapshot_parts_keep_their_encoding() {
+    let exchange = decoded([&[0, 4, 1, 1, 1, 9, 1, b'x', 1][..], &[0, 4, 1, 1, 1, 1]].map(BytesMut::from));
+    let (Request::Snapshot { ballot, at, part, is_last }, Answer::Snapshot(vote)) = exchange else {
+        panic!("{exchange:?}")
+    };
+    assert_eq!((ballot, at, &part[..], is_last, vote), (BALLOT, 9, &b"x"[..], true, Some(BALLOT)));
+}
+
+fn proof(role: &str, hello: &[u8], welcome: &[u8]) -> Bytes {
+    let mac = node("shop", 1, SECRET).proof(role, &[hello, welcome]).finalize().into_bytes();
+    [&[1], &mac[..]].concat().into()
+}
+
+#[test]
+fn proofs_match_those_of_the_release() {
+    let [hello, welcome] = captured("hello");
+    assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), captured("proof"));
+}
+
+/// Replays the release's side of a handshake in both directions. Returns the negotiated protocols.
+async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
+    let [hello, welcome] = captured("hello").map(BytesMut::freeze);
+    let current = node("shop", 9, SECRET);
+    current.require_level(level);
+
+    let (here, there) = duplex(4096);
+    let mut release = frames(Box::new(there));
+    let (accepted, ()) = tokio::join!(current.receive(Box::new(here)), async {
+        release.send(hello.clone()).await.unwrap();
+        let welcome = release.next().await.unwrap().unwrap();
+        drop(release.send(proof("dialler", &hello, &welcome)).await);
+    });
+
+    let (here, there) = duplex(4096);
+    let mut release = frames(Box::new(there));
+    let (dialled, ()) = tokio::join!(current.greet(Box::new(here), None), async {
+        let hello = release.next().await.unwrap().unwrap();
+        assert!(hello.starts_with(b"ticketing peer\0\x01\x04shop"));
+        release.send(welcome.clone()).await.unwrap();
+        drop(release.send(proof("acceptor", &hello, &welcome)).await);
+    });
+    [accepted, dialled].map(|met| met.map(|(.., protocol)| protocol).map_err(|error| error.to_string()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_release_is_accepted_until_the_feature_level_rises() {
+    assert_eq!(meet_release(1).await, [Ok(1), Ok(1)]);
+    for error in meet_release(2).await.map(Result::unwrap_err) {
+        assert!(
+            error.contains("supports feature level 1, but the cluster is at level 2; upgrade node"),
+            "{error}"
+        );
+    }
+}

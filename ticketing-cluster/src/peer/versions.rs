@@ -1,0 +1,73 @@
+//! Version negotiation between peers.
+//!
+//! The *protocol* is agreed per connection and determines which messages may be sent. The *feature level* is replicated
+//! and determines what the log and snapshots may contain.
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::{BASE_LEVEL, MAX_LEVEL};
+
+pub(super) const MIN_PROTOCOL: u16 = 1;
+pub(super) const MAX_PROTOCOL: u16 = 2;
+
+/// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it but include
+/// it in their proofs. Later versions can append fields in the same way.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Versions {
+    pub(super) min_protocol: u16,
+    pub(super) max_protocol: u16,
+    /// The feature level that the node has applied.
+    pub(super) level: u16,
+    pub(super) max_level: u16,
+}
+
+impl Versions {
+    /// Implied by a node that sends none.
+    const V1: Self = Self { min_protocol: 1, max_protocol: 1, level: BASE_LEVEL, max_level: BASE_LEVEL };
+
+    pub(super) const fn at_level(level: u16) -> Self {
+        Self { min_protocol: MIN_PROTOCOL, max_protocol: MAX_PROTOCOL, level, max_level: MAX_LEVEL }
+    }
+
+    /// Returns the highest protocol shared by node `me` and node `peer`, whose versions are encoded in `trailer`.
+    pub(super) fn negotiate(self, me: u64, peer: u64, trailer: &[u8]) -> Result<u16, String> {
+        let theirs = match trailer {
+            [] => Self::V1,
+            _ => postcard::from_bytes(trailer)
+                .map_err(|_| format!("node {peer} sent a malformed version range"))?,
+        };
+        for (id, node, other) in [(peer, theirs, self), (me, self, theirs)] {
+            if node.max_level < other.level {
+                return Err(format!(
+                    "node {id} supports feature level {}, but the cluster is at level {}; upgrade node {id}",
+                    node.max_level, other.level
+                ));
+            }
+            if node.max_protocol < other.min_protocol {
+                return Err(format!(
+                    "node {id} supports peer protocols {} to {}, but its peer requires at least {}; upgrade node {id}",
+                    node.min_protocol, node.max_protocol, other.min_protocol
+                ));
+            }
+        }
+        Ok(self.max_protocol.min(theirs.max_protocol))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Versions;
+    use crate::peer::message::encode;
+
+    #[test]
+    fn a_newer_peer_is_accepted_while_the_ranges_overlap() {
+        let negotiate = |min_protocol, level| {
+            let newer = Versions { min_protocol, max_protocol: 9, level, max_level: 9 };
+            Versions::at_level(2).negotiate(1, 2, &encode(&(newer, "a later field")))
+        };
+        assert_eq!(negotiate(2, 2), Ok(2));
+        assert!(negotiate(3, 2).unwrap_err().ends_with("requires at least 3; upgrade node 1"));
+        assert!(negotiate(2, 3).unwrap_err().ends_with("is at level 3; upgrade node 1"));
+        assert!(Versions::at_level(1).negotiate(1, 2, &[1]).unwrap_err().contains("malformed"));
+    }
+}
