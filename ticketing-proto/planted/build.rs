@@ -2,16 +2,15 @@
 
 #[path = "src/bugs.rs"]
 mod bugs;
-#[expect(dead_code, reason = "the cluster's simulation needs more of it")]
 mod copy;
 #[path = "src/planting.rs"]
-#[expect(dead_code, reason = "likewise")]
+#[expect(dead_code, reason = "only the tests use the seed limits")]
 mod planting;
 
 use bugs::{BUGS, REPLICATED};
 
 fn main() {
-    let mut copy = copy::Copy::of("../src", &[]);
+    let mut copy = copy::Copy::of("../src");
     copy.plant(BUGS.iter().chain(REPLICATED), 0, "crate::planted::is");
     copy.finish();
 }

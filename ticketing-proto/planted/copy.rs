@@ -1,4 +1,4 @@
-//! Copies a crate's sources and changes the copy, for the build scripts of this crate and of the cluster's simulation.
+//! Copies a crate's sources and changes the copy, for this crate's build script.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -12,26 +12,15 @@ pub(crate) struct Copy {
 }
 
 impl Copy {
-    /// Copies the sources in a folder that is named from the manifest's one, without their unit tests, and with other words in
-    /// place of some, wherever they stand.
-    pub(crate) fn of(sources: &str, words: &[(&str, &str)]) -> Self {
+    /// Copies the sources in a folder that is named from the manifest's one, without their unit tests.
+    pub(crate) fn of(sources: &str) -> Self {
         let sources = PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join(sources);
         let folder = PathBuf::from(env::var("OUT_DIR").expect("cargo sets it")).join("src");
         println!("cargo::rerun-if-changed={}", sources.display());
         println!("cargo::rerun-if-changed=src/bugs.rs");
         let _ = fs::remove_dir_all(&folder);
-        let no_tests = [("#[cfg(test)]", "#[cfg(any())]")];
-        copy_all(&sources, &folder, &[&no_tests, words].concat());
+        copy_all(&sources, &folder);
         Self { folder, misfits: Vec::new() }
-    }
-
-    /// Adds a module that is another crate's.
-    pub(crate) fn add(&self, name: &str, source: &str, words: &[(&str, &str)]) {
-        println!("cargo::rerun-if-changed={source}");
-        copy_file(Path::new(source), &self.folder.join(name).with_extension("rs"), words);
-        let root = self.folder.join("lib.rs");
-        let declared = fs::read_to_string(&root).expect("the crate has a root") + &format!("mod {name};\n");
-        fs::write(root, declared).expect("the copy can be written");
     }
 
     /// Plants bugs, each behind the question whether the one with its number is there.
@@ -71,22 +60,22 @@ impl Copy {
     }
 }
 
-fn copy_all(from: &Path, to: &Path, words: &[(&str, &str)]) {
+fn copy_all(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder can be made");
     for entry in fs::read_dir(from).expect("a folder can be read") {
         let entry = entry.expect("a folder can be read");
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         if from.is_dir() {
-            copy_all(&from, &to, words);
+            copy_all(&from, &to);
         } else {
-            copy_file(&from, &to, words);
+            copy_file(&from, &to);
         }
     }
 }
 
-fn copy_file(from: &Path, to: &Path, words: &[(&str, &str)]) {
+fn copy_file(from: &Path, to: &Path) {
     let source = fs::read_to_string(from).expect("sources are text");
-    let source = words.iter().fold(source, |source, (from, to)| source.replace(from, to));
+    let source = source.replace("#[cfg(test)]", "#[cfg(any())]");
     fs::write(to, source).expect("a file can be written");
 }
 

@@ -156,8 +156,12 @@ impl World {
             }
             if self.now > self.plan.calm_from + TO_THE_END {
                 let busy = tasks.iter().filter(|task| !task.is_finished()).count();
-                oracle::with(|oracle| {
-                    oracle.fail(format_args!("in the end {busy} clients are not served, or locks are held"));
+                clients.inside(|_| {
+                    oracle::with(|oracle| {
+                        oracle.fail(format_args!(
+                            "in the end {busy} clients are not served, or locks are held"
+                        ));
+                    })
                 });
             }
         }

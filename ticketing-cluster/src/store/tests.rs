@@ -311,10 +311,15 @@ async fn opens_a_released_log() {
 async fn opens_a_released_snapshot_and_the_log_after_it() {
     let directory = fixture("with-snapshot");
     let mut opened = reopen(directory.path()).unwrap();
-    assert_eq!(["delta", "epsilon"].map(|key| hold(&opened, key)), [Some((111, 250)), None]);
+    let holds = |opened: &Opened| [0, 126, 1, 127].map(|n| hold(opened, &format!("bench-bef2f8a2-{n}")));
+    let totals =
+        |opened: &Opened| opened.machine.view().inspect(|holds, _| (holds.len(), holds.last_given()));
+    assert_eq!(opened.machine.applied(), Some(Place { term: 1, index: 7669 }));
+    assert_eq!(holds(&opened), [Some((317_997, 30)), Some((318_060, 30)), None, None]);
+    assert_eq!(totals(&opened), (64, 318_060));
     replay(&mut opened).await;
-    assert_eq!(["delta", "epsilon"].map(|key| hold(&opened, key)), [Some((111, 250)), Some((222, 100))]);
-    assert_eq!(opened.machine.view().inspect(|holds, _| (holds.len(), holds.last_given())), (2, 222));
+    assert_eq!(holds(&opened), [None, None, Some((318_061, 30)), Some((318_124, 30))]);
+    assert_eq!(totals(&opened), (64, 318_124));
 }
 
 /// A rollback depends on this.

@@ -31,7 +31,11 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "the leader replies before the entry is committed",
         SEEDS,
-        &[edit("drive.rs", "window.proposed();", "window.proposed(); if PLANTED { server.handle_committed(); }")],
+        &[edit(
+            "drive.rs",
+            "window.proposed();",
+            "window.proposed(); if PLANTED { server.handle_committed(); }",
+        )],
     ),
     mutant(
         "each node decides by its own clock whether a lease has expired",
