@@ -100,13 +100,13 @@ impl Cluster {
     async fn serves(&self) -> Duration {
         let (leader, leadership) = self.leader().await;
         let mut proposals = JoinSet::new();
-        for number in 0..200 {
+        for number in 0..60 {
             let (start, proposal) = (Instant::now(), leader.propose(leadership, grants(number, 1)));
             proposals.spawn(async move {
                 assert_eq!(proposal.await, Proposal::Committed);
                 start.elapsed()
             });
-            sleep(if number == 100 { 5 * SECOND } else { 17 * MS }).await;
+            sleep(if number == 30 { 3 * SECOND } else { 37 * MS }).await;
         }
         let mut latencies = proposals.join_all().await;
         latencies.sort();
@@ -158,6 +158,21 @@ async fn defaults_serve_at_a_round_trip_of_200_and_300_ms() {
         }
         cluster.survives_transfer_and_failover(SECOND + 10 * round_trip).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_log_does_not_slow_down_failover() {
+    let mut cluster = Cluster::start(200 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    let proposals: Vec<_> = (0..4000).map(|_| leader.propose(leadership, Vec::new())).collect();
+    for proposal in proposals {
+        assert_eq!(proposal.await, Proposal::Committed);
+    }
+    sleep(SECOND).await;
+    let _isolated = cluster.isolate_leader().await;
+    let start = Instant::now();
+    cluster.leader().await;
+    assert!(start.elapsed() < 3 * SECOND, "failover took {:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

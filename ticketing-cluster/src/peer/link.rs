@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(crate) struct Outside {
     pub(crate) acquaintance: Arc<Acquaintance>,
     network: Arc<dyn Network>,
     pub(super) tls: Option<PeerTls>,
+    /// How many pre-votes this node has granted to nodes with a lower id.
+    pub(super) pre_votes_ceded: AtomicU64,
     /// By id, instance and address.
     links: Mutex<BTreeMap<(u64, u128, String), Weak<Link>>>,
 }
@@ -47,7 +50,7 @@ pub(crate) struct Link {
 
 /// How to reach one peer.
 pub(super) struct Route {
-    outside: Arc<Outside>,
+    pub(super) outside: Arc<Outside>,
     pub(super) address: String,
     pub(super) peer: Expected,
     /// The latest samples, or zero while disconnected.
@@ -69,7 +72,13 @@ impl Outside {
         network: Arc<dyn Network>,
         tls: Option<PeerTls>,
     ) -> Arc<Self> {
-        Arc::new(Self { acquaintance, network, tls, links: Mutex::default() })
+        Arc::new(Self {
+            acquaintance,
+            network,
+            tls,
+            pre_votes_ceded: AtomicU64::new(0),
+            links: Mutex::default(),
+        })
     }
 
     /// Returns the link to a member, opening one if necessary.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
@@ -118,7 +119,14 @@ impl RaftNetworkV2<Types> for Remote {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(request, true).await
+        // Two nodes whose pre-votes cross would both campaign and split the vote, so the higher id withdraws.
+        let ceded = || self.link.route.outside.pre_votes_ceded.load(Ordering::Relaxed);
+        let before = ceded();
+        let response = self.ask_for_vote(request, true).await?;
+        if response.vote_granted && ceded() != before {
+            return Err(unreachable("a node with a lower id is campaigning"));
+        }
+        Ok(response)
     }
 
     async fn full_snapshot(

@@ -14,6 +14,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::Connection;
+use super::handshake::STEP_TIMEOUT;
 use super::link::Link;
 use super::message::{Answer, Appended, Numbered, Request};
 use super::remote::{unexpected, unreachable};
@@ -171,14 +172,26 @@ impl Pipeline<'_> {
     }
 
     async fn send(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), RPCError<Types>> {
-        let connection = match &mut *self.connection {
-            Some(connection) => connection,
-            none => none.insert(self.link.route.connect(STALL_TIMEOUT).await.map_err(unreachable)?),
-        };
         let (ballot, committed) = (request.vote.into(), request.leader_commit.map(Place::from));
         let mut previous = request.prev_log_id.map(Place::from);
         let mut records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
         let is_first = std::mem::take(&mut self.is_first);
+        let link = self.link;
+        let connection = match &mut *self.connection {
+            Some(connection) => connection,
+            none => {
+                let (connected, ()) =
+                    tokio::join!(link.route.connect(STALL_TIMEOUT), guess_match(link, ballot, committed));
+                none.insert(connected.map_err(unreachable)?)
+            }
+        };
+        let append = Append::new(link, ballot, previous, &records);
+        if is_first && !records.is_empty() && link.confirmed.covers(ballot, append.last) {
+            // The follower has acknowledged all of these already.
+            let answer = Some(Answer::Append(Appended::All));
+            self.sent.push_back(Chunk { number: u64::MAX, append, is_reported: true, answer });
+            return Ok(());
+        }
         // openraft finds the end of the follower's log by binary search, with a full payload at each step.
         if is_first
             && !self.link.confirmed.covers(ballot, previous)
@@ -202,6 +215,17 @@ impl Pipeline<'_> {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Checks whether the follower has the last committed entry. After an election it usually does, which saves most round trips
+/// of the search for the end of its log.
+async fn guess_match(link: &Link, ballot: Ballot, committed: Option<Place>) {
+    let request = Request::Append { ballot, previous: committed, records: Vec::new(), committed: None };
+    if !link.confirmed.covers(ballot, committed)
+        && let Ok(Ok(Answer::Append(Appended::All))) = timeout(STEP_TIMEOUT, link.ask(request)).await
+    {
+        link.confirmed.advance(ballot, committed);
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -287,6 +288,10 @@ impl Service {
                 request.leadership_transfer = is_transfer;
                 let answer =
                     if is_trial { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
+                let is_granted = answer.as_ref().is_ok_and(|answer| answer.vote_granted);
+                if is_trial && is_granted && ballot.node < self.outside.acquaintance.me.id {
+                    self.outside.pre_votes_ceded.fetch_add(1, Ordering::Relaxed);
+                }
                 answer.map(|answer| Answer::Vote {
                     ballot: answer.vote.into(),
                     last: answer.last_log_id.map(Into::into),
