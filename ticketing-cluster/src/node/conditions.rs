@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use self::network::SlowNetwork;
 use super::{Leadership, Node, Opened, Proposal, Role};
 use crate::config::{ClusterConfig, NodeAddresses, NodeConfig, Security, Storage};
+use crate::inject::Randomness;
 use crate::log::tests::Scripted;
 use crate::order::Order;
 use crate::state::Archive;
@@ -29,6 +30,15 @@ struct Cluster {
     nodes: BTreeMap<u64, Node>,
     fsync: Duration,
     election_timeout: Duration,
+}
+
+/// Removes the jitter from election timers, which makes runs repeatable.
+struct NoJitter;
+
+impl Randomness for NoJitter {
+    fn fill(&self, bytes: &mut [u8]) {
+        bytes.fill(1);
+    }
 }
 
 fn peer(id: u64) -> String {
@@ -74,6 +84,7 @@ impl Cluster {
         cluster.election_timeout = self.election_timeout;
         let mut config = NodeConfig::new(cluster, id, Storage::Memory, Token::new(1));
         config.network = Arc::new(self.network.host(peer(id)));
+        config.environment.random = Arc::new(NoJitter);
         let fsync = self.fsync;
         let journal = Scripted::new(move |durable| {
             tokio::spawn(async move {
@@ -173,6 +184,19 @@ async fn a_long_log_does_not_slow_down_failover() {
     let start = Instant::now();
     cluster.leader().await;
     assert!(start.elapsed() < 3 * SECOND, "failover took {:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn crossing_pre_votes_do_not_split_the_vote() {
+    let mut cluster = Cluster::start(200 * MS, MS, 10 * SECOND).await;
+    cluster.serves().await;
+    let isolated = cluster.isolate_leader().await;
+    // The lease has expired, but no election timer has fired.
+    sleep(9200 * MS).await;
+    for node in cluster.nodes.values() {
+        node.steward.raft.trigger().elect(true).await.unwrap();
+    }
+    assert_eq!(cluster.leader().await.0.status().term, isolated.status().term + 1);
 }
 
 #[tokio::test(start_paused = true)]

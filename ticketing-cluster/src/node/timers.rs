@@ -72,11 +72,7 @@ impl Timing {
 /// Triggers heartbeats and elections until Raft stops.
 pub(super) async fn run(raft: Raft<Types, Machine>, log: Log, timing: Timing, environment: Environment) {
     let Timing(period) = timing;
-    let draw_jitter = || {
-        let mut byte = [0];
-        environment.random.fill(&mut byte);
-        period / 20 * u32::from(byte[0]) / 256
-    };
+    let draw_jitter = || period / 20 * u32::from(u8::from_le_bytes(environment.random_bytes())) / 256;
     let (started, mut jitter) = (Instant::now(), draw_jitter());
     let mut attempted: Option<Instant> = None;
     let mut server = raft.server_metrics();

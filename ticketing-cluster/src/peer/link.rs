@@ -18,7 +18,7 @@ use super::handshake::{Acquaintance, Expected, HandshakeError, Identity, STEP_TI
 use super::message::{Answer, Numbered, Request};
 use super::tls::PeerTls;
 use crate::network::Network;
-use crate::record::Member;
+use crate::record::{Member, Place};
 
 /// How long a peer that owes responses may be silent before the connection is replaced.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,6 +46,8 @@ pub(crate) struct Link {
     pub(super) route: Arc<Route>,
     /// What the peer has acknowledged to this node, on any connection.
     pub(super) confirmed: Confirmed,
+    /// A term in which this node campaigned, and an entry of its log that the peer probably had then.
+    likely_match: Mutex<(u64, Option<Place>)>,
 }
 
 /// How to reach one peer.
@@ -96,7 +98,8 @@ impl Outside {
         });
         let (calls, waiting) = mpsc::channel(MAX_WAITING);
         tokio::spawn(Arc::clone(&route).keep_connected(waiting));
-        let link = Arc::new(Link { calls, route, confirmed: Confirmed::default() });
+        let link =
+            Arc::new(Link { calls, route, confirmed: Confirmed::default(), likely_match: Mutex::default() });
         links.retain(|_, link| link.strong_count() > 0);
         links.insert(key, Arc::downgrade(&link));
         link
@@ -155,6 +158,16 @@ pub(crate) fn late(address: &str, within: Duration) -> io::Error {
 }
 
 impl Link {
+    pub(super) fn set_likely_match(&self, term: u64, place: Option<Place>) {
+        *lock(&self.likely_match) = (term, place);
+    }
+
+    /// Ignores entries noted in other terms, which this node may have truncated since.
+    pub(super) fn likely_match(&self, term: u64) -> Option<Place> {
+        let (noted_in, place) = *lock(&self.likely_match);
+        place.filter(|_| noted_in == term)
+    }
+
     /// Sends a request. After an error, the peer may or may not have processed it.
     pub(crate) async fn ask(&self, request: Request) -> Result<Answer, String> {
         let (answer, answered) = oneshot::channel();

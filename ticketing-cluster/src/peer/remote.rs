@@ -111,7 +111,15 @@ impl RaftNetworkV2<Types> for Remote {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(request, false).await
+        let (term, mine) = (request.vote.leader_id.term, request.last_log_id.map(Place::from));
+        self.link.set_likely_match(term, mine);
+        let response = self.ask_for_vote(request, false).await?;
+        // A shorter log that ends in the same term is a prefix of this node's log.
+        let theirs = response.last_log_id.map(Place::from);
+        if theirs.zip(mine).is_some_and(|(theirs, mine)| theirs.term == mine.term && theirs < mine) {
+            self.link.set_likely_match(term, theirs);
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

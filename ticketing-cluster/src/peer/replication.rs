@@ -181,7 +181,7 @@ impl Pipeline<'_> {
             Some(connection) => connection,
             none => {
                 let (connected, ()) =
-                    tokio::join!(link.route.connect(STALL_TIMEOUT), guess_match(link, ballot, committed));
+                    tokio::join!(link.route.connect(STALL_TIMEOUT), guess_match(link, ballot));
                 none.insert(connected.map_err(unreachable)?)
             }
         };
@@ -218,14 +218,15 @@ impl Pipeline<'_> {
     }
 }
 
-/// Checks whether the follower has the last committed entry. After an election it usually does, which saves most round trips
+/// Checks whether the follower has the entry that the election suggested. If so, that saves most round trips
 /// of the search for the end of its log.
-async fn guess_match(link: &Link, ballot: Ballot, committed: Option<Place>) {
-    let request = Request::Append { ballot, previous: committed, records: Vec::new(), committed: None };
-    if !link.confirmed.covers(ballot, committed)
+async fn guess_match(link: &Link, ballot: Ballot) {
+    let previous = link.likely_match(ballot.term);
+    let request = Request::Append { ballot, previous, records: Vec::new(), committed: None };
+    if !link.confirmed.covers(ballot, previous)
         && let Ok(Ok(Answer::Append(Appended::All))) = timeout(STEP_TIMEOUT, link.ask(request)).await
     {
-        link.confirmed.advance(ballot, committed);
+        link.confirmed.advance(ballot, previous);
     }
 }
 
