@@ -5,6 +5,7 @@
 //! many at most, for so long at most: who reads slowly keeps nobody waiting but those like it.
 
 mod cluster;
+mod diagnostics;
 mod exchange;
 mod gate;
 mod live;
@@ -35,6 +36,7 @@ use crate::thread::start_thread;
 use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
+pub use diagnostics::{Diagnosed, Diagnostics};
 pub use schema::{
     Break, Broken, Connection, Connections, Fault, Gate, Lock, LockDetails, Locks, Status, Totals, Waiter,
 };

@@ -1,0 +1,44 @@
+//! Warnings and feature levels of cluster nodes.
+
+use serde::{Deserialize, Serialize};
+
+/// The warnings and feature levels that one node reports.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diagnostics {
+    /// The node ID.
+    pub id: u64,
+    /// Current problems, such as a slow peer link or disk. Each is a one-line message.
+    pub warnings: Vec<String>,
+    /// The cluster feature level that the node has applied.
+    pub feature_level: u32,
+    /// The highest feature level that the node's binary supports.
+    pub max_feature_level: u32,
+}
+
+impl Diagnostics {
+    /// Creates the diagnostics of node `id`.
+    #[must_use]
+    pub const fn new(id: u64, warnings: Vec<String>, feature_level: u32, max_feature_level: u32) -> Self {
+        Self { id, warnings, feature_level, max_feature_level }
+    }
+}
+
+/// A [`Status`](super::Status) or [`Cluster`](super::Cluster) response together with its `diagnostics` field.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diagnosed<T> {
+    /// The other fields of the response.
+    #[serde(flatten)]
+    pub inner: T,
+    /// One entry per node that responded. Empty for a standalone server, or one that predates this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostics>,
+}
+
+impl<T> Diagnosed<T> {
+    /// Attaches diagnostics to a response.
+    pub const fn new(inner: T, diagnostics: Vec<Diagnostics>) -> Self {
+        Self { inner, diagnostics }
+    }
+}
