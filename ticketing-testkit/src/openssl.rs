@@ -8,16 +8,6 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// Whether OpenSSL is there to be tested with; says so if it is not.
-pub fn is_there(test: &str) -> bool {
-    let is_there =
-        Command::new("openssl").arg("version").output().is_ok_and(|output| output.status.success());
-    if !is_there {
-        eprintln!("SKIPPED: {test}: there is no `openssl` on this machine");
-    }
-    is_there
-}
-
 /// `openssl s_server`, until this is dropped.
 pub struct Server {
     pub address: SocketAddr,
@@ -56,7 +46,7 @@ impl Ended {
     pub fn spawn(mut command: Command) -> Self {
         // An end of its standard input would end it.
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        Self(command.spawn().expect("it was there just now"))
+        Self(command.spawn().unwrap_or_else(|error| panic!("failed to start {command:?}: {error}")))
     }
 }
 

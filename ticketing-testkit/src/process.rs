@@ -16,7 +16,7 @@ use crate::peer::PATIENCE;
 /// What a process that was started so finds in its environment.
 const ASKED: &str = "TICKETING_TEST_PROCESS";
 
-/// What the process at hand was started for, if it was started so. A test that is such a process does nothing otherwise.
+/// Returns the argument given to [`command`] if this is the child process, and `None` in the parent test.
 pub fn asked() -> Option<String> {
     env::var(ASKED).ok()
 }
@@ -27,7 +27,11 @@ pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Comman
     let (_, module) = module.split_once("::").expect("a module below the program's");
     let mut command = Command::new(env::current_exe().expect("the system knows it"));
     command.args(["--exact", &format!("{module}::on_{}::{test}", adapter.name().replace('-', "_"))]);
-    command.arg("--nocapture").env(ASKED, what).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command
+        .args(["--nocapture", "--include-ignored"])
+        .env(ASKED, what)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     command
 }
 

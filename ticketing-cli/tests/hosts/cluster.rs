@@ -43,29 +43,28 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes `node1` and so on; or says why this machine can't.
-    pub(crate) fn start(count: usize) -> Option<Self> {
-        Self::run(Self::prepare(count))
+    /// Starts `count` nodes, named `node1` and so on.
+    pub(crate) fn start(count: usize) -> Self {
+        Self::prepare(count).run()
     }
 
-    /// Starts the nodes of a cluster that is prepared; or says why it is not.
-    pub(crate) fn run(prepared: Result<Self, String>) -> Option<Self> {
-        let mut cluster = prepared.inspect_err(|why| println!("skipped: {why}")).ok()?;
-        cluster.nodes = (1..=cluster.founders).map(|id| cluster.host(id)).collect();
-        cluster.is_whole();
-        Some(cluster)
+    /// Starts the nodes of a prepared cluster.
+    pub(crate) fn run(mut self) -> Self {
+        self.nodes = (1..=self.founders).map(|id| self.host(id)).collect();
+        self.is_whole();
+        self
     }
 
     /// Everything but the nodes.
-    pub(crate) fn prepare(founders: usize) -> Result<Self, String> {
-        let image = image()?;
-        let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
+    pub(crate) fn prepare(founders: usize) -> Self {
+        let image = image().unwrap_or_else(|error| panic!("{error}"));
+        let directory = tempfile::tempdir().expect("a directory");
         let cluster = Self { nodes: Vec::new(), network: Network::new(), directory, image, founders };
         let config = cluster.config();
         fs::create_dir(&config).expect("a directory");
         fs::write(config.join("peers.secret"), "a secret of the tests\n").expect("a file");
         cluster.list(founders);
-        Ok(cluster)
+        cluster
     }
 
     /// Has the cluster's file say that there are the first so many nodes.

@@ -11,11 +11,11 @@ use crate::cluster::{Cluster, eventually};
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(at: PathBuf) -> Result<Self, String> {
+    fn mount(at: PathBuf) -> Self {
         let mount = ["-t", "tmpfs", "-o", "size=64m,mode=777", "tmpfs"];
         match Command::new("mount").args(mount).arg(&at).status() {
-            Ok(status) if status.success() => Ok(Self(at)),
-            other => Err(format!("nothing can be mounted: {other:?}")),
+            Ok(status) if status.success() => Self(at),
+            other => panic!("failed to mount a tmpfs: {other:?}"),
         }
     }
 }
@@ -27,15 +27,12 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_whose_disk_is_full_ends_and_comes_back_when_there_is_room() {
     let mut disks = Vec::new();
-    let prepared = Cluster::prepare(3).and_then(|cluster| {
-        for id in 1..=3 {
-            disks.push(SmallDisk::mount(cluster.disk(id))?);
-        }
-        Ok(cluster)
-    });
-    let Some(cluster) = Cluster::run(prepared) else { return };
+    let cluster = Cluster::prepare(3);
+    disks.extend((1..=3).map(|id| SmallDisk::mount(cluster.disk(id))));
+    let cluster = cluster.run();
     let load = cluster.load(600);
     let leader = cluster.leader();
     let ballast = disks[leader].0.join("ballast");
@@ -65,8 +62,9 @@ fn longest(directory: &Path) -> PathBuf {
 
 /// `CL-14`
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_node_with_a_damaged_log_refuses_to_start_and_deletes_nothing() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let damaged = cluster.others(cluster.leader())[0];
     let log = cluster.disk(damaged + 1).join("log");

@@ -8,8 +8,9 @@ use crate::cluster::Cluster;
 
 /// `CL-1`, `CL-11`
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_is_killed_is_replaced_and_comes_back() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let mut last = load.lock(&cluster, "before");
     for time in 1..=2 {
@@ -29,8 +30,9 @@ fn a_leader_that_is_killed_is_replaced_and_comes_back() {
 
 /// What it held, proposed and timed when it was stopped is nobody's any more when it goes on (`CL-8`, `CL-12`).
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_on() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     for time in 1..=2 {
         let leader = cluster.leader();
@@ -47,8 +49,9 @@ fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_
 
 /// `CL-16`
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_rolling_restart_fails_no_acquire_that_can_wait() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {

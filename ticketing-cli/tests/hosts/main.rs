@@ -1,5 +1,6 @@
-//! The cluster on hosts of its own, which are killed, paused, cut off and replaced while clients use it. Without Docker, or
-//! without an image in `TICKETING_IMAGE`, the tests say that they are skipped.
+//! Cluster tests in containers that are killed, paused, partitioned and replaced under load.
+//!
+//! They need Docker, root and an image named by `TICKETING_IMAGE`. Run them with `.ci/full containers`.
 
 mod cluster;
 mod disks;

@@ -21,8 +21,9 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_cluster_grows_to_five_nodes_outlives_two_of_them_and_replaces_one() {
-    let Some(mut cluster) = Cluster::start(3) else { return };
+    let mut cluster = Cluster::start(3);
     let load = cluster.load(600);
     for _ in 0..2 {
         let id = cluster.newcomer();

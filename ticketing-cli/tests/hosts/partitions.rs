@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(8);
 
 /// Cuts the leader off, looks at who leads without it, and mends the network. The leader's clients still reach it.
 fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
     let others = cluster.others(leader);
@@ -30,6 +30,7 @@ fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
 }
 
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_no_other_node_hears_or_reaches_is_replaced() {
     without_their_leader(|cluster, leader, other| {
         cluster.nodes[leader].ignore(&cluster.nodes[other]);
@@ -38,19 +39,22 @@ fn a_leader_that_no_other_node_hears_or_reaches_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_no_other_node_hears_is_replaced() {
     without_their_leader(|cluster, leader, other| cluster.nodes[other].ignore(&cluster.nodes[leader]));
 }
 
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_hears_no_other_node_is_replaced() {
     without_their_leader(|cluster, leader, other| cluster.nodes[leader].ignore(&cluster.nodes[other]));
 }
 
 /// Who has lost the leader alone must not depose it, be it silent there or its connections gone.
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
     let cut_off = cluster.others(leader)[0];
@@ -76,8 +80,9 @@ fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
 
 /// What is lost is sent again, later than all that comes behind it is wanted.
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     cluster.nodes.iter().for_each(|node| node.lose_one_of(30));
     let mut last = 0;
@@ -93,8 +98,9 @@ fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
 
 /// Its clients are cut off with it.
 #[test]
+#[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_whose_cable_is_out_is_replaced_and_comes_back() {
-    let Some(cluster) = Cluster::start(3) else { return };
+    let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
     let name = format!("node{}", leader + 1);

@@ -82,11 +82,10 @@ fn judge(costs: Vec<Cost>) -> Result<(), String> {
         }
     }
     if !is_judged {
-        println!(
-            "skipped: the baseline is of {}, and this is {TOOLCHAIN}; --renew makes a new one",
+        return Err(format!(
+            "the baseline was measured with {}, but this is {TOOLCHAIN}; use that compiler, or pass --renew",
             baseline.toolchain
-        );
-        return Ok(());
+        ));
     }
     if risen.is_empty() {
         Ok(())

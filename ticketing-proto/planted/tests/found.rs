@@ -41,6 +41,7 @@ fn find(bug: Option<usize>, seeds: u64) -> Option<String> {
 }
 
 #[test]
+#[ignore = "mutation testing: .ci/full mutants"]
 fn every_planted_bug_is_found() {
     assert!(BUGS.len() >= 12);
     // Some end in a panic, which is told as a violation.

@@ -45,6 +45,7 @@ fn fixed_seeds_keep_every_promise() {
 }
 
 #[test]
+#[ignore = "2000 random seeds: .ci/full simulation"]
 fn fresh_seeds_keep_every_promise() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
     let first = number("SIM_SEED").unwrap_or(now.as_nanos() as u64 >> 10);
@@ -75,7 +76,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn chosen_seed() {
-    let Some(seed) = number("SIM_SEED") else { return };
+    let seed = number("SIM_SEED").unwrap_or(0);
     let mut plan = Plan::new(seed);
     if let Ok(only) = env::var("SIM_ONLY") {
         let kept: Result<Vec<_>, _> = only.split(',').map(str::parse).collect();

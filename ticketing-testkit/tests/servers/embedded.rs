@@ -120,7 +120,10 @@ fn a_server_that_is_dropped_leaves_nobody_behind() {
     drop(servers);
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut rest = Vec::new();
-    // The end of the stream, or a reset.
-    let _ = stream.read_to_end(&mut rest);
+    let end = stream.read_to_end(&mut rest).map_err(|error| error.kind());
+    assert!(
+        matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset)),
+        "the connection stayed open: {end:?}"
+    );
     without_copies(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)).err());
 }

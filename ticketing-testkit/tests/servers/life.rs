@@ -36,7 +36,6 @@ on_each_adapter! {
     the_second_shutdown_ends_all_at_once,
     releases_that_have_come_before_the_shutdown_are_executed_and_acquires_are_not,
     tokens_are_reserved_before_they_are_used_and_without_them_nothing_is_granted,
-    #[cfg(target_os = "linux")] descriptors_child,
     #[cfg(target_os = "linux")] a_server_without_descriptors_waits_and_serves_those_it_has,
 }
 
@@ -281,9 +280,6 @@ fn tokens_of_a_fresh_server_start_at_the_time() {
 /// N01: the server of the next test, in a process of its own with 64 descriptors.
 #[cfg(target_os = "linux")]
 fn descriptors_child(adapter: Adapter) {
-    if process::asked().is_none() {
-        return;
-    }
     setrlimit(Resource::RLIMIT_NOFILE, 64, 64).unwrap();
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let server = Running::with(adapter, limited(|limits: &mut Limits| limits.connections = 10_000));
@@ -295,7 +291,11 @@ fn descriptors_child(adapter: Adapter) {
 /// N01
 #[cfg(target_os = "linux")]
 fn a_server_without_descriptors_waits_and_serves_those_it_has(adapter: Adapter) {
-    let mut command = process::command(module_path!(), "descriptors_child", adapter, "");
+    if process::asked().is_some() {
+        return descriptors_child(adapter);
+    }
+    let test = "a_server_without_descriptors_waits_and_serves_those_it_has";
+    let mut command = process::command(module_path!(), test, adapter, "");
     command.stderr(Stdio::piped());
     let mut process = Process::start(command);
     let mut lines = process.lines();

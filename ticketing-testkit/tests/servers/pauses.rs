@@ -14,7 +14,6 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Prepared, config};
 
 on_each_adapter! {
-    a_process_of_its_own,
     what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not,
     releases_that_had_come_before_a_shutdown_are_executed,
     releases_of_a_client_that_is_gone_are_executed,
@@ -23,9 +22,8 @@ on_each_adapter! {
 
 const ADDRESS: &str = "listening on ";
 
-/// The server's process, and nothing at all where nobody asked for one. The end of its standard input shuts it down.
-fn a_process_of_its_own(adapter: Adapter) {
-    let Some(flavour) = process::asked() else { return };
+/// Runs the server in the child process until standard input is closed.
+fn serve_in_child(adapter: Adapter, flavour: &str) {
     let flavour = adapter.flavours()[flavour.parse::<usize>().unwrap()];
     let Prepared { addresses, handle, serve, .. } =
         flavour.prepare(&[SocketAddr::from(([127, 0, 0, 1], 0))], config()).unwrap();
@@ -46,7 +44,9 @@ struct Server {
 impl Server {
     /// `flavour` is the place of one among the adapter's.
     fn start(adapter: Adapter, flavour: usize) -> Self {
-        let command = process::command(module_path!(), "a_process_of_its_own", adapter, &flavour.to_string());
+        // Any test that calls `with_each_flavour` can be the child's entry point.
+        let test = "releases_of_a_client_that_is_gone_are_executed";
+        let command = process::command(module_path!(), test, adapter, &flavour.to_string());
         let mut process = Process::start(command);
         let mut lines = process.lines().map(Result::unwrap);
         let address = lines.find_map(|line| Some(line.split_once(ADDRESS)?.1.parse().unwrap())).unwrap();
@@ -69,6 +69,9 @@ impl Server {
 
 /// Each flavour at once: it is only waited for.
 fn with_each_flavour(adapter: Adapter, test: impl Fn(Server) + Sync) {
+    if let Some(flavour) = process::asked() {
+        return serve_in_child(adapter, &flavour);
+    }
     thread::scope(|scope| {
         for flavour in 0..adapter.flavours().len() {
             scope.spawn({

@@ -21,9 +21,10 @@ async fn it_speaks_inside_tls(kind: Kind) {
     run(&server, &[path.to_str().unwrap()]);
 }
 
-/// With the Python that has the package, if there is one: `ticketing-testkit/interop/run` says which.
+/// Runs `outcomes.py` with the interpreter that `interop/run` has prepared.
 fn run(server: &Server, more: &[&str]) {
-    let Some(python) = std::env::var_os("PUBLISHED_PYTHON") else { return };
+    let python =
+        std::env::var_os("PUBLISHED_PYTHON").expect("PUBLISHED_PYTHON is not set: use `interop/run`");
     let mut command = Command::new(python);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/outcomes.py"));
     command.args([&server.t2.to_string(), SECRET, "another secret than that"]).args(more);
