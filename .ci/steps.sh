@@ -1,0 +1,93 @@
+# shellcheck shell=bash
+# Step runner for .ci/run and .ci/full. The step `a-b` is the function `step_a_b`.
+
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
+[ "${CI-}" != true ] || export CARGO_INCREMENTAL=0
+scratch=$(mktemp -d)
+touch "$scratch/summary"
+
+stop_descendants() {
+    local child
+    for child in $(pgrep --parent "$1"); do
+        # Stop it first, so that it starts nothing new.
+        kill -STOP "$child" 2>/dev/null || continue
+        stop_descendants "$child"
+        kill -TERM "$child" && kill -CONT "$child"
+    done
+}
+trap 'stop_descendants $$ || true; rm -r "$scratch"' EXIT
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# Ends the current step because a prerequisite is missing. With CI=true the step fails; otherwise it is skipped.
+missing() {
+    [ "${CI-}" != true ] || fail "this step needs $*"
+    echo "needs $*" >"$scratch/$current_step.skipped"
+    exit 0
+}
+
+# Runs each step in a subshell and records its result. A failed step does not stop later ones.
+run_steps() {
+    local current_step start status result reason
+    for current_step; do
+        declare -F "step_${current_step//-/_}" >/dev/null || fail "unknown step '$current_step'; see $0 --list"
+    done
+    for current_step; do
+        printf '\n== %s\n' "$current_step"
+        start=$SECONDS result=passed reason=
+        # `(...) || status=$?` would disable `set -e` inside the step.
+        set +e
+        (
+            set -e
+            "step_${current_step//-/_}"
+        )
+        status=$?
+        set -e
+        if [ "$status" != 0 ]; then
+            result=FAILED
+        elif [ -e "$scratch/$current_step.skipped" ]; then
+            result=skipped reason=$(<"$scratch/$current_step.skipped")
+        fi
+        printf '%-8s %-16s %5d s  %s\n' "$result" "$current_step" $((SECONDS - start)) "$reason" |
+            tee --append "$scratch/summary"
+    done
+}
+
+# Runs compile-heavy steps at the lowest priority while the caller runs steps that mostly wait.
+run_steps_in_background() {
+    (
+        renice --priority 19 --pid "$BASHPID" >/dev/null
+        # Cargo locks a target directory while it builds.
+        CARGO_TARGET_DIR=$CARGO_TARGET_DIR/background run_steps "$@"
+    ) >"$scratch/background.log" 2>&1 &
+    background=$!
+}
+
+# Prints the result of every step and fails if any step failed.
+finish() {
+    local status=0
+    if [ -n "${background-}" ]; then
+        wait "$background" || status=$?
+        cat "$scratch/background.log"
+    fi
+    printf '\n== summary (%d s)\n' "$SECONDS"
+    sort --stable --key 1,1 "$scratch/summary"
+    ! grep --quiet '^FAILED' "$scratch/summary" && [ "$status" = 0 ]
+}
+
+# Runs a test command, and fails if its filter matched no test.
+run_tests() {
+    local log=$scratch/$current_step.tests
+    # Background jobs inherit ignored INT and QUIT, which would break the signal tests.
+    env --default-signal=INT,QUIT "$@" 2>&1 | tee "$log"
+    grep --quiet '^test result: ok\. [1-9]' "$log" || fail "no test ran: $*"
+}
+
+# Builds `ticketing`, `ticketing-mio` and `ticketing-conformance` into $CARGO_TARGET_DIR/debug.
+build_programs() {
+    # Selecting examples enables the features of dev-dependencies, so this shares its artifacts with `cargo test`.
+    cargo build --locked --workspace --bins --examples
+}

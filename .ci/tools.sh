@@ -1,0 +1,82 @@
+# shellcheck shell=bash
+# Prerequisites of CI steps. System packages are installed only with CI=true. Other tools go into a per-user cache.
+
+tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
+mkdir -p "$tools"
+
+# need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
+need_debian() {
+    local check=$1 sudo=()
+    shift
+    ! PATH=$PATH:/usr/sbin bash -c "$check" >/dev/null 2>&1 || return 0
+    [ "${CI-}" = true ] || missing "the Debian packages: $*"
+    [ "$(id -u)" = 0 ] || sudo=(sudo --non-interactive)
+    flock --close "$tools/apt.lock" "${sudo[@]}" apt-get -qq update
+    flock --close "$tools/apt.lock" "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
+        apt-get -qq install --yes --no-install-recommends "$@" >/dev/null
+}
+
+# use_tool INSTALLER ARGUMENT...: runs `INSTALLER DIRECTORY ARGUMENT...` once, and puts DIRECTORY/bin on the PATH.
+use_tool() {
+    local directory
+    directory=$tools/${2%%[=@]*}-$(cksum <<<"$*" | cut -d ' ' -f 1)
+    if [ ! -e "$directory/installed" ]; then
+        rm -rf "$directory"
+        "$1" "$directory" "${@:2}"
+        touch "$directory/installed"
+    fi
+    PATH=$directory/bin:$PATH
+}
+
+from_pypi() {
+    need_python
+    python3 -m venv "$1"
+    "$1/bin/pip" install --quiet --disable-pip-version-check "${@:2}"
+}
+
+from_conda() {
+    command -v micromamba >/dev/null || missing "micromamba, to install ${*:2} from conda-forge"
+    micromamba create --quiet --yes --prefix "$1" --channel conda-forge "${@:2}"
+}
+
+from_crates_io() {
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/build" "$2"
+    rm -r "$1/build"
+}
+
+need_python() {
+    need_debian 'python3 -c "import ensurepip"' python3 python3-venv
+}
+
+need_cargo_deny() {
+    if command -v micromamba >/dev/null; then
+        use_tool from_conda cargo-deny=0.19.0
+    else
+        use_tool from_crates_io cargo-deny@0.19.0
+    fi
+}
+
+need_namespaces() {
+    unshare --mount --net --pid --fork --mount-proc true || missing "root, to create namespaces"
+    need_debian 'ip -V' iproute2
+}
+
+need_docker() {
+    need_namespaces
+    docker info >/dev/null 2>&1 || missing "a running Docker daemon"
+    need_debian 'iptables --version' iptables
+}
+
+need_history() {
+    git cat-file -e 'd60743c^{commit}' || missing "the full git history (git fetch --unshallow)"
+}
+
+# use_tool from_release COMMIT: builds the `ticketing` binary of a release.
+from_release() {
+    need_history
+    git clone --quiet --no-checkout . "$1/source"
+    git -C "$1/source" checkout --quiet "$2"
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/source/target" \
+        --path "$1/source/ticketing-cli"
+    rm -rf "$1/source"
+}
