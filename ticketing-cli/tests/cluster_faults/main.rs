@@ -1,0 +1,11 @@
+//! Three real server processes on slow links and disks, and upgrades from the last release.
+//!
+//! Run them with `.ci/full faults`. `TICKETING_RELEASED` names the released binary. `TICKETING_UNDER_TEST` replaces
+//! the current binary, for example to confirm that a test fails without its fix.
+
+mod cluster;
+mod disks;
+mod network;
+mod relay;
+mod restarts;
+mod upgrade;

@@ -1,0 +1,93 @@
+//! A TCP relay that adds latency and limits bandwidth.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+/// The link that all connections through one relay share.
+#[derive(Default)]
+pub(crate) struct Link {
+    pub(crate) round_trip: Duration,
+    pub(crate) bytes_per_second: Option<u32>,
+    /// Bytes carried so far, in both directions.
+    pub(crate) carried: usize,
+    busy_until: Option<Instant>,
+}
+
+impl Link {
+    /// Queues `len` bytes, and returns when they leave and when they arrive.
+    fn schedule(&mut self, len: usize) -> (Instant, Instant) {
+        self.carried += len;
+        let mut leaves = Instant::now();
+        if let Some(rate) = self.bytes_per_second {
+            leaves = leaves.max(self.busy_until.unwrap_or(leaves)) + Duration::from_secs(len as u64) / rate;
+            self.busy_until = Some(leaves);
+        }
+        (leaves, leaves + self.round_trip / 2)
+    }
+}
+
+pub(crate) struct Relay {
+    pub(crate) address: SocketAddr,
+    link: Arc<Mutex<Link>>,
+    _runtime: Runtime,
+}
+
+impl Relay {
+    pub(crate) fn to(target: SocketAddr) -> Self {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = listener.local_addr().unwrap();
+        let link = Arc::default();
+        let shared = Arc::clone(&link);
+        runtime.spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                tokio::spawn(relay(near, target, Arc::clone(&shared)));
+            }
+        });
+        Self { address, link, _runtime: runtime }
+    }
+
+    pub(crate) fn link(&self) -> MutexGuard<'_, Link> {
+        self.link.lock().unwrap()
+    }
+}
+
+async fn relay(mut near: TcpStream, target: SocketAddr, link: Arc<Mutex<Link>>) -> io::Result<()> {
+    let mut far = TcpStream::connect(target).await?;
+    near.set_nodelay(true)?;
+    far.set_nodelay(true)?;
+    let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.split());
+    tokio::try_join!(copy(from_near, to_far, &link), copy(from_far, to_near, &link)).map(drop)
+}
+
+async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: &Mutex<Link>) -> io::Result<()> {
+    let (sender, mut in_flight) = mpsc::unbounded_channel();
+    let read = async move {
+        let mut buffer = [0; 8192];
+        while let Ok(len @ 1..) = from.read(&mut buffer).await {
+            let (leaves, arrives) = link.lock().unwrap().schedule(len);
+            sender.send((arrives, buffer[..len].to_vec())).map_err(io::Error::other)?;
+            if leaves > Instant::now() {
+                sleep_until(leaves).await;
+            }
+        }
+        Ok(())
+    };
+    let write = async move {
+        while let Some((arrives, bytes)) = in_flight.recv().await {
+            sleep_until(arrives).await;
+            to.write_all(&bytes).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(read, write).map(drop)
+}
