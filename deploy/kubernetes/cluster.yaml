@@ -1,4 +1,4 @@
-# Three nodes as one lock service for a Kubernetes cluster, 1.31 or later. README.md says how its namespace and secrets are made.
+# A three-node Ticketing cluster for Kubernetes 1.31 or later. See README.md for the namespace, secrets and upgrades.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -28,7 +28,7 @@ data:
     peer = "ticketing-3.ticketing.locks.svc.cluster.local:5301"
     client = "ticketing-3.ticketing.locks.svc.cluster.local:5225"
 ---
-# Gives each node its name. There is no address for all of them: clients know the three, and find the one that leads.
+# A headless Service gives each node a DNS name. Clients are configured with all three and find the leader themselves.
 apiVersion: v1
 kind: Service
 metadata:
@@ -37,7 +37,7 @@ metadata:
   labels: {app: ticketing}
 spec:
   clusterIP: None
-  # Nodes are ready only when they have found each other.
+  # Nodes must reach each other before they can become ready.
   publishNotReadyAddresses: true
   selector: {app: ticketing}
   ports:
@@ -53,11 +53,13 @@ metadata:
 spec:
   serviceName: ticketing
   replicas: 3
-  # So a pod's number is the first id of its node.
+  # Pod ordinals match the initial node ids.
   ordinals: {start: 1}
-  # The first start needs all of them. Updates go one by one all the same.
+  # No node is ready without its peers, so OrderedReady would deadlock at bootstrap and after a full outage.
   podManagementPolicy: Parallel
-  # For so long the name of a pod that has started again may stand for its old address.
+  # With Parallel, RollingUpdate can stop a second node while one is down. Run ./rollout after changing the template.
+  updateStrategy: {type: OnDelete}
+  # DNS caches can return a restarted pod's old address for this long.
   minReadySeconds: 30
   selector:
     matchLabels: {app: ticketing}
@@ -65,7 +67,7 @@ spec:
     metadata:
       labels: {app: ticketing}
     spec:
-      # An end in good order hands over the lead first.
+      # A graceful shutdown transfers leadership first.
       terminationGracePeriodSeconds: 20
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -75,7 +77,7 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
-      # Two nodes on one machine are lost together.
+      # One node per machine, so that a machine failure does not lose quorum.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -92,10 +94,10 @@ spec:
             - name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # By its address, which stays: a node that has lost its volume gets another id.
+            # Select the node by peer address, because its id changes when it is replaced.
             - {name: TICKETING_NODE, value: "$(POD).ticketing.locks.svc.cluster.local:5301"}
             - {name: TICKETING_LISTEN, value: "0.0.0.0:5225"}
-            # A pod's name may not be known yet when it starts.
+            # The pod's DNS name may not resolve yet at startup.
             - {name: TICKETING_LISTEN_PEERS, value: "0.0.0.0:5301"}
             - {name: TICKETING_SECRET_FILE, value: /etc/ticketing/secrets/clients}
             - {name: TICKETING_ADMIN, value: "0.0.0.0:5226"}
@@ -104,7 +106,7 @@ spec:
             - {name: clients, containerPort: 5225}
             - {name: peers, containerPort: 5301}
             - {name: admin, containerPort: 5226}
-          # Would a free lock be granted now, here or by the node that leads?
+          # Ready means that this node or the leader can grant a lock.
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
@@ -136,7 +138,7 @@ spec:
         resources:
           requests: {storage: 1Gi}
 ---
-# Whoever empties machines waits until the node before is well again.
+# Drains and ./rollout can evict only one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -147,8 +149,8 @@ spec:
   selector:
     matchLabels: {app: ticketing}
 ---
-# Nodes are reached by nodes, and the endpoint for operators, which the probes need, by who looks after them. The machine that a pod
-# runs on is always let in.
+# Only nodes may reach the peer port, and only the monitoring namespace may reach the admin API. Kubernetes always admits
+# the pod's own machine, so probes still work.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
