@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Three nodes on this machine against one server, against three that do nothing but replicate, and against three of etcd.
+"""Compares a local three-node cluster with a standalone server, a replication-only baseline and etcd.
 
     cargo build --release -p ticketing-cli && cargo build --release -p ticketing-testkit --example three_nodes
     ticketing-cli/benches/cluster.py
 
-All take turns, and what is printed are medians of the rounds, and their ratios. It needs nothing but Python. For the
-comparison with etcd there must be an `etcd` (Debian: etcd-server) and the package grpcio; without them it is left out.
+Runs are interleaved, and results are medians over the rounds. The etcd comparison is omitted unless `etcd` (Debian:
+etcd-server) and the Python package grpcio are installed.
 """
 
 import argparse
@@ -365,10 +365,10 @@ def main():
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--program", default="target/release/ticketing")
     arguments.add_argument("--bare", default="target/release/examples/three_nodes")
-    arguments.add_argument("--disk", default=".", help="a directory on the disk that counts")
-    arguments.add_argument("--memory", default="/dev/shm", help="one in memory")
+    arguments.add_argument("--disk", default=".", help="directory on the disk to measure")
+    arguments.add_argument("--memory", default="/dev/shm", help="directory on a tmpfs")
     arguments.add_argument("--rounds", type=int, default=5)
-    arguments.add_argument("--seconds", type=int, default=5, help="for each load")
+    arguments.add_argument("--seconds", type=int, default=5, help="duration of each load")
     arguments = arguments.parse_args()
     program, bare, disk = map(os.path.abspath, (arguments.program, arguments.bare, arguments.disk))
     signal.signal(signal.SIGTERM, lambda *_: exit(143))
@@ -377,20 +377,20 @@ def main():
     median = figures.median
     for tasks in (64, 512):
         one = median(f"one server, {tasks} tasks")
-        print(f"{tasks} tasks: one server {one:.0f} operations a second")
+        print(f"{tasks} tasks: standalone {one:.0f} operations/s")
         for name in ("log in memory", "log on disk"):
             three, bare = median(f"{name}, {tasks} tasks"), median(f"bare, {name}, {tasks} tasks")
-            print(f"    three nodes, {name}: {three:.0f}, {three / one:.2f} of that, and {three / bare:.2f} of what replication alone does")
+            print(f"    three nodes, {name}: {three:.0f}, {three / one:.2f} of standalone, {three / bare:.2f} of the replication baseline")
     fsync, alone = median("fsync"), median("alone")
-    print(f"acquire, nobody else there: p99 {alone * 1e3:.2f} ms, {alone / fsync:.1f} times an fsync of {fsync * 1e3:.2f} ms, which it takes while two others do the same")
+    print(f"acquire on an idle cluster: p99 {alone * 1e3:.2f} ms, {alone / fsync:.1f} times an fsync of {fsync * 1e3:.2f} ms (three concurrent writers)")
     losses = figures.rounds["loss"]
     print(f"from kill -9 of the leader to the next grant: {median('loss') * 1e3:.0f} ms, at most {max(losses) * 1e3:.0f}")
-    print(f"between two grants while the lead is handed over: {median('transfer') * 1e3:.0f} ms")
+    print(f"gap between grants during a leadership transfer: {median('transfer') * 1e3:.0f} ms")
 
     figures = measure_beside_etcd(program, disk, arguments.rounds, arguments.seconds)
     if figures:
         ours, theirs = figures.median("ticketing"), figures.median("etcd")
-        print(f"64 tasks on three nodes on disk: {ours:.0f} operations a second, etcd {theirs:.0f}: {ours / theirs:.1f} times as many")
+        print(f"64 tasks on three nodes on disk: {ours:.0f} operations/s, etcd {theirs:.0f}, speed-up {ours / theirs:.1f}")
 
 
 if __name__ == "__main__":

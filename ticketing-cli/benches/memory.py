@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""What a connection, a lock and a waiter cost a server in memory.
+"""Measures the server's memory per connection, lock and waiter.
 
     cargo build --release --bin ticketing && ticketing-cli/benches/memory.py target/release/ticketing
 
-It needs room for 4100 open files (`ulimit -n`).
+Requires a limit of at least 4100 open files (`ulimit -n`).
 """
 
 import re
@@ -53,7 +53,7 @@ def main():
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         port = int(server.stdout.readline().rsplit(":")[-1])
         before = start = resident(server)
-        print(f"at the start    {start / 1e6:.1f} MB")
+        print(f"at startup      {start / 1e6:.1f} MB")
         connections = [connect(port) for _ in range(CONNECTIONS)]
 
         def grown(what, number):
@@ -65,7 +65,7 @@ def main():
         grown("a connection", CONNECTIONS)
         for connection in connections:
             connection.close()
-        print(f"when all have gone {(resident(server) - start) / CONNECTIONS:.0f} bytes of each are left")
+        print(f"retained after disconnect: {(resident(server) - start) / CONNECTIONS:.0f} bytes per connection")
         connections = [connect(port) for _ in range(CONNECTIONS)]
         for first in range(0, LOCKS, AT_ONCE):
             connections[0].sendall(acquires(first, 0))

@@ -3,9 +3,9 @@
 
     ticketing-cli/benches/performance.py
 
-It builds what it measures. What is compared takes turns; figures are medians of the rounds. Redis, PostgreSQL and etcd are
-compared where Debian's packages redis-server, redis-tools, postgresql and etcd-server are installed (for etcd also the Python
-package grpcio), and left out else. `--from docs/performance.json` writes the pages anew from an earlier run.
+Builds release binaries, interleaves the compared runs and reports medians over the rounds. Redis, PostgreSQL and etcd are
+included if installed (Debian: redis-server, redis-tools, postgresql, etcd-server; etcd also needs the Python package grpcio).
+`--from docs/performance.json` regenerates the page without measuring.
 """
 
 import argparse
@@ -260,12 +260,12 @@ def write(found):
     plots = DOCS / "performance"
     plots.mkdir(exist_ok=True)
     labels = list(windows)
-    plot(plots / "throughput.svg", "Operations a second, 4 connections", "operations at once on each", labels, {"Ticketing": [one["rate"] for one in windows.values()]})
+    plot(plots / "throughput.svg", "Operations per second, 4 connections", "Concurrent operations per connection", labels, {"Ticketing": [one["rate"] for one in windows.values()]})
     percentiles = {name: [one[key] for one in windows.values()] for key, name in (("p50", "p50"), ("p99", "p99"), ("p999", "p99.9"))}
-    plot(plots / "latency.svg", "Milliseconds to a lock, 4 connections", "operations at once on each", labels, percentiles)
+    plot(plots / "latency.svg", "Acquire latency in ms, 4 connections", "Concurrent operations per connection", labels, percentiles)
     tasks = ["64 tasks", "512 tasks"]
     three = {name: [nodes[f"{name}, {one}"] for one in tasks] for name in ("one server", "log in memory", "log on disk")}
-    plot(plots / "nodes.svg", "Operations a second, one server and three nodes", "", tasks, three)
+    plot(plots / "nodes.svg", "Operations per second, one server and three nodes", "", tasks, three)
 
     shapes = [[name, count(one["rate"]), f"{one['p50']:.2f}", f"{one['p99']:.2f}", f"{one['p999']:.2f}", f"{one['cost']:.2f}"] for name, one in single["shapes"].items()]
     peers = single["peers"]
@@ -285,70 +285,106 @@ def write(found):
             replicated.append([f"{name}, {one}", count(rate), f"{rate / nodes[f'one server, {one}']:.2f}", *of_bare])
     beside_etcd = ""
     if "etcd" in nodes:
-        beside_etcd = f"\nWith 64 tasks on the same disk, three nodes of etcd do {count(nodes['etcd'])}, these {count(nodes['ticketing'])}: {nodes['ticketing'] / nodes['etcd']:.1f} times as many.\n"
+        beside_etcd = f"\nIn a separate run with 64 tasks on the same disk, three etcd nodes completed {count(nodes['etcd'])} operations/s and Ticketing {count(nodes['ticketing'])}, a speed-up of {nodes['ticketing'] / nodes['etcd']:.1f}.\n"
     (DOCS / "performance.md").write_text(f"""# Performance
 
-`ticketing-cli/benches/performance.py` has written this page from [one run](performance.json). An operation is an acquire and its release.
-`C × W` is a closed load: C connections, and on each of them W operations at once. Server and load shared a machine, so the ratios say more
-than the numbers: {on["cpu"]}, {on["cores"]} cores, {on["system"]}, {on["date"]}, commit {on["commit"]}, load {on["load"]:.1f} before.
+## Method
 
-## One server
+Measured on {on["date"]} at commit {on["commit"]}: {on["cpu"]}, {on["cores"]} cores, {on["system"]}, initial load average {on["load"]:.1f}.
+Later changes are not reflected. Servers and load generator shared the machine, so ratios are more meaningful than absolute rates.
 
-`ticketing serve` with a state directory, and `ticketing bench`:
+An operation is one acquire and its release. `C × W` is a closed-loop load with C connections and W concurrent operations on each.
+Latencies are for the acquire. Tables show medians of interleaved rounds with release builds ([raw results](performance.json)).
 
-{table(["load", "operations/s", "p50 in ms", "p99", "p99.9", "CPU in µs for a request"], shapes)}
+To measure your machine and regenerate this page, run `ticketing-cli/benches/performance.py`.
 
-![Operations a second over the number of operations at once](performance/throughput.svg)
+## Standalone server
 
-![Milliseconds to a lock over the number of operations at once](performance/latency.svg)
+`ticketing bench` against `ticketing serve` with a state directory:
 
-While {count(HELD)} other locks are held, 64 × 64 has {crowded:.2f} of that rate.
+{table(["Load", "Operations/s", "p50 (ms)", "p99 (ms)", "p99.9 (ms)", "CPU per request (µs)"], shapes)}
 
-With other settings, and from [published clients](moving.md#you-have-clients-of-ticketing-already), which speak V3 and T2, it has so
-much of the rate that it has as it comes, with a thread for each core:
+![Operations per second by concurrency](performance/throughput.svg)
 
-{table(["", *usual], settings)}
+![Acquire latency in ms by concurrency](performance/latency.svg)
 
-64 operations at once that want fewer keys wait for each other, and each key goes from hand to hand:
+With {count(HELD)} other locks held, a single 64 × 64 run reached {crowded:.2f} of the rate above.
 
-{table(["keys", "operations/s", "p50 in ms", "p99", "p99.9"], keys)}
+Throughput by thread count, TLS and [protocol variant](clients.md#published-clients), relative to the defaults (one thread per core):
 
-## Against what the machine allows
+{table(["Setting", *usual], settings)}
 
-The ceiling is a server on the same runtime that reads the same frames and answers each at once, without locks:
+Under contention, with 64 concurrent operations sharing a set of keys:
 
-{table(["runtime, load", "ceiling, operations/s", "Ticketing", "ratio", "CPU for a request, ratio"], ceilings)}
+{table(["Keys", "Operations/s", "p50 (ms)", "p99 (ms)", "p99.9 (ms)"], keys)}
 
-## Against what else is used for locks
+## Runtime overhead
 
-{table(["", "operations/s", "Ticketing does so many times as much"], compared)}
+The baseline server uses the same runtime and frames, but replies immediately without a lock table:
 
-Redis: `SET NX PX` and a script that compares and deletes, by `redis-benchmark`; it has no queue and no fencing token. PostgreSQL: advisory locks
-by `pgbench`; they have no lease and no token.
+{table(["Runtime, load", "Baseline operations/s", "Ticketing operations/s", "Throughput ratio", "CPU ratio"], ceilings)}
 
-## Three nodes
+## Redis and PostgreSQL
 
-All three on this one machine, which one server has for itself. Beside them are three nodes that only replicate: one batch after the
-other is written to two of three disks before it is answered, without consensus and without locks. Commit {nodes["commit"]}.
+{table(["Service, load", "Operations/s", "Ticketing speed-up"], compared)}
 
-{table(["", "operations/s", "of one server", "replication alone", "of that"], replicated)}
+Redis ran `SET NX PX` and a compare-and-delete script under `redis-benchmark`, with no queue or fencing token. PostgreSQL ran advisory
+locks under `pgbench`, with no lease or token.
 
-![Operations a second of one server and of three nodes](performance/nodes.svg)
+## Cluster
+
+Measured at commit {nodes["commit"]}, with all three nodes on one machine. The replication baseline writes one batch at a time to two of
+three logs before replying, without consensus or locks. A task runs one operation at a time.
+
+{table(["Setup", "Operations/s", "Ratio to standalone", "Baseline operations/s", "Ratio to baseline"], replicated)}
+
+![Operations per second of one server and of three nodes](performance/nodes.svg)
 {beside_etcd}
 - From `kill -9` of the leader to the next grant: {nodes["loss"] * 1e3:.0f} ms.
-- Between two grants while the lead is handed over: {nodes["transfer"] * 1e3:.0f} ms.
-- An acquire while nobody else is there: p99 {nodes["alone"] * 1e3:.1f} ms, {nodes["alone"] / nodes["fsync"]:.1f} times an fsync of that disk while two others write to it, as nodes do.
+- Gap between grants during a leadership transfer: {nodes["transfer"] * 1e3:.0f} ms.
+- Acquire on an idle cluster: p99 {nodes["alone"] * 1e3:.1f} ms, {nodes["alone"] / nodes["fsync"]:.1f} times the disk's fsync latency with three concurrent writers.
+
+## Memory
+
+These figures come from separate runs on x86-64 Linux, and `performance.py` does not update them. Standalone figures were recorded on
+2026-12-19 (commit 58484ba) with `ticketing-cli/benches/memory.py target/release/ticketing`.
+
+| Item | Resident memory |
+| --- | ---: |
+| Server at startup | 9 MB |
+| Idle connection | 1.7 KB |
+| Held lock with a 16-byte key | 87 bytes |
+| Waiter | 47 bytes |
+
+TLS adds 8.6 KiB per idle connection, counted by the allocator in `ticketing-proto/tests/memory/tls.rs`. The default limits therefore
+need about 130 MB, or 220 MB with TLS. After a burst of connections, glibc keeps the freed memory for reuse.
+
+Cluster figures were recorded on 2026-12-24 (commit bbf8311) and have no script. A node used 37 MB, plus 112 bytes per lock on a follower
+or 218 on the leader, which keeps two copies. With 800 000 locks and 30 s of load, log and snapshots peaked at 51 MB of disk.
+Provision several times that.
+
+## Minimal server
+
+Recorded for release 741c9fa on x86-64 Linux, with `cargo build --profile minimal --package ticketing-mio`:
+
+| Build | Binary | Resident memory at startup |
+| --- | ---: | ---: |
+| Default | 0.79 MB | 2.4 MB |
+| `--features tls` | 1.7 MB | 3.3 MB |
+
+Only 0.3 MB of that memory is private. An idle connection adds about 800 bytes, and a lock with a 16-byte key at most 112 bytes.
+Backtrace support, which stable Rust cannot omit, is a quarter of the default binary. `--features admin` more than doubles its size.
 """)
 
 
 def main():
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    arguments.add_argument("--disk", default=str(ROOT / "target"), help="a directory on the disk that counts")
-    arguments.add_argument("--memory", default="/dev/shm", help="one in memory")
+    arguments.add_argument("--disk", default=str(ROOT / "target"), help="directory on the disk to measure")
+    arguments.add_argument("--memory", default="/dev/shm", help="directory on a tmpfs")
     arguments.add_argument("--rounds", type=int, default=3)
-    arguments.add_argument("--seconds", type=int, default=3, help="for each load")
-    arguments.add_argument("--from", dest="earlier", type=pathlib.Path, help="the figures of an earlier run")
-    arguments.add_argument("--nodes", action="store_true", help="measure the three nodes anew, and keep all other figures")
+    arguments.add_argument("--seconds", type=int, default=3, help="duration of each load")
+    arguments.add_argument("--from", dest="earlier", type=pathlib.Path, help="regenerate the page from this results file")
+    arguments.add_argument("--nodes", action="store_true", help="measure only the cluster and keep the other results")
     arguments = arguments.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: exit(143))
     if arguments.earlier:
