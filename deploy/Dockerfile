@@ -1,7 +1,7 @@
-# The program alone: no shell, no libraries, nobody but a user without rights. `./image` builds it.
+# A static binary that runs as an unprivileged user, with no shell or libraries. Build with `./image`.
 FROM scratch
 COPY ticketing /usr/bin/ticketing
-# A volume that is mounted here for the first time belongs to that user, too.
+# A new volume mounted here inherits this ownership.
 COPY --chown=65532:65532 state /var/lib/ticketing
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/ticketing"]

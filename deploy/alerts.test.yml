@@ -1,4 +1,4 @@
-# Whether the alerts fire when they should: `promtool test rules alerts.test.yml`.
+# Tests for the alert rules: `promtool test rules alerts.test.yml`.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
@@ -25,23 +25,23 @@ tests:
         alertname: TicketingDown
         exp_alerts:
           - exp_labels: {severity: critical, job: ticketing, instance: a}
-            exp_annotations: {summary: "a does not answer: nobody gets a lock there."}
+            exp_annotations: {summary: "a is unreachable. Check the process and its admin address."}
       - eval_time: 10m
         alertname: TicketingGateClosed
         exp_alerts:
           - exp_labels: {severity: critical, job: ticketing, instance: a, gate: locks}
-            exp_annotations: {summary: "a has too many locks and refuses new ones as busy."}
+            exp_annotations: {summary: "a has reached its admission limit for locks and is rejecting acquires as busy."}
       - eval_time: 15m
         alertname: TicketingNearlyFull
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, gate: locks}
-            exp_annotations: {summary: "a has more than three quarters of the locks that it admits."}
+            exp_annotations: {summary: "a is above 75% of its limit for locks."}
       - eval_time: 40m
         alertname: TicketingHoldsExpire
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
-              summary: "On a locks run out before they are released: work takes too long, or its hosts are lost."
+              summary: "Leases on a are expiring before release. Check for slow jobs or failed client hosts."
   # Node 1 leads and loses sight of 3 from minute 3 on; it has never seen 2. From minute 20 on nobody leads.
   - interval: 1m
     input_series:
@@ -64,22 +64,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: ticketing}
             exp_annotations:
-              summary: "No node of the cluster leads: nobody gets a lock. `ticketing cluster status` says why."
+              summary: "The cluster has no leader and cannot grant locks. Run `ticketing cluster status`."
       - eval_time: 10m
         alertname: TicketingClusterMemberGone
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a, member: "2"}
             exp_annotations:
-              summary: "Node 2 of the cluster does not answer: it survives one loss less. `ticketing cluster status` says what helps."
+              summary: "Node 2 is not responding, which reduces fault tolerance. Run `ticketing cluster status`."
           - exp_labels: {severity: warning, job: ticketing, instance: a, member: "3"}
             exp_annotations:
-              summary: "Node 3 of the cluster does not answer: it survives one loss less. `ticketing cluster status` says what helps."
+              summary: "Node 3 is not responding, which reduces fault tolerance. Run `ticketing cluster status`."
       - eval_time: 12m
         alertname: TicketingClusterMemberLags
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a, member: "2"}
             exp_annotations:
-              summary: "Node 2 of the cluster does not keep up: its disk or its network is too slow."
+              summary: "Node 2 is lagging behind the leader. Check its disk and network."
   # Time begins at 0 here. One certificate is valid for a week more, the other one for three.
   - interval: 1m
     input_series:
@@ -97,10 +97,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
-              summary: "The certificate of a is valid for 6d 22h 0m 0s more."
+              summary: "The certificate of a expires in 6d 22h 0m 0s. Replace it and send SIGHUP."
       - eval_time: 2h
         alertname: TicketingClusterCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
-              summary: "The certificate of a for the other nodes is valid for 6d 22h 0m 0s more; a node reads a new one when it starts."
+              summary: "The certificate of a for peer connections expires in 6d 22h 0m 0s. Replace it and restart the node."
+  # Only a persistent warning fires.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_cluster_warnings{job="ticketing", instance="a"}'
+        values: "1x15"
+      - series: 'ticketing_cluster_warnings{job="ticketing", instance="b"}'
+        values: "0x10 1x4"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: TicketingClusterWarnings
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a}
+            exp_annotations:
+              summary: "a reports a problem such as a slow peer link or disk. Run `ticketing cluster status`."

@@ -1,4 +1,4 @@
-# Alerts for Prometheus on the metrics of `ticketing serve --admin`. The job is called `ticketing`.
+# Prometheus alerts for `ticketing serve --admin`. The scrape job must be named `ticketing`.
 groups:
   - name: ticketing
     rules:
@@ -8,21 +8,21 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer: nobody gets a lock there."
+          summary: "{{ $labels.instance }} is unreachable. Check the process and its admin address."
       - alert: TicketingNotReady
         expr: ticketing_ready == 0
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} grants no locks. /readyz says why."
+          summary: "{{ $labels.instance }} cannot grant locks. See /readyz for the reason."
       - alert: TicketingGateClosed
         expr: ticketing_gate_closed == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has too many {{ $labels.gate }} and refuses new ones as busy."
+          summary: "{{ $labels.instance }} has reached its admission limit for {{ $labels.gate }} and is rejecting acquires as busy."
       - alert: TicketingNearlyFull
         expr: >
           label_replace(ticketing_locks_held, "gate", "locks", "", "") / on (instance, gate) ticketing_gate_limit > 0.75
@@ -31,7 +31,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has more than three quarters of the {{ $labels.gate }} that it admits."
+          summary: "{{ $labels.instance }} is above 75% of its limit for {{ $labels.gate }}."
       - alert: TicketingHoldsExpire
         expr: >
           rate(ticketing_holds_expired_total[15m])
@@ -40,21 +40,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "On {{ $labels.instance }} locks run out before they are released: work takes too long, or its hosts are lost."
+          summary: "Leases on {{ $labels.instance }} are expiring before release. Check for slow jobs or failed client hosts."
       - alert: TicketingStrangers
         expr: sum by (instance) (rate(ticketing_handshake_failures_total{reason=~"wrong_secret|tls|unexpected_tls"}[5m])) > 0.1
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Clients of {{ $labels.instance }} have another secret, or do not accept its certificate. Its log has their addresses."
+          summary: "Clients of {{ $labels.instance }} are failing authentication or the TLS handshake. See the server log for their addresses."
       - alert: TicketingCertificateEnds
         expr: ticketing_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} is valid for {{ $value | humanizeDuration }} more."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Replace it and send SIGHUP."
   - name: ticketing-cluster
     rules:
       - alert: TicketingClusterWithoutLeader
@@ -63,14 +63,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node of the cluster leads: nobody gets a lock. `ticketing cluster status` says why."
+          summary: "The cluster has no leader and cannot grant locks. Run `ticketing cluster status`."
       - alert: TicketingClusterCertificateEnds
         expr: ticketing_cluster_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for the other nodes is valid for {{ $value | humanizeDuration }} more; a node reads a new one when it starts."
+          summary: "The certificate of {{ $labels.instance }} for peer connections expires in {{ $value | humanizeDuration }}. Replace it and restart the node."
       - alert: TicketingClusterMemberGone
         expr: >
           ticketing_cluster_member_silent_seconds > 30
@@ -79,25 +79,32 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.member }} of the cluster does not answer: it survives one loss less. `ticketing cluster status` says what helps."
+          summary: "Node {{ $labels.member }} is not responding, which reduces fault tolerance. Run `ticketing cluster status`."
       - alert: TicketingClusterMemberLags
         expr: ticketing_cluster_member_lag_entries > 1000
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.member }} of the cluster does not keep up: its disk or its network is too slow."
+          summary: "Node {{ $labels.member }} is lagging behind the leader. Check its disk and network."
       - alert: TicketingClusterUnsteady
         expr: max by (job) (increase(ticketing_cluster_leaders_total[30m])) > 4
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The cluster has a new leader again and again: a machine, its disk or the network is too busy."
+          summary: "The leader changes frequently. Check for overloaded machines, disks or links, or raise election-timeout."
       - alert: TicketingClusterSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(ticketing_cluster_log_write_seconds_bucket[10m]))) > 0.2
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} until entries are durable: grants wait for that."
+          summary: "Raft log writes on {{ $labels.instance }} take {{ $value | humanizeDuration }} at p99, which delays grants."
+      - alert: TicketingClusterWarnings
+        expr: ticketing_cluster_warnings > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports a problem such as a slow peer link or disk. Run `ticketing cluster status`."

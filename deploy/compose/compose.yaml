@@ -1,17 +1,17 @@
-# Three nodes on one machine, as one lock service for this machine. In this directory, with the image that `../image` builds:
+# A three-node cluster on one machine. Build the image with `../image`, then run in this directory:
 #
 #   mkdir -m 700 secrets && head -c 32 /dev/urandom | base64 > secrets/peers && chmod 644 secrets/peers
 #   docker compose up -d
 #
-# `docker compose exec node1 ticketing cluster status` shows them. After `../image` built a newer one, `docker compose up -d node1`
-# replaces that node alone; wait until it is healthy, and go on with the next.
+# To upgrade, rebuild the image and replace one node at a time with `docker compose up -d node1`. Before each node, wait until
+# `docker compose exec node1 ticketing cluster status` exits 0.
 #
-# On three machines it is one of the services for each, with TLS between the nodes and a secret for clients.
+# For three machines, run one service on each, with TLS between nodes and a client secret.
 
 x-node: &node
   image: ${TICKETING_IMAGE:-ticketing}
   restart: unless-stopped
-  # An end in good order hands over the lead first.
+  # A graceful shutdown transfers leadership first.
   stop_grace_period: 20s
   read_only: true
   cap_drop: [ALL]
@@ -19,12 +19,12 @@ x-node: &node
   secrets: [peers]
   environment:
     TICKETING_STATE_DIR: /var/lib/ticketing
-    # The ports are published on this machine's loopback alone.
+    # Ports are published only on the host's loopback address.
     TICKETING_LISTEN: 0.0.0.0:5225
     TICKETING_ALLOW_NO_SECRET: "true"
     TICKETING_ADMIN: 127.0.0.1:5226
   healthcheck:
-    # Would a free lock be granted now, here or by the node that leads?
+    # Healthy means that this node or the leader can grant a lock.
     test: [CMD, ticketing, status]
     interval: 5s
     timeout: 5s

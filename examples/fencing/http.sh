@@ -1,6 +1,6 @@
 #!/bin/sh
-# Puts standard input at a URL, unless a newer holder was there: http.sh URL TOKEN. The first line of what stands there is
-# the token of who wrote it. Exit code 1 means stale; 2, that it is not known.
+# Uploads standard input unless a newer holder has written the file. Usage: http.sh URL TOKEN
+# The file's first line stores the writer's token. Exits 1 if the token is stale, and 2 if the outcome is unknown.
 set -eu
 url=$1 token=$2
 files=$(mktemp -d)
@@ -13,11 +13,11 @@ while :; do
     case $(ask --output "$files/old" --dump-header "$files/head") in
     200)
         if [ "$(head -n 1 "$files/old")" -gt "$token" ]; then
-            echo "token $token is stale: a newer holder was here" >&2
+            echo "token $token is stale: a newer holder has written" >&2
             exit 1
         fi
         tag=$(tr -d '\r' <"$files/head" | sed -n 's/^etag: *//Ip')
-        # A condition without a tag would be none.
+        # A conditional write needs an ETag.
         [ -n "$tag" ] || { echo "$url has no ETag" >&2 && exit 2; }
         condition="If-Match: $tag"
         ;;
@@ -26,7 +26,7 @@ while :; do
     esac
     case $(ask --output /dev/null --upload-file "$files/new" --header "$condition") in
     2??) exit ;;
-    412) ;; # somebody was faster: look again who
+    412) ;; # concurrent write: check the token again
     *) exit 2 ;;
     esac
 done

@@ -1,7 +1,7 @@
-"""Puts an object into a bucket, unless a newer holder was there: `s3.py BUCKET KEY TOKEN < BODY`.
+"""Uploads an object unless a newer holder has written it: `s3.py BUCKET KEY TOKEN < BODY`.
 
-The first line of the object is the token of who wrote it. It is no metadata, since S3 makes the ETag of the body alone:
-two holders who write the same could not be told apart.
+The object's first line stores the writer's token. Metadata would not work: S3 derives the ETag from the body, so two
+holders that write the same body would be indistinguishable.
 """
 
 import sys
@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 
 
 class Stale(Exception):
-    """A newer holder was here: stop, and do not try again."""
+    """A newer holder has written. Stop, and do not retry."""
 
 
 def status(error):
@@ -28,7 +28,7 @@ def put_fenced(s3, bucket, key, token, body):
             condition = {"IfNoneMatch": "*"}
         else:
             if int(found["Body"].readline()) > token:
-                raise Stale(f"token {token} is stale: a newer holder was here")
+                raise Stale(f"token {token} is stale: a newer holder has written")
             condition = {"IfMatch": found["ETag"]}
         try:
             s3.put_object(Bucket=bucket, Key=key, Body=b"%d\n" % token + body, **condition)
@@ -36,7 +36,7 @@ def put_fenced(s3, bucket, key, token, body):
         except ClientError as error:
             if status(error) not in (409, 412):
                 raise
-            # Somebody was faster: look again who.
+            # Concurrent write: check the token again.
 
 
 if __name__ == "__main__":
