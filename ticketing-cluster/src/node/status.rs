@@ -48,6 +48,8 @@ pub struct Status {
     pub leaders_seen: u64,
     /// How long it took since its start until entries were durable in its log.
     pub writes: Histogram,
+    /// Whether a change of voters is in progress (joint consensus), so that both the old and the new voters need a quorum.
+    pub is_joint: bool,
     /// The members in the order of their ids.
     pub members: Vec<MemberStatus>,
     /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
@@ -126,6 +128,7 @@ impl Steward {
             proposals: self.proposals.under_way(),
             leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             writes,
+            is_joint: membership.get_joint_config().len() > 1,
             members: members.collect(),
             warnings: Vec::new(),
             feature_level: 1,
