@@ -35,10 +35,10 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::internal(format_args!("no runtime: {error}")))?;
+        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
     let done = runtime.block_on(async {
         let mut signals = Signals::install()
-            .map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
         let client = Client::new(args.client.addresses(), secret, tls)?;
         match asking.ask(&client, &mut signals, &mut Facts::default(), |_| ()).await {
             Ok(held) => hand_over(args, held).await,

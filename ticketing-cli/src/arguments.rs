@@ -15,31 +15,56 @@ use ticketing_tokio::Secret;
 use crate::options::Options;
 use crate::values::{List, ServerAddress, seconds, step_timeout};
 
-/// Serve locks.
+/// Run a standalone server or a cluster node.
 #[derive(Args, Debug)]
-#[command(long_about = serve_about(), after_help = NOTES)]
+#[command(long_about = serve_about(), after_long_help = NOTES)]
 pub(crate) struct ServeArgs {
-    /// A TOML file with options.
-    #[arg(long, env = "TICKETING_CONFIG", hide_env_values = true, value_name = "FILE")]
+    /// Read options from a TOML file
+    #[arg(
+        long,
+        env = "TICKETING_CONFIG",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Configuration"
+    )]
     pub(crate) config: Option<PathBuf>,
 
-    /// Serve as a node of the cluster that this TOML file describes, the same for all nodes. Clients reach the node at its
-    /// address there, unless --listen says where else to listen. The node keeps its log in --state-dir
-    #[arg(long, env = "TICKETING_CLUSTER", hide_env_values = true, value_name = "FILE", requires = "node")]
+    /// Run as a node of the cluster defined in this TOML file
+    ///
+    /// All nodes use the same file. The node listens for clients on its `client` address from the file,
+    /// unless --listen overrides it. It stores its Raft log in --state-dir.
+    #[arg(
+        long,
+        env = "TICKETING_CLUSTER",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "node",
+        help_heading = "Cluster"
+    )]
     pub(crate) cluster: Option<PathBuf>,
 
-    /// Which node of the cluster this is: its `id`, or its `peer`, the address by which other nodes know it
-    #[arg(long, env = "TICKETING_NODE", hide_env_values = true, value_name = "NODE", requires = "cluster")]
+    /// This node's `id` or `peer` address in the cluster file
+    #[arg(
+        long,
+        env = "TICKETING_NODE",
+        hide_env_values = true,
+        value_name = "NODE",
+        requires = "cluster",
+        help_heading = "Cluster"
+    )]
     pub(crate) node: Option<String>,
 
-    /// An address to listen on for the cluster's other nodes, where that is not what this node's `peer` means on this
-    /// machine: behind a translation of addresses, or where the machine's own name is one of loopback
+    /// Bind address for peer connections
+    ///
+    /// Defaults to this node's `peer` address. Set it when the node is behind NAT or its hostname resolves to
+    /// loopback.
     #[arg(
         long,
         env = "TICKETING_LISTEN_PEERS",
         hide_env_values = true,
         value_name = "ADDR",
-        requires = "cluster"
+        requires = "cluster",
+        help_heading = "Cluster"
     )]
     pub(crate) listen_peers: Option<SocketAddr>,
 
@@ -49,12 +74,12 @@ pub(crate) struct ServeArgs {
 
 fn serve_about() -> String {
     format!(
-        "Serve locks.\n\n\
-         {READY} Every option can be set by a flag, by its environment variable, or in the TOML file of --config, where \
-         its name is that of the flag without the dashes: `max-keys = 5000`, `listen = \"127.0.0.1:5225\"`. Only what \
-         makes a node of a cluster, and --check-config, has no place in the file. A path in \
-         the file is relative to the file. A flag beats the environment, which beats the file, which beats the default. \
-         An unknown key in the file is an error.\n\n\
+        "Run a standalone server or a cluster node.\n\n\
+         {READY}\n\n\
+         Options come from flags, environment variables and the --config file, in that order of precedence. \
+         A key in the file is the flag's name without the leading dashes: `max-keys = 5000`, \
+         `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The file \
+         cannot set --cluster, --node, --listen-peers or --check-config.\n\n\
          {ENDING}"
     )
 }
@@ -63,131 +88,149 @@ fn serve_about() -> String {
 ///
 /// Acquires the lock KEY, runs COMMAND, releases the lock, and exits with the command's code.
 ///
-/// A COMMAND THAT HAS NOT ENDED AFTER 250 S, OR AFTER --lease, IS STOPPED: the lock is held for one lease and there is
-/// no renewal. The lease counts from when the lock was asked for. 5 s before its end (--grace) the command's process
-/// group gets TERM, at the end KILL. The lock is not released then: it is free at the lease's end.
+/// THE COMMAND IS STOPPED AFTER 250 S, or after --lease: there is no renewal. The lease starts when the lock
+/// is requested. The command's process group receives SIGTERM 5 s before the lease expires (--grace) and
+/// SIGKILL at expiry. In that case the lock is not released; it expires with the lease.
 ///
-/// No shell is put in between. The command runs in a process group of its own, in the foreground of the terminal if there is one
-/// (once it asks for the terminal where stdin or stdout is a pipe, as to a pager); TERM, INT, HUP, QUIT, USR1 and USR2
-/// are passed on to that group. What runs as another user cannot be stopped: write `sudo ticketing run`, not `ticketing run … sudo`.
+/// The command runs without a shell, in its own process group. TERM, INT, HUP, QUIT, USR1 and USR2 are
+/// forwarded to that group. On a terminal, the command runs in the foreground. If stdin or stdout is a pipe,
+/// it moves to the foreground only when it accesses the terminal. Processes of another user cannot be
+/// stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
 ///
-/// A small guard process sees to the lease even when `ticketing run` itself is killed or stopped. When `ticketing run` is
-/// killed, the command's process group gets TERM at once and KILL after the grace, and then the guard releases the
-/// lock. (Only if both are killed in one moment, nobody is left to see to it, and the lease bounds the lock.)
+/// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
+/// killed, the guard sends SIGTERM to the group immediately, sends SIGKILL after the grace period, and
+/// releases the lock. If both processes are killed together, nothing stops the command, and the lock expires
+/// with its lease.
 ///
-/// When the command ends, what is left of its process group is ended too (TERM, then KILL after the grace), and only
-/// then the lock is released. The command itself cannot get away, but descendants that leave the process group (by
-/// setsid, as daemons, as jobs of an interactive shell) escape all this: don't start such under a lock.
+/// When the command exits, the rest of its process group is terminated in the same way before the lock is
+/// released. The command itself is stopped even if it leaves the group. Descendants that leave the group
+/// (setsid, daemons, jobs of an interactive shell) are not stopped, so do not start them under a lock.
 #[derive(Args, Debug)]
-#[command(after_help = RUN_EXIT_CODES)]
+#[command(after_long_help = RUN_EXIT_CODES)]
 pub(crate) struct RunArgs {
-    /// The name of the lock: 1 to 128 bytes of UTF-8, without spaces and line ends
+    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
 
-    /// How long to wait for the lock, 0 to 255; fractions are rounded up to whole seconds. When the server falls
-    /// silent, up to 5 s more for an answer that is certain
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds)]
+    /// Maximum time to wait for the lock, 0 to 255
+    ///
+    /// Fractions are rounded up to whole seconds. If the server stops responding, the client waits up to 5 s
+    /// longer for a definite result.
+    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
     pub(crate) wait: Duration,
 
-    /// Try once, without waiting; to reach a server and for its answer there are 5 s in all
-    #[arg(short, long, conflicts_with = "wait")]
+    /// Try once and fail if the lock is held
+    ///
+    /// Allows 5 s in total to connect and receive a response.
+    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
     pub(crate) no_wait: bool,
 
-    /// How long the lock is taken for at most, 1 to 250 [default: 250]; the command is stopped before it ends. Counts
-    /// from the request, so waiting uses it up: more than wait + budget lets the wait be used fully
-    #[arg(long, value_name = "SECS", value_parser = seconds)]
+    /// Lease duration, 1 to 250 [default: 250]
+    ///
+    /// The command is stopped before the lease expires. The lease starts with the request, so time spent
+    /// waiting counts against it. To allow the full wait, set it higher than --wait plus --budget.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) lease: Option<Duration>,
 
-    /// What the command needs of the lease at least, the grace included; with less left, it is not started
-    /// [default: 10, or half of --lease if that is less; in any case the grace]
-    #[arg(long, value_name = "SECS", value_parser = seconds)]
+    /// Minimum remaining lease needed to start the command
+    ///
+    /// Includes the grace period and is never shorter than it. Defaults to 10, or half of --lease if that is
+    /// less.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) budget: Option<Duration>,
 
-    /// How long before the lease's end the command gets TERM [default: 5, or a tenth of the lease if that is less]
-    #[arg(long, value_name = "SECS", value_parser = seconds)]
+    /// Send SIGTERM this long before the lease expires
+    ///
+    /// Defaults to 5, or a tenth of --lease if that is less.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) grace: Option<Duration>,
 
-    /// Keep the lock at least that long, also when the command ends sooner: so a short job does not run once more on a
-    /// host whose clock is late. `ticketing run` ends with the lock, or at once on a signal. When it is killed, the lock is
-    /// given back without that
-    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds)]
+    /// Hold the lock this long even if the command exits sooner
+    ///
+    /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
+    /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
+    /// early.
+    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold_at_least: Duration,
 
-    /// The exit code in place of 75
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED)]
+    /// Exit code if the lock is held or the server is busy
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
     pub(crate) conflict_exit_code: u8,
 
-    /// Say on stderr how long it waits, the token, what is left of the lease, and what went wrong
-    #[arg(short, long)]
+    /// Print progress, the token and the remaining lease to stderr
+    #[arg(short, long, help_heading = "Output")]
     pub(crate) verbose: bool,
 
-    /// Say nothing on stderr about the lock; the exit code tells. What is wrong with the command line, or keeps the
-    /// command from being executed, is said all the same
-    #[arg(short, long, conflicts_with = "verbose")]
+    /// Suppress messages about the lock
+    ///
+    /// Usage errors and failures to execute the command are still printed.
+    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
     pub(crate) quiet: bool,
 
-    /// Write to this file (- is stdout), as one line of JSON, how it ended: `key`, `acquired`, `waited`, `token`,
-    /// `lease_left` (when it was acquired), `lost`, `lease_over`, `command_code` or `command_signal` (126 and 127 also if
-    /// it could not be executed), and `code`, the exit code; what is not known or did not happen is null. Times are in seconds. The file is emptied before the lock is
-    /// asked for, and written at the end in one piece
-    #[arg(long, value_name = "FILE")]
+    /// Write the outcome as JSON to FILE (- for stdout)
+    ///
+    /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
+    /// grant), `lost`, `lease_over`, `command_code` (126 or 127 if the command could not be executed),
+    /// `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable values are
+    /// null. The file is truncated before the lock is requested and filled with a single write on exit.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) report: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 
-    /// The command and its arguments; from here on nothing is an option of `ticketing run`, with or without the `--`
+    /// Command to run, with its arguments
+    ///
+    /// Everything after the command name is passed to the command. The `--` separator is optional.
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
 const RUN_EXIT_CODES: &str = "\
-The command sees three variables:
+Environment of the command:
   TICKETING_KEY          the key
-  TICKETING_FENCE        the fencing token, which rises with every grant. Hand
-                         it to what the lock protects, and let that refuse a
-                         token lower than one it has seen: only this makes
-                         writes harmless that come too late
-  TICKETING_VALID_UNTIL  when the lease ends, in seconds since 1970, rounded
-                         down. It is reckoned once, with the host's wall clock:
-                         good for planning the work, worth nothing once that
-                         clock is set or the host has slept, proof of nothing
-TICKETING_SECRET and TICKETING_SECRET_FILE are taken out of its environment. A
-`ticketing run` inside the command needs the secret again, by its own
---secret-file, or by `env TICKETING_SECRET_FILE=FILE` in front of it.
+  TICKETING_FENCE        the fencing token, which increases with every grant.
+                         Pass it to the protected resource. To be safe from
+                         delayed writes, the resource must reject any token
+                         lower than the highest it has seen
+  TICKETING_VALID_UNTIL  lease expiry in Unix seconds, rounded down. Use it
+                         only for planning: it is computed once from the wall
+                         clock and is invalid after a clock change or suspend
+TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
+`ticketing run` its secret with --secret-file or `env TICKETING_SECRET_FILE=FILE`.
 
 Exit codes:
-  the command's own; 128+n when signal n ended it, or ended the wait for the lock
-  64   wrong command line or environment; or the lock came so late that too little
-       of the lease was left, as --lease is shorter than wait and budget allow
-  69   no server could be reached until the deadline, or none grants locks now:
-       this says nothing about who has the lock
-  70   an error that should not be
-  75   not acquired, and that is certain: timeout, or busy (-E changes the code;
-       with -n, -v says which)
-  76   it is not known whether the lock was acquired; the lease bounds it, and
-       the command did not run
-  77   the server refused the secret, or wants one and none was given; or, at
-       once, the certificate of every server is refused
-  79   the lease ran out and the command was stopped, whatever its own code. One
-       that had ended by itself has its own code, also when that was seen late
-       (-v says so), unless processes of another user go on that it has left
-  80   the command succeeded, and the lock was lost while it ran: the server has
-       forgotten it, or somebody broke the lock. Another may have held it. (Where
-       the command failed, its own code stays)
+  The command's exit code, or 128+n if signal n ended the command or the wait.
+  64   invalid arguments or environment, or waiting used up too much of the
+       lease because --lease is less than --wait plus --budget
+  69   no server was reachable or granting locks before the deadline; the lock
+       may be free or held
+  70   internal error
+  75   not acquired: the wait timed out or the server is busy (-E changes this
+       code; with -n, add -v to see the reason)
+  76   indeterminate: the command did not run, but the lock may stay held until
+       its lease expires
+  77   wrong or missing secret, or every server's certificate was rejected
+       (reported without waiting)
+  79   the lease expired and the command was stopped, or it left processes of
+       another user running. A command that exited on its own keeps its code,
+       even if the exit was noticed after expiry (-v reports this)
+  80   the command succeeded, but the server lost the lock or an operator broke
+       it, so another client may have held it. A failed command keeps its code
   126  the command cannot be executed
   127  the command was not found";
 
-/// See whether a server answers, and how fast.
+/// Check that servers respond, and measure their latency.
 ///
-/// For each server: connects, with TLS shakes hands, authenticates, acquires a lock on a key of its own and releases
-/// it, and prints how long each step took. A node of a cluster that does not lead says who does instead; that is no
-/// failure where another one of the servers grants.
+/// For each server, connects, performs the TLS handshake if enabled, authenticates, then acquires and
+/// releases a lock on a random key. Prints the duration of each step. A cluster follower reports the leader's
+/// address instead of granting the lock; this counts as success if another listed server grants it.
+///
+/// If a hostname has several addresses, the first one that responds is used.
 #[derive(Args, Debug)]
-#[command(after_help = PING_EXIT_CODES)]
+#[command(after_long_help = PING_EXIT_CODES)]
 pub(crate) struct PingArgs {
-    /// How long each step may take, above 0 and at most 3600
+    /// Timeout for each step, above 0 and at most 3600
     #[arg(short, long, value_name = "SECS", default_value = "5", value_parser = step_timeout)]
     pub(crate) timeout: Duration,
 
@@ -196,29 +239,38 @@ pub(crate) struct PingArgs {
 }
 
 const PING_EXIT_CODES: &str = "\
-The exit code says which step failed (of the first server where one did):
-  0   none
-  64  wrong command line or environment
-  69  connect: the name is unknown, or nobody listens there; or tls: the server
-      does not speak it
-  77  authenticate: no proper challenge came, or the server refused the secret,
-      or wants one and none was given; or tls: its certificate is refused
-  75  acquire: the lock was not granted, or no answer came; or all servers say
-      that another one leads
-  76  release: it was not confirmed
-  71  what it found cannot be written";
+Exit codes (for the first server that failed):
+  0   success
+  64  invalid arguments or environment
+  69  cannot resolve the name, connect, or complete the TLS handshake
+  71  cannot write the output
+  75  the acquire was rejected or timed out, or no listed server is the leader
+  76  the release was not confirmed
+  77  wrong or missing secret, no valid challenge from the server, or the
+      server's certificate was rejected";
 
 /// How to reach servers.
 #[derive(Args, Debug)]
 pub(crate) struct ClientArgs {
-    /// The server's address, HOST:PORT; repeated or with commas for the nodes of a cluster [default: 127.0.0.1:5225]
-    #[arg(short, long = "server", value_name = "ADDR", env = "TICKETING_SERVERS", hide_env_values = true)]
+    /// Server address as HOST:PORT [default: 127.0.0.1:5225]
+    ///
+    /// For a cluster, list every node: repeat the option or separate the addresses with commas.
+    #[arg(
+        short,
+        long = "server",
+        value_name = "ADDR",
+        env = "TICKETING_SERVERS",
+        hide_env_values = true,
+        help_heading = "Connection"
+    )]
     pub(crate) servers: Vec<List<ServerAddress>>,
 
-    /// A file with the secret. The secret is never an argument: it is in this file, or in that of the variable
-    /// TICKETING_SECRET_FILE, or in the variable TICKETING_SECRET itself. One line end (LF or CR LF) at the end of the
-    /// file is not part of it; of the variable every byte counts
-    #[arg(long, alias = "token-file", value_name = "FILE")]
+    /// File containing the shared secret
+    ///
+    /// Alternatively, set TICKETING_SECRET_FILE to the path or TICKETING_SECRET to the secret. The secret
+    /// itself is never accepted as an argument. One trailing newline (LF or CRLF) in the file is ignored;
+    /// TICKETING_SECRET is used exactly as given.
+    #[arg(long, alias = "token-file", value_name = "FILE", help_heading = "Connection")]
     pub(crate) secret_file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -228,26 +280,38 @@ pub(crate) struct ClientArgs {
 /// Whether servers are inside TLS, and which are trusted.
 #[derive(Args, Debug)]
 pub(crate) struct TlsArgs {
-    /// Reach servers by TLS, and trust the authorities that the system trusts. The other options for TLS imply it;
-    /// with --tls=false there is none, whatever they say
+    /// Connect over TLS, trusting the system's CAs
+    ///
+    /// The other TLS options imply --tls. --tls=false overrides them and disables TLS.
     #[arg(
         long, env = "TICKETING_TLS", hide_env_values = true,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch,
-        value_name = "BOOL"
+        value_name = "BOOL",
+        help_heading = "TLS"
     )]
     pub(crate) tls: Option<bool>,
 
-    /// A file of PEM with the authorities to trust, in place of the system's
-    #[arg(long, env = "TICKETING_TLS_CA", hide_env_values = true, value_name = "FILE")]
+    /// Trust only the CAs in this PEM file
+    #[arg(long, env = "TICKETING_TLS_CA", hide_env_values = true, value_name = "FILE", help_heading = "TLS")]
     pub(crate) tls_ca: Option<PathBuf>,
 
-    /// The name or IP address that the server's certificate must hold for, in place of the HOST in its address
-    #[arg(long, env = "TICKETING_TLS_NAME", hide_env_values = true, value_name = "NAME")]
+    /// Name to verify in the server's certificate
+    ///
+    /// A DNS name or an IP address. Defaults to the host in the server's address.
+    #[arg(
+        long,
+        env = "TICKETING_TLS_NAME",
+        hide_env_values = true,
+        value_name = "NAME",
+        help_heading = "TLS"
+    )]
     pub(crate) tls_name: Option<String>,
 
-    /// Accept every certificate: whoever can get in between reads all and answers in the server's place. For trying
-    /// things out; there is no variable for it
-    #[arg(long, conflicts_with = "tls_ca")]
+    /// Accept any certificate (insecure)
+    ///
+    /// For testing only: an attacker on the network path can read all traffic and impersonate the server.
+    /// This option has no environment variable.
+    #[arg(long, conflicts_with = "tls_ca", help_heading = "TLS")]
     pub(crate) tls_dangerously_without_verification: bool,
 }
 
@@ -274,58 +338,70 @@ impl ClientArgs {
     }
 }
 
-/// Acquire a lock for a script.
+/// Acquire a lock and print its fencing token.
 ///
-/// Acquires the lock KEY and prints its token and how many seconds of its lease are left. The lock is held from then on,
-/// without a process behind it: until `ticketing release` gives it back by that token, or its lease ends.
+/// Prints the token and the remaining lease in seconds, then exits. The lock stays held until you pass the
+/// token to `ticketing release` or the lease expires.
 ///
-/// NOBODY STOPS THE SCRIPT WHEN THE LEASE ENDS, and nobody gives the lock back when the script dies. `ticketing run` sees
-/// to both; take this only where the work can't be one command.
+/// NOTHING STOPS YOUR SCRIPT WHEN THE LEASE EXPIRES, and nothing releases the lock if the script dies.
+/// `ticketing run` does both, so prefer it when the work can run as one command.
 #[derive(Args, Debug)]
-#[command(after_help = ACQUIRE_NOTES)]
+#[command(after_long_help = ACQUIRE_NOTES)]
 pub(crate) struct AcquireArgs {
-    /// The name of the lock: 1 to 128 bytes of UTF-8, without spaces and line ends
+    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
 
-    /// How long to wait for the lock, 0 to 255; fractions are rounded up to whole seconds. When the server falls
-    /// silent, up to 5 s more for an answer that is certain
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds)]
+    /// Maximum time to wait for the lock, 0 to 255
+    ///
+    /// Fractions are rounded up to whole seconds. If the server stops responding, the client waits up to 5 s
+    /// longer for a definite result.
+    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
     pub(crate) wait: Duration,
 
-    /// Try once, without waiting; to reach a server and for its answer there are 5 s in all
-    #[arg(short, long, conflicts_with = "wait")]
+    /// Try once and fail if the lock is held
+    ///
+    /// Allows 5 s in total to connect and receive a response.
+    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
     pub(crate) no_wait: bool,
 
-    /// How long the lock is taken for at most, 1 to 250 [default: 250]. Counts from the request, so waiting uses it up
-    #[arg(long, value_name = "SECS", value_parser = seconds)]
+    /// Lease duration, 1 to 250 [default: 250]
+    ///
+    /// The lease starts with the request, so time spent waiting counts against it.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) lease: Option<Duration>,
 
-    /// What must be left of the lease; with less, the lock is given back at once
-    /// [default: 10, or half of --lease if that is less]
-    #[arg(long, value_name = "SECS", value_parser = seconds)]
+    /// Minimum remaining lease needed to keep the lock
+    ///
+    /// A lock granted with less time remaining is released immediately. Defaults to 10, or half of --lease if
+    /// that is less.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) budget: Option<Duration>,
 
-    /// The exit code in place of 75
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED)]
+    /// Exit code if the lock is held or the server is busy
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
     pub(crate) conflict_exit_code: u8,
 
-    /// Print one line of JSON: `key`, `token`, `lease_left` in seconds, and `valid_until`, when the lease ends, in
-    /// seconds since 1970 by this host's wall clock
-    #[arg(long)]
+    /// Print the lock as one line of JSON
+    ///
+    /// The fields are `key`, `token`, `lease_left` (seconds) and `valid_until` (lease expiry in Unix seconds,
+    /// by this host's wall clock).
+    #[arg(long, help_heading = "Output")]
     pub(crate) json: bool,
 
-    /// Print what a shell evaluates to have the variables TICKETING_KEY, TICKETING_FENCE and TICKETING_VALID_UNTIL, as
-    /// a command of `ticketing run` has them
-    #[arg(long, conflicts_with = "json")]
+    /// Print shell variables for `eval`
+    ///
+    /// Exports TICKETING_KEY, TICKETING_FENCE and TICKETING_VALID_UNTIL, as described in `ticketing run
+    /// --help`.
+    #[arg(long, conflicts_with = "json", help_heading = "Output")]
     pub(crate) shell: bool,
 
-    /// Say on stderr how long it waits, and what went wrong
-    #[arg(short, long)]
+    /// Print progress and failure details to stderr
+    #[arg(short, long, help_heading = "Output")]
     pub(crate) verbose: bool,
 
-    /// Say nothing on stderr about the lock; the exit code tells
-    #[arg(short, long, conflicts_with = "verbose")]
+    /// Suppress messages about the lock
+    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
     pub(crate) quiet: bool,
 
     #[command(flatten)]
@@ -333,25 +409,24 @@ pub(crate) struct AcquireArgs {
 }
 
 const ACQUIRE_NOTES: &str = "\
-In a script:
+Example:
   lock=$(ticketing acquire --shell deploy) || exit
   eval \"$lock\"
   ...
   echo \"$TICKETING_FENCE\" | ticketing release deploy
-The exit code is that of the assignment. That of `eval \"$(...)\"` alone would be
-lost where the program does not start at all.
+Assign the output first: `eval \"$(...)\"` succeeds if `ticketing` fails to start.
 
 Exit codes:
-  0    acquired, and printed
-  64   wrong command line or environment; or the lock came so late that too little
-       of the lease was left, as --lease is shorter than wait and budget allow
-  69   no server could be reached until the deadline, or none grants locks now:
-       this says nothing about who has the lock
-  70   an error that should not be
-  71   the token cannot be written; the lock was given back
-  75   not acquired, and that is certain: timeout, or busy (-E changes the code;
-       with -n, -v says which)
-  76   it is not known whether the lock was acquired; the lease bounds it
-  77   the server refused the secret, or wants one and none was given; or, at
-       once, the certificate of every server is refused
-  128+n  signal n ended the wait";
+  0      the lock was acquired and its token printed
+  64     invalid arguments or environment, or waiting used up too much of the
+         lease because --lease is less than --wait plus --budget
+  69     no server was reachable or granting locks before the deadline; the
+         lock may be free or held
+  70     internal error
+  71     cannot write the token; the lock was released
+  75     not acquired: the wait timed out or the server is busy (-E changes
+         this code; with -n, add -v to see the reason)
+  76     indeterminate: the lock may stay held until its lease expires
+  77     wrong or missing secret, or every server's certificate was rejected
+         (reported without waiting)
+  128+n  signal n interrupted the wait";

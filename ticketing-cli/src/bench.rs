@@ -51,13 +51,14 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
 
     let (addresses, has_secret) = (args.client.addresses(), !secret.is_empty());
     let servers = Servers { addresses: addresses.clone(), tls, secret, wire: plan.wire };
-    let dialer = Dialer::start(servers, plan.connections)
-        .map_err(|error| Failure::new(exit::SYSTEM, format_args!("no threads: {error}")))?;
+    let dialer = Dialer::start(servers, plan.connections).map_err(|error| {
+        Failure::new(exit::SYSTEM, format_args!("cannot start connection threads: {error}"))
+    })?;
     let connections = connect(&dialer, &addresses, plan.connections)?;
     let interrupted = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register_usize(signal, Arc::clone(&interrupted), signal as usize)
-            .map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
     }
 
     let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -94,26 +95,25 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
         report(format_args!("{made}"))?;
     }
     if let Some((path, file)) = plot {
-        let title = format!("ticketing bench: {} operations a second", made.rate());
+        let title = format!("ticketing bench: {} operations/s", made.rate());
         let svg = plot::svg(&title, tally.seconds()).map_err(Failure::internal)?;
         write(path, file, &svg)?;
     }
     if let Some(trouble) = engine.trouble() {
-        say(format_args!("the latest trouble with a connection: {trouble}"));
+        say(format_args!("last connection error: {trouble}"));
     }
     if made.busy() > BUSY {
-        say(format_args!(
-            "this program was at its own limit; several at once may get more out of the server"
-        ));
+        say(format_args!("the load generator was CPU-bound; run several instances to saturate the server"));
     }
     match end {
         End::Violation(violation) => {
             Err(Failure::new(exit::VIOLATION, format_args!("VIOLATION: {}", evidence(violation))))
         }
         End::Interrupted(signal) => Ok(exit::by_signal(i32::try_from(signal).unwrap_or_default())),
-        End::Ran if tally.operations() == 0 => {
-            Err(Failure::new(exit::NOT_ACQUIRED, "no operation has come to its end"))
-        }
+        End::Ran if tally.operations() == 0 => Err(Failure::new(
+            exit::NOT_ACQUIRED,
+            "no operation completed; check the server with `ticketing ping`",
+        )),
         End::Ran => Ok(0),
     }
 }
@@ -137,7 +137,7 @@ fn connect(dialer: &Dialer, addresses: &[String], count: u32) -> Result<Vec<(u32
 /// Keys that no other run has.
 fn keys(count: u32) -> Result<Vec<Key>, Failure> {
     let run = getrandom::u32()
-        .map_err(|error| Failure::internal(format_args!("no randomness from the system: {error}")))?;
+        .map_err(|error| Failure::internal(format_args!("cannot get random bytes from the OS: {error}")))?;
     let key = |number| Key::new(format!("bench-{run:08x}-{number}").as_bytes()).map_err(Failure::internal);
     (0..count).map(key).collect()
 }
@@ -161,5 +161,5 @@ fn write(path: &Path, mut file: File, svg: &str) -> Result<(), Failure> {
 
 fn not_written(path: &Path, code: u8, error: &std::io::Error) -> Failure {
     let path = path.to_string_lossy();
-    Failure::new(code, format_args!("the plot cannot be written to {}: {error}", Escaped(&path)))
+    Failure::new(code, format_args!("cannot write the plot to {}: {error}", Escaped(&path)))
 }

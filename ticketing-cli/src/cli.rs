@@ -1,6 +1,6 @@
 //! The command line: what `--help` shows.
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, CommandFactory as _, Parser, Subcommand};
 
 use crate::arguments::{AcquireArgs, PingArgs, RunArgs, ServeArgs};
 use crate::bench::args::BenchArgs;
@@ -16,7 +16,7 @@ use crate::release::ReleaseArgs;
     version,
     long_version = LONG_VERSION,
     max_term_width = 100,
-    after_help = EXIT_CODES
+    after_long_help = EXIT_CODES
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -39,10 +39,24 @@ pub(crate) enum Command {
     Man(ManArgs),
 }
 
+/// Returns the command-line definition, with environment variables listed in `--help` but not in `-h`.
+pub(crate) fn command() -> clap::Command {
+    fn shorten(command: clap::Command) -> clap::Command {
+        command.mut_args(move_variable_to_long_help).mut_subcommands(shorten)
+    }
+    shorten(Cli::command())
+}
+
+fn move_variable_to_long_help(argument: Arg) -> Arg {
+    let help = argument.get_long_help().or(argument.get_help());
+    let Some((variable, help)) = argument.get_env().zip(help) else { return argument };
+    let help = format!("{help}\n\n[env: {}]", variable.display());
+    argument.hide_env(true).long_help(help)
+}
+
 const EXIT_CODES: &str = "\
-Exit codes of all subcommands: 64 for a wrong command line, environment or
-configuration, 70 for an error that should not be. The help of each subcommand
-has the others.";
+All subcommands exit with 64 for invalid arguments, environment or configuration,
+and with 70 for an internal error. See `ticketing COMMAND --help` for other codes.";
 
 /// What `--version` says.
 const LONG_VERSION: &str = concat!(
@@ -56,11 +70,10 @@ const LONG_VERSION: &str = concat!(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     #[test]

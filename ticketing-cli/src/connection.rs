@@ -7,14 +7,14 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
 use ticketing_proto::wire::{Decoder, FromServer};
 
-use self::transport::{CLOSED, NO_ANSWER, Patience, Transport, left_until};
+use self::transport::{CLOSED, NO_ANSWER, Patience, Transport};
 use crate::exit;
 
 /// The steps, in their order.
@@ -69,42 +69,26 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Takes all steps up to the answer to the challenge, each within this time.
-    pub(crate) fn open(
+    /// Connects to `socket`, one of the addresses of `address`, and performs the TLS handshake if enabled.
+    pub(crate) fn reach(
         address: &str,
+        socket: SocketAddr,
         tls: Option<&ClientTls>,
-        secret: &Secret,
         timeout: Duration,
     ) -> Result<Self, Failed> {
-        let mut connection = Self::reach(address, tls, timeout)?;
-        connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
-        Ok(connection)
-    }
-
-    /// Takes the steps before anything is said.
-    pub(crate) fn reach(address: &str, tls: Option<&ClientTls>, timeout: Duration) -> Result<Self, Failed> {
-        let mut connection = Self::connect(address, timeout).map_err(|why| Failed(Step::Connect, why))?;
+        let mut connection = Self::connect(socket, timeout)?;
         if let Some(tls) = tls {
             connection.stream = connection.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
         }
         Ok(connection)
     }
 
-    /// Tries each address that the name stands for.
-    pub(crate) fn connect(address: &str, timeout: Duration) -> Result<Self, String> {
-        let deadline = Instant::now() + timeout;
-        let mut why = "the name stands for no address".to_owned();
-        for resolved in resolve(address, deadline)? {
-            match TcpStream::connect_timeout(&resolved, left_until(deadline)?) {
-                Ok(stream) => {
-                    stream.set_nodelay(true).map_err(|error| error.to_string())?;
-                    let stream = Transport::Plain(stream);
-                    return Ok(Self { stream, decoder: Decoder::new(), pending: Vec::new() });
-                }
-                Err(error) => why = error.to_string(),
-            }
-        }
-        Err(why)
+    /// Opens the TCP connection.
+    pub(crate) fn connect(socket: SocketAddr, timeout: Duration) -> Result<Self, Failed> {
+        let failed = |error: std::io::Error| Failed(Step::Connect, error.to_string());
+        let stream = TcpStream::connect_timeout(&socket, timeout).map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
+        Ok(Self { stream: Transport::Plain(stream), decoder: Decoder::new(), pending: Vec::new() })
     }
 
     /// Waits for the challenge and answers it. That is all there is: success is silent (`AU-3`).
@@ -114,7 +98,7 @@ impl Connection {
         let response = loop {
             let mut buffer = [0; READ_BUFFER_LEN];
             let len = self.read(&mut buffer, &mut patience).map_err(|why| match self.stream {
-                Transport::Plain(_) if why == NO_ANSWER => format!("{why}; perhaps it expects --tls"),
+                Transport::Plain(_) if why == NO_ANSWER => format!("{why}; the server may require --tls"),
                 _ => why,
             })?;
             let mut input = buffer.get(..len).unwrap_or_default();
@@ -138,12 +122,69 @@ impl Connection {
     }
 }
 
-/// What a name stands for. The system's resolver has a patience of its own, and cannot be told to end.
-fn resolve(address: &str, deadline: Instant) -> Result<Vec<SocketAddr>, String> {
+/// Resolves `address` on a separate thread, because the system resolver cannot be cancelled.
+pub(crate) fn resolve(address: &str, timeout: Duration) -> Result<Vec<SocketAddr>, Failed> {
     let name = address.to_owned();
     let (find, found) = mpsc::channel();
     thread::spawn(move || find.send(name.to_socket_addrs().map(Vec::from_iter)));
-    let found = found.recv_timeout(left_until(deadline)?);
-    let found = found.map_err(|_| "the name was not resolved in time".to_owned())?;
-    found.map_err(|error| error.to_string())
+    let found =
+        found.recv_timeout(timeout).map_err(|_| Failed(Step::Connect, "DNS lookup timed out".to_owned()))?;
+    found.map_err(|error| Failed(Step::Connect, error.to_string()))
+}
+
+/// Calls `open` on each address in turn and returns the result of the first one that responds.
+///
+/// The kernel still accepts connections for a frozen server, so `open` must include the handshake.
+/// If no address responds, a handshake timeout is reported in preference to a connect error.
+pub(crate) fn first_responsive<T>(
+    sockets: &[SocketAddr],
+    mut open: impl FnMut(SocketAddr) -> Result<T, Failed>,
+) -> Result<T, Failed> {
+    let mut unreachable = Failed(Step::Connect, "the hostname has no addresses".to_owned());
+    let mut silent = None;
+    for &socket in sockets {
+        match open(socket) {
+            Err(failed) if failed.1.starts_with(NO_ANSWER) => silent = Some(failed),
+            Err(failed @ Failed(Step::Connect, _)) => unreachable = failed,
+            result => return result,
+        }
+    }
+    Err(silent.unwrap_or(unreachable))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use ticketing_testkit::peer::{PATIENCE, Peer};
+    use ticketing_testkit::port::Port;
+
+    use super::*;
+
+    #[test]
+    fn frozen_and_closed_addresses_are_skipped() {
+        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let [frozen, live] = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
+        let [_never_accepts, listener] = listeners;
+        thread::spawn(move || {
+            let mut peer = Peer::over(listener.accept().expect("a client").0);
+            peer.challenge_client();
+            peer.line();
+        });
+        let closed = Port::reserve();
+        let dial = |sockets: &[SocketAddr]| {
+            let result = first_responsive(sockets, |socket| {
+                let timeout = if socket == frozen { Duration::from_millis(50) } else { PATIENCE };
+                let mut connection = Connection::connect(socket, PATIENCE)?;
+                connection
+                    .authenticate(&Secret::new(*b""), timeout)
+                    .map_err(|why| Failed(Step::Authenticate, why))?;
+                Ok(socket)
+            });
+            result.map_err(|Failed(step, _)| step)
+        };
+        assert_eq!(dial(&[frozen, closed.address(), live]), Ok(live));
+        assert_eq!(dial(&[frozen, closed.address()]), Err(Step::Authenticate));
+        assert_eq!(dial(&[closed.address()]), Err(Step::Connect));
+    }
 }

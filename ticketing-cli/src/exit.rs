@@ -25,8 +25,12 @@ pub(crate) const NOT_EXECUTABLE: u8 = 126;
 pub(crate) const NOT_FOUND: u8 = 127;
 
 /// What is wrong when a server refuses a client that was given no secret.
-pub(crate) const NO_SECRET: &str = "the server wants a secret and none was given; give it by --secret-file FILE, \
-                                    TICKETING_SECRET_FILE or TICKETING_SECRET";
+pub(crate) const NO_SECRET: &str =
+    "the server requires a secret; set --secret-file, TICKETING_SECRET_FILE or TICKETING_SECRET";
+
+/// The error message for a rejected secret.
+pub(crate) const WRONG_SECRET: &str =
+    "the server rejected the secret; check that both sides use the same one";
 
 /// Says something on stderr. That nobody listens is no reason to fail.
 pub(crate) fn say(text: fmt::Arguments<'_>) {

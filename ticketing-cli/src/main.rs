@@ -1,11 +1,9 @@
-//! The program `ticketing`: serves locks, and runs commands under them.
+//! The `ticketing` binary: lock server, command-line client and admin tool.
 
 #![deny(unsafe_code)]
 
 #[cfg(not(target_os = "linux"))]
-compile_error!(
-    "`ticketing run` keeps commands inside their leases by means of Linux; the libraries build elsewhere too"
-);
+compile_error!("the `ticketing` CLI requires Linux to enforce leases; the library crates are portable");
 
 mod acquire;
 mod arguments;
@@ -30,7 +28,7 @@ use std::env;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::FromArgMatches as _;
 
 use self::cli::{Cli, Command};
 use self::exit::say;
@@ -44,7 +42,7 @@ fn main() -> ExitCode {
         Some(role) if role == run::start::START => return ExitCode::from(run::start::main(arguments)),
         _ => {}
     }
-    let cli = match Cli::try_parse() {
+    let cli = match cli::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(mut error) => {
             let given: Vec<_> = env::args_os().collect();
@@ -54,11 +52,11 @@ fn main() -> ExitCode {
             // Help goes to stdout, errors to stderr; if nobody listens there, the exit code still tells.
             let printed = error.print().and_then(|()| io::stdout().flush());
             if let (false, Err(error)) = (error.use_stderr(), printed) {
-                say(format_args!("standard output cannot be written: {error}"));
+                say(format_args!("cannot write to standard output: {error}"));
                 return ExitCode::from(exit::SYSTEM);
             }
             if let Some(variable) = variable {
-                say(format_args!("this comes from the environment variable {variable}"));
+                say(format_args!("the value comes from the environment variable {variable}"));
             }
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { 0 });
         }
@@ -70,8 +68,8 @@ fn main() -> ExitCode {
         Command::Acquire(args) => acquire::acquire(args),
         Command::Release(args) => release::release(args),
         Command::Bench(args) => bench::bench(args),
-        Command::Completions(args) => packaging::completions(args, Cli::command()),
-        Command::Man(args) => packaging::man(args, Cli::command()),
+        Command::Completions(args) => packaging::completions(args, cli::command()),
+        Command::Man(args) => packaging::man(args, cli::command()),
         Command::Locks(args) => operate::locks::locks(args),
         Command::Status(args) => operate::status::status(args),
         Command::Top(args) => operate::top::top(args),

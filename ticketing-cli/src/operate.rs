@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod cluster;
 mod confirm;
+mod diagnostics;
 mod endpoint;
 pub(crate) mod locks;
 mod screen;

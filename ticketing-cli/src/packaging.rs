@@ -15,23 +15,24 @@ use crate::exit::{self, Failure};
 const PROGRAM: &str = "ticketing";
 const SOURCE: &str = concat!("ticketing ", env!("CARGO_PKG_VERSION"));
 
-/// Print the completions for a shell.
+/// Print a shell completion script.
 ///
-/// The shell reads them from a file in a place of its own, such as
+/// Save the script in your shell's completion directory, for example as
 /// /usr/share/bash-completion/completions/ticketing, /usr/share/zsh/vendor-completions/_ticketing or
 /// /usr/share/fish/vendor_completions.d/ticketing.fish.
 #[derive(Args, Debug)]
 pub(crate) struct CompletionsArgs {
+    /// Target shell
     #[arg(value_name = "SHELL")]
     shell: Shell,
 }
 
-/// Write the manual pages into a directory.
+/// Generate man pages.
 ///
-/// There is one for the program and one for each subcommand: ticketing.1, ticketing-run.1 and so on. The directory is made
-/// if there is none.
+/// Writes ticketing.1 and one page per subcommand, such as ticketing-run.1.
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
+    /// Output directory, created if missing
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
@@ -50,20 +51,18 @@ pub(crate) fn man(args: &ManArgs, program: Command) -> Result<u8, Failure> {
     program.build();
     write_pages(&program, &args.dir).map_err(|error| {
         let dir = args.dir.to_string_lossy();
-        Failure::new(exit::SYSTEM, format_args!("{} cannot be written to: {error}", Escaped(&dir)))
+        Failure::new(exit::SYSTEM, format_args!("cannot write man pages to {}: {error}", Escaped(&dir)))
     })?;
     Ok(0)
 }
 
-fn write_pages(program: &Command, dir: &Path) -> io::Result<()> {
+fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    for command in std::iter::once(program).chain(program.get_subcommands()) {
-        let page = Man::new(command.clone()).source(SOURCE).manual("Ticketing");
-        let mut bytes = Vec::new();
-        write_page(command, &page, &mut bytes)?;
-        File::create(dir.join(page.get_filename()))?.write_all(&bytes)?;
-    }
-    Ok(())
+    let page = Man::new(command.clone()).source(SOURCE).manual("Ticketing");
+    let mut bytes = Vec::new();
+    write_page(command, &page, &mut bytes)?;
+    File::create(dir.join(page.get_filename()))?.write_all(&bytes)?;
+    command.get_subcommands().try_for_each(|subcommand| write_pages(subcommand, dir))
 }
 
 fn write_page(command: &Command, page: &Man, to: &mut dyn Write) -> io::Result<()> {
@@ -75,7 +74,7 @@ fn write_page(command: &Command, page: &Man, to: &mut dyn Write) -> io::Result<(
     if command.has_subcommands() {
         page.render_subcommands_section(to)?;
     }
-    if let Some(notes) = command.get_after_help() {
+    if let Some(notes) = command.get_after_long_help() {
         write_notes(&notes.to_string(), to)?;
     }
     if command.get_version().is_some() {

@@ -1,4 +1,9 @@
-//! `ticketing ping`: one connection, step by step, with nothing hidden: no retries, no second connection.
+//! `ticketing ping`: times each step of one connection.
+//!
+//! The client library retries and reconnects, which would hide the failures that `ping` exists to show. This
+//! module therefore drives the protocol and rustls directly on a blocking socket. It never repeats a request,
+//! and tries a hostname's next address only if the previous one is unreachable or silent during the
+//! handshake.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -13,8 +18,8 @@ use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
 
 use crate::arguments::PingArgs;
 use crate::connection::transport::Patience;
-use crate::connection::{Connection, Failed, Step};
-use crate::exit::{Failure, NO_SECRET, say};
+use crate::connection::{Connection, Failed, Step, first_responsive, resolve};
+use crate::exit::{Failure, NO_SECRET, WRONG_SECRET, say};
 use crate::tls;
 
 /// How long the lock of a ping lasts if its release gets lost.
@@ -42,10 +47,11 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
     let tls = tls::client(&args.client.tls)?;
     let (mut code, mut has_granted) = (0, false);
     for address in args.client.addresses() {
-        let random = getrandom::u64()
-            .map_err(|error| Failure::internal(format_args!("no randomness from the system: {error}")))?;
+        let random = getrandom::u64().map_err(|error| {
+            Failure::internal(format_args!("cannot get random bytes from the OS: {error}"))
+        })?;
         let key = Key::new(format!("ticketing-ping-{random:016x}").as_bytes())
-            .map_err(|error| Failure::internal(format_args!("the ping's own key: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("internal error: invalid ping key: {error}")))?;
         match ping_one(&address, tls.as_ref(), &secret, &key, args.timeout) {
             Ok(Pong { laps, leader }) => {
                 let mut said: Vec<String> = laps
@@ -54,7 +60,7 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
                     .collect();
                 match leader {
                     None => has_granted = true,
-                    Some(leader) => said.push(format!("does not lead: {} does", Escaped(&leader))),
+                    Some(leader) => said.push(format!("follower (the leader is {})", Escaped(&leader))),
                 }
                 report(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
             }
@@ -65,7 +71,7 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         }
     }
     if code == 0 && !has_granted {
-        say(format_args!("none of these servers leads"));
+        say(format_args!("none of these servers is the leader; add the leader's address to --server"));
         code = Step::Acquire.exit_code();
     }
     Ok(code)
@@ -79,21 +85,21 @@ fn ping_one(
     timeout: Duration,
 ) -> Result<Pong, Failed> {
     let mut last = Instant::now();
-    let mut lap = |step| {
-        let now = Instant::now();
-        (step, now.duration_since(std::mem::replace(&mut last, now)))
-    };
+    let mut lap = |step, end: Instant| (step, end.duration_since(std::mem::replace(&mut last, end)));
 
-    let mut wire = Connection::connect(address, timeout).map_err(|why| Failed(Step::Connect, why))?;
-    let mut laps = vec![lap(Step::Connect)];
-
-    if let Some(tls) = tls {
-        wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
-        laps.push(lap(Step::Tls));
-    }
-
-    wire.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
-    laps.push(lap(Step::Authenticate));
+    // The connect time includes the DNS lookup and any addresses that were skipped.
+    let (mut wire, steps) = first_responsive(&resolve(address, timeout)?, |socket| {
+        let mut wire = Connection::connect(socket, timeout)?;
+        let mut steps = vec![(Step::Connect, Instant::now())];
+        if let Some(tls) = tls {
+            wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
+            steps.push((Step::Tls, Instant::now()));
+        }
+        wire.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
+        steps.push((Step::Authenticate, Instant::now()));
+        Ok((wire, steps))
+    })?;
+    let mut laps: Vec<_> = steps.into_iter().map(|(step, end)| lap(step, end)).collect();
 
     let answer = wire.acquire(key, timeout).map_err(|failed| match failed {
         Failed(Step::Authenticate, _) if secret.is_empty() => {
@@ -105,7 +111,7 @@ fn ping_one(
         Answer::Granted(token) => token,
         Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader) }),
     };
-    laps.push(lap(Step::Acquire));
+    laps.push(lap(Step::Acquire, Instant::now()));
 
     let request = Request::Release(Release { token, key: key.as_key_ref() });
     wire.ask(&request, timeout, |reply| match reply {
@@ -113,7 +119,7 @@ fn ping_one(
         other => Err(unexpected(&other)),
     })
     .map_err(|why| Failed(Step::Release, why))?;
-    laps.push(lap(Step::Release));
+    laps.push(lap(Step::Release, Instant::now()));
 
     Ok(Pong { laps, leader: None })
 }
@@ -121,13 +127,13 @@ fn ping_one(
 impl Connection {
     fn acquire(&mut self, key: &Key, timeout: Duration) -> Result<Answer, Failed> {
         let (Some(lease), Some(owner)) = (Lease::from_secs(LEASE), Owner::new(1)) else {
-            return Err(Failed(Step::Acquire, "the ping's own request".to_owned()));
+            return Err(Failed(Step::Acquire, "internal error: invalid ping request".to_owned()));
         };
         let request = Request::Acquire(Acquire { wait: Wait::NONE, lease, owner, key: key.as_key_ref() });
         let answer = self.ask(&request, timeout, |reply| match reply {
             Reply::Acquired { token, .. } => Ok(Ok(Answer::Granted(token.value()))),
             Reply::Moved { leader } => Ok(Ok(Answer::Moved(leader.to_owned()))),
-            Reply::Error(Reason::AuthFailed) => Ok(Err("the server refused the secret".to_owned())),
+            Reply::Error(Reason::AuthFailed) => Ok(Err(WRONG_SECRET.to_owned())),
             other => Err(unexpected(&other)),
         });
         match answer {
@@ -176,15 +182,14 @@ impl Connection {
 
 fn unexpected(reply: &Reply<'_>) -> String {
     match reply {
-        Reply::TimedOut { .. } => "the server says that the key is held".to_owned(),
+        Reply::TimedOut { .. } => "the key is already held".to_owned(),
         Reply::Busy { .. } => "the server is busy".to_owned(),
-        Reply::NotHeld { .. } => "the server says that the lock was not held".to_owned(),
+        Reply::NotHeld { .. } => "the lock was not held".to_owned(),
         Reply::Error(Reason::NotActive) => {
-            "the server grants nothing now: it ends, or it has just started and waits for the end of earlier leases"
-                .to_owned()
+            "the server is shutting down, or is waiting for leases to expire after a restart".to_owned()
         }
-        Reply::Error(Reason::NoLeader) => "no node of the cluster leads now".to_owned(),
-        Reply::Error(reason) => format!("the server says {reason}"),
-        _ => "the server gave an answer that fits no request".to_owned(),
+        Reply::Error(Reason::NoLeader) => "the cluster has no leader".to_owned(),
+        Reply::Error(reason) => format!("the server returned the error {reason}"),
+        _ => "the server's response does not match the request".to_owned(),
     }
 }

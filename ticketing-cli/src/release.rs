@@ -13,23 +13,23 @@ use crate::exit::{self, Failure, say};
 use crate::run::lock::Client;
 use crate::tls;
 
-/// Give a lock back that `ticketing acquire` has acquired.
+/// Release a lock taken with `ticketing acquire`.
 ///
-/// The lock KEY is given back by its token, which is read from standard input, or from a file. It is never an argument:
-/// others could see it there, and whoever has it can give the lock back. The token comes first; what follows it in the
-/// line, as in the output of `ticketing acquire`, does not matter.
+/// Reads the lock's fencing token from standard input or --token-file. Only the first word is used, so you
+/// can pass the output of `ticketing acquire` unchanged. The token is not accepted as an argument, because
+/// other users could see it in the process list and use it to release the lock.
 #[derive(Args, Debug)]
 #[command(
-    after_help = EXIT_CODES,
+    after_long_help = EXIT_CODES,
     // With the other subcommands that is an earlier name of --secret-file.
     mut_arg("secret_file", |argument| argument.alias(None))
 )]
 pub(crate) struct ReleaseArgs {
-    /// The name of the lock
+    /// Lock name
     #[arg(value_name = "KEY")]
     key: String,
 
-    /// A file with the token, in place of standard input
+    /// Read the fencing token from FILE instead of standard input
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
 
@@ -39,14 +39,13 @@ pub(crate) struct ReleaseArgs {
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0   the lock is free again
-  64  wrong command line or environment, or no token
-  69  no server could be reached; the lease bounds the lock
-  76  it was not confirmed; the lease bounds the lock
-  77  the server refused the secret, or wants one and none was given; or its
-      certificate is refused
-  80  the lock was not held by this token any more: its lease was over, the
-      server has forgotten it, or somebody broke the lock. Another may have held it";
+  0   the lock was released
+  64  invalid arguments or environment, or missing token
+  69  no server was reachable; the lock expires with its lease
+  76  the release was not confirmed; the lock may stay held until it expires
+  77  wrong or missing secret, or the server's certificate was rejected
+  80  the token no longer holds the lock: the lease expired, the server lost the
+      lock, or an operator broke it. Another client may have held it";
 
 /// More than any line with a token has.
 const MOST: u64 = 4096;
@@ -59,7 +58,7 @@ pub(crate) fn release(args: &ReleaseArgs) -> Result<u8, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::internal(format_args!("no runtime: {error}")))?;
+        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
     let done = runtime.block_on(async {
         let client = Client::new(args.client.addresses(), secret, tls)?;
         client.release(&args.key, token).await
@@ -70,7 +69,7 @@ pub(crate) fn release(args: &ReleaseArgs) -> Result<u8, Failure> {
         Released::NotHeld => Err(Failure::new(
             exit::LOST,
             format_args!(
-                "{}: the lock was not held by this token any more; another may have held it",
+                "{}: this token no longer holds the lock; another client may have held it",
                 Escaped(&args.key)
             ),
         )),
@@ -87,15 +86,18 @@ fn token(args: &ReleaseArgs) -> Result<Token, Failure> {
         }
         None => {
             if io::stdin().is_terminal() {
-                say(format_args!("the token is read from standard input"));
+                say(format_args!("reading the token from standard input"));
             }
             ("standard input".to_owned(), read(io::stdin()))
         }
     };
-    let text = text.map_err(|error| Failure::usage(format_args!("{source} cannot be read: {error}")))?;
+    let text = text.map_err(|error| Failure::usage(format_args!("cannot read {source}: {error}")))?;
     // What stands there instead may be something that nobody else should see.
     first_number(&text).ok_or_else(|| {
-        Failure::usage(format_args!("{source} does not begin with a token, a whole number from 1 on"))
+        Failure::usage(format_args!(
+            "{source} does not begin with a token; expected the positive integer printed by `ticketing \
+         acquire`"
+        ))
     })
 }
 

@@ -31,5 +31,5 @@ fn trust(args: &TlsArgs) -> Result<ClientTls, Failure> {
 
 #[cfg(not(feature = "tls"))]
 fn trust(_: &TlsArgs) -> Result<ClientTls, Failure> {
-    Err(Failure::usage("this program was built without TLS"))
+    Err(Failure::usage("this binary was built without TLS; rebuild it with the `tls` feature"))
 }

@@ -23,7 +23,7 @@ where
         let values: Vec<T> = words(text)
             .map(|word| word.parse().map_err(|error: T::Err| error.to_string()))
             .collect::<Result<_, _>>()?;
-        if values.is_empty() { Err("it names nothing".to_owned()) } else { Ok(Self(values)) }
+        if values.is_empty() { Err("expected at least one value".to_owned()) } else { Ok(Self(values)) }
     }
 }
 
@@ -41,7 +41,8 @@ impl FromStr for ServerAddress {
         let candidates = if is_bare_v6 { [bracketed, with_port] } else { [text.to_owned(), with_port] };
         candidates.into_iter().find(|address| is_address(address)).map(Self).ok_or_else(|| {
             format!(
-                "`{text}` is not an address, as lock.example.net:5225, 192.0.2.1:5225 or [2001:db8::1]:5225"
+                "`{text}` is not an address; use HOST:PORT, such as lock.example.net:5225 or \
+                 [2001:db8::1]:5225"
             )
         })
     }
@@ -54,7 +55,7 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .parse()
         .ok()
         .filter(|_| plain)
-        .ok_or_else(|| format!("`{text}` is not a number of seconds, as 10 or 0.5"))?;
+        .ok_or_else(|| format!("`{text}` is not a number of seconds; use a value such as 10 or 0.5"))?;
     Duration::try_from_secs_f64(value).map_err(|_| format!("{text} s is too long"))
 }
 
@@ -65,7 +66,10 @@ const LONGEST_STEP: Duration = Duration::from_secs(3600);
 pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
     let timeout = seconds(text)?;
     if timeout.is_zero() || timeout > LONGEST_STEP {
-        return Err(format!("{text} s is not above 0 and at most {} s", LONGEST_STEP.as_secs()));
+        return Err(format!(
+            "the timeout is {text} s; it must be above 0 and at most {} s",
+            LONGEST_STEP.as_secs()
+        ));
     }
     Ok(timeout)
 }

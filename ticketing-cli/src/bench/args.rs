@@ -11,78 +11,91 @@ use super::wire::Wire;
 use crate::arguments::ClientArgs;
 use crate::values::seconds;
 
-/// Load a server, measure it, and check that it locks.
+/// Benchmark a server and verify mutual exclusion.
 ///
-/// An operation is an acquire, a critical section (--hold) and the release. Each connection has --window operations
-/// under way. In a closed loop the next one begins when the one before it ends; with --rate they begin at that rate,
-/// however long the earlier ones take, and latencies count from when an operation was due: so a server that stalls
-/// cannot hide it. What this program is late itself counts too: let it have a processor to spare.
+/// An operation consists of an acquire, a critical section (--hold) and a release. Each connection has up to
+/// --window operations in flight. By default, an operation starts when the previous one completes (closed
+/// loop). With --rate, operations start on a fixed schedule (open loop) and latency is measured from the
+/// scheduled time, so server stalls show up in the results. Delays in the load generator also count, so give
+/// it a spare CPU core.
 ///
-/// While it runs it checks by its own clock that no key has two valid holds at once and that tokens rise. If not, it
-/// ends at once, with the evidence, and exits with 81.
+/// The benchmark checks, using its own clock, that no key has two valid holds at the same time and that
+/// fencing tokens increase. On a violation it stops, prints the evidence and exits with 81.
 ///
-/// A connection that is lost is made again, every 100 ms; errors are counted and the load goes on, over restarts of the
-/// server too. The keys are new ones in each run, so it can be let loose on a server that is in use: what it costs
-/// that is up to the load.
+/// Lost connections are retried every 100 ms. The benchmark counts errors and continues, even across server
+/// restarts. Each run uses new keys, so it adds load to a live server but does not conflict with its locks.
 #[derive(Args, Debug)]
-#[command(after_help = NOTES)]
+#[command(after_long_help = NOTES)]
 pub(crate) struct BenchArgs {
-    /// How long it runs, above 0; INT and TERM end it earlier
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds)]
+    /// Duration of the run
+    ///
+    /// Must be greater than 0. SIGINT or SIGTERM ends the run early.
+    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Load")]
     pub(crate) duration: Duration,
 
-    /// How many connections there are, spread over the servers
-    #[arg(short, long, value_name = "N", default_value = "4", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Number of connections, spread across the servers
+    #[arg(short, long, value_name = "N", default_value = "4", value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Load")]
     pub(crate) connections: u32,
 
-    /// How many operations are under way on each connection at most
-    #[arg(short = 'W', long, value_name = "N", default_value = "16", value_parser = clap::value_parser!(u32).range(1..=4096))]
+    /// Maximum operations in flight per connection
+    #[arg(short = 'W', long, value_name = "N", default_value = "16", value_parser = clap::value_parser!(u32).range(1..=4096), help_heading = "Load")]
     pub(crate) window: u32,
 
-    /// Operations a second: an open loop. Without it the loop is closed
-    #[arg(short, long, value_name = "N")]
+    /// Start N operations per second (open loop)
+    #[arg(short, long, value_name = "N", help_heading = "Load")]
     pub(crate) rate: Option<NonZeroU32>,
 
-    /// How many keys there are. With fewer than operations under way, those wait for each other
-    /// [default: one for each operation under way]
-    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    /// Number of keys [default: one per operation in flight]
+    ///
+    /// With fewer keys than operations in flight, operations wait for each other.
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000), help_heading = "Load")]
     pub(crate) keys: Option<u32>,
 
-    /// How many of a hundred operations want one and the same key, at random
-    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = clap::value_parser!(u8).range(0..=100))]
+    /// Share of operations that use one common key
+    ///
+    /// The operations are chosen at random.
+    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = clap::value_parser!(u8).range(0..=100), help_heading = "Load")]
     pub(crate) contention: u8,
 
-    /// How long each operation waits for its lock, 0 to 255; fractions are rounded up to whole seconds
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds)]
+    /// Maximum time to wait for each lock, 0 to 255
+    ///
+    /// Fractions are rounded up to whole seconds.
+    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
     pub(crate) wait: Duration,
 
-    /// How long a lock is taken for, 1 to 250; fractions are rounded up to whole seconds
-    #[arg(short, long, value_name = "SECS", default_value = "30", value_parser = seconds)]
+    /// Lease duration, 1 to 250
+    ///
+    /// Fractions are rounded up to whole seconds.
+    #[arg(short, long, value_name = "SECS", default_value = "30", value_parser = seconds, help_heading = "Lock")]
     pub(crate) lease: Duration,
 
-    /// How long each operation keeps its lock: the critical section, 0 to 250, as 0.005
-    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds)]
+    /// Time to hold each lock, 0 to 250, such as 0.005
+    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold: Duration,
 
-    /// What has to last over restarts of the server. A restart is taken for one when no connection is left; unless this
-    /// is given, tokens and holds may then begin anew
-    #[arg(long, value_name = "WHAT")]
+    /// What must survive a restart
+    ///
+    /// The benchmark assumes a server restart when all connections are lost. By default, it then allows the
+    /// server to reset its tokens and forget its holds.
+    #[arg(long, value_name = "WHAT", help_heading = "Lock")]
     pub(crate) across_restarts: Option<Kept>,
 
-    /// Which clients' wire the load takes
-    #[arg(long, value_name = "WIRE", default_value = "text")]
+    /// Protocol variant
+    #[arg(long, value_name = "WIRE", default_value = "text", help_heading = "Connection")]
     pub(crate) wire: Wire,
 
-    /// Print the report as JSON, with the figures of each second. Latencies are in nanoseconds, other times in seconds
-    #[arg(long)]
+    /// Print the report as JSON, with per-second figures
+    ///
+    /// Latencies are in nanoseconds; other times are in seconds.
+    #[arg(long, help_heading = "Output")]
     pub(crate) json: bool,
 
-    /// Draw throughput and latency over time into this file
-    #[arg(long, value_name = "FILE.svg")]
+    /// Plot throughput and latency over time to an SVG file
+    #[arg(long, value_name = "FILE.svg", help_heading = "Output")]
     pub(crate) plot: Option<PathBuf>,
 
-    /// Leave out the line on stderr for each second
-    #[arg(short, long)]
+    /// Suppress the per-second progress lines on stderr
+    #[arg(short, long, help_heading = "Output")]
     pub(crate) quiet: bool,
 
     #[command(flatten)]
@@ -90,27 +103,25 @@ pub(crate) struct BenchArgs {
 }
 
 const NOTES: &str = "\
-Errors, by kind:
+Error kinds:
   timed_out     the lock was not granted within --wait
-  busy          the server had no room
-  too_late      granted when the lease was used up by the wait
-  lost          the server did not know the lock any more before its lease was
-                over: it has forgotten it, or somebody broke the lock
-  expired       the lease was over before the release
-  disconnected  the connection was lost before the server had answered the acquire
-  silent        a connection was given up: 10 s past its time there was no answer
-  sent_away     the server ended a connection: it shuts down, or is not the leader
-  protocol      a connection was given up: the server broke the protocol
-  unreached     a connection could not be made
+  busy          the server was at capacity
+  too_late      the grant arrived after the lease had expired
+  lost          the server lost the lock, or an operator broke it, before expiry
+  expired       the lease expired before the release
+  disconnected  the connection was lost with an acquire in flight
+  silent        a connection was closed because a response was 10 s overdue
+  sent_away     the server is shutting down or is not the leader
+  protocol      a connection was closed because the server violated the protocol
+  unreached     a connection attempt failed
 
 Exit codes:
-  0    it ran to its end, whatever errors it has counted
-  64   wrong command line or environment
-  69   connect, before the load began: the name is unknown, or nobody listens
-       there; or tls: the server does not speak it
-  71   the report or the plot cannot be written
-  75   not one lock was acquired
-  77   the server refused the secret, or wants one and none was given; or the
-       certificate is refused. Over T2 servers do not say so: 75
-  81   the server does not lock: the evidence is on stderr, and in the JSON
-  130, 143  INT or TERM ended it; the report is of the time until then";
+  0    the run completed, with or without counted errors
+  64   invalid arguments or environment
+  69   cannot resolve the name, connect, or complete the TLS handshake at startup
+  71   cannot write the report or the plot
+  75   no operation completed
+  77   wrong or missing secret, or the server's certificate was rejected. T2
+       servers do not report a wrong secret, so the code is 75 with --wire t2
+  81   safety violation; the evidence is on stderr and in the JSON report
+  130, 143  interrupted by SIGINT or SIGTERM; the report covers the partial run";

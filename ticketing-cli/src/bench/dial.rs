@@ -12,7 +12,7 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::wire::Wire;
-use crate::connection::{Connection, Failed};
+use crate::connection::{Connection, Failed, first_responsive, resolve};
 
 /// How many connections are made at a time.
 const AT_A_TIME: u32 = 16;
@@ -90,7 +90,14 @@ fn dial(servers: &Servers, orders: &Mutex<Receiver<(u32, usize)>>, deliver: &Sen
         let order = orders.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok((number, server)) = order else { return };
         let address = &servers.addresses[server % servers.addresses.len()];
-        let made = servers.wire.open(address, servers.tls.as_ref(), &servers.secret, STEP);
+        let made = resolve(address, STEP).and_then(|mut sockets| {
+            // A retry starts at the name's next address, so it can get from a follower to the leader.
+            let first = (server / servers.addresses.len()).checked_rem(sockets.len()).unwrap_or(0);
+            sockets.rotate_left(first);
+            first_responsive(&sockets, |socket| {
+                servers.wire.open(address, socket, servers.tls.as_ref(), &servers.secret, STEP)
+            })
+        });
         if deliver.send((number, made)).is_err() {
             return;
         }

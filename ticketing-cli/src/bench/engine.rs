@@ -21,7 +21,7 @@ use super::tally::{Kind, Second};
 use super::timer::Timer;
 use super::wire::{Wire, next_answer};
 use crate::connection::{Connection, Failed, Step};
-use crate::exit::{self, Failure, NO_SECRET};
+use crate::exit::{self, Failure, NO_SECRET, WRONG_SECRET};
 
 /// How many connections are looked at in one round, and how much is read of each at once.
 const EVENTS: usize = 1024;
@@ -285,17 +285,17 @@ impl Engine {
     fn stop(&mut self, number: u32, stop: Stop) -> Result<(), Failure> {
         match stop {
             Stop::Auth if self.has_secret => {
-                return Err(Failure::new(exit::AUTH, "the server refused the secret"));
+                return Err(Failure::new(exit::AUTH, WRONG_SECRET));
             }
             Stop::Auth => return Err(Failure::new(exit::AUTH, NO_SECRET)),
             Stop::Lost(why) => self.lament(number, &why),
             Stop::Protocol(why) => {
                 self.load.tally.error(Kind::Protocol);
-                self.lament(number, &format!("the server broke the protocol: {why}"));
+                self.lament(number, &format!("protocol violation by the server: {why}"));
             }
             Stop::Elsewhere(leader) => {
                 self.load.tally.error(Kind::SentAway);
-                self.lament(number, "the server does not serve now, or is not the leader");
+                self.lament(number, "the server is unavailable or is not the leader");
                 // One less, as the next try is at the next server.
                 let known = leader.and_then(|leader| {
                     self.addresses.iter().position(|address| address.eq_ignore_ascii_case(&leader))
@@ -320,7 +320,7 @@ impl Engine {
     fn give_up_silent(&mut self, now: Instant) {
         for number in self.load.silent(now, PATIENCE) {
             self.load.tally.error(Kind::Silent);
-            self.lament(number, "no answer in time");
+            self.lament(number, "timed out waiting for a response");
             self.lose(number);
         }
     }
@@ -365,5 +365,5 @@ fn hear_v3(
 
 /// The system has not given what the loop cannot do without.
 fn refused(error: impl std::fmt::Display) -> Failure {
-    Failure::new(exit::SYSTEM, format_args!("the system refused: {error}"))
+    Failure::new(exit::SYSTEM, format_args!("system call failed in the event loop: {error}"))
 }

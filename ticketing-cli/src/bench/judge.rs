@@ -50,9 +50,9 @@ pub(crate) enum Kept {
     #[default]
     #[value(skip)]
     Nothing,
-    /// Tokens rise over restarts
+    /// Fencing tokens keep increasing
     Tokens,
-    /// Tokens rise, and nobody gets a lock whose earlier holder may still rely on it
+    /// Fencing tokens keep increasing, and no lock is granted while an earlier hold is valid
     Holds,
 }
 
@@ -176,16 +176,16 @@ impl fmt::Display for Evidence<'_> {
         match fault {
             Fault::HeldTwice { until } => write!(
                 f,
-                "{first} was held twice at once: with token {} from {one:.6} s on, not given back and valid until \
-                 {:.6} s, and with token {} from {other:.6} s on",
+                "{first} had two holders: token {} (granted at {one:.6} s, unreleased, valid until \
+                 {:.6} s) and token {} (granted at {other:.6} s)",
                 earlier.token,
                 self.seconds(until),
                 later.token,
             ),
             Fault::NotRisen => write!(
                 f,
-                "tokens did not rise: {first} was granted with token {} at {one:.6} s, and {second} after that with \
-                 token {} at {other:.6} s",
+                "tokens did not increase: {first} was granted with token {} at {one:.6} s, then \
+                 {second} with token {} at {other:.6} s",
                 earlier.token, later.token,
             ),
             Fault::Repeated => write!(
@@ -281,8 +281,8 @@ mod tests {
         let keys = [Key::new(b"k").expect("a key")];
         assert_eq!(
             Evidence { violation, keys: &keys, start: at(1000) }.to_string(),
-            "k was held twice at once: with token 5 from 0.010000 s on, not given back and valid until 0.100000 s, \
-             and with token 6 from 0.020000 s on"
+            "k had two holders: token 5 (granted at 0.010000 s, unreleased, valid until 0.100000 s) \
+             and token 6 (granted at 0.020000 s)"
         );
     }
 }

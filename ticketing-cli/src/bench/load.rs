@@ -249,7 +249,7 @@ impl Load {
             Reply::Moved { leader } => Err(Stop::Elsewhere(Some(leader.to_owned()))),
             Reply::Error(Reason::AuthFailed) => Err(Stop::Auth),
             Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Stop::Elsewhere(None)),
-            Reply::Error(_) => Err(Stop::Protocol("it calls a request wrong that is right".to_owned())),
+            Reply::Error(_) => Err(Stop::Protocol("a valid request was rejected".to_owned())),
         }
     }
 
@@ -264,7 +264,7 @@ impl Load {
         let number = (id as u32).wrapping_sub(1);
         let asked = self.slots.get(number as usize).filter(|slot| slot.id(number) == id);
         let (Some(&Slot { key, token, .. }), Some(owner)) = (asked, Owner::new(id)) else {
-            return Err(Stop::Protocol("an answer that fits no request".to_owned()));
+            return Err(Stop::Protocol("response matches no request".to_owned()));
         };
         let key = self.keys[key as usize].clone();
         let key = key.as_key_ref();
@@ -290,7 +290,7 @@ impl Load {
                 && owner.value() >> 32 == u64::from(asked.turn)
                 && self.keys[asked.key as usize].as_bytes() == key.as_bytes()
         });
-        if fits { Ok(slot) } else { Err(Stop::Protocol("an answer that fits no acquire".to_owned())) }
+        if fits { Ok(slot) } else { Err(Stop::Protocol("response matches no acquire".to_owned())) }
     }
 
     fn granted(&mut self, number: u32, token: Token, now: Instant) -> Result<(), Stop> {
@@ -335,14 +335,14 @@ impl Load {
         // Nearly always it is the first one.
         let found = releases.iter().position(|&(asked, _)| asked == token);
         let Some((_, number)) = found.and_then(|at| releases.remove(at)) else {
-            return Err(Stop::Protocol("an answer that fits no release".to_owned()));
+            return Err(Stop::Protocol("response matches no release".to_owned()));
         };
         let slot = &self.slots[number as usize];
         if self.keys[slot.key as usize].as_bytes() != key.as_bytes() {
-            return Err(Stop::Protocol("an answer with another key than was asked for".to_owned()));
+            return Err(Stop::Protocol("response has a different key than the request".to_owned()));
         }
         let State::Releasing(since) = slot.state else {
-            return Err(Stop::Protocol("an answer that fits no release".to_owned()));
+            return Err(Stop::Protocol("response matches no release".to_owned()));
         };
         if was_held || slot.is_resent {
             self.tally.released(now.saturating_since(since));

@@ -36,19 +36,20 @@ impl Plan {
         let slots = args.connections * args.window;
         if slots > MOST_SLOTS {
             return Err(Failure::usage(format_args!(
-                "--connections times --window is {slots}; allowed are {MOST_SLOTS} operations under way"
+                "--connections times --window is {slots}; the maximum is {MOST_SLOTS} operations in \
+                 flight"
             )));
         }
         if args.duration.is_zero() {
-            return Err(Failure::usage("--duration is 0 s; a measurement takes longer"));
+            return Err(Failure::usage("--duration is 0 s; it must be greater than 0"));
         }
         if args.hold > MAX_LEASE {
             let (hold, most) = (seconds(args.hold), MAX_LEASE.as_secs());
-            return Err(Failure::usage(format_args!("--hold is {hold}; allowed are 0 to {most} s")));
+            return Err(Failure::usage(format_args!("--hold is {hold}; it must be 0 to {most} s")));
         }
         if args.wire == Wire::T2 && args.wait.is_zero() {
             return Err(Failure::usage(
-                "--wait is 0 s, which over T2 means for ever; allowed are 1 to 255 s",
+                "--wait is 0 s, which means no timeout in the T2 protocol; use 1 to 255 s",
             ));
         }
         Ok(Self {

@@ -58,7 +58,7 @@ fn draw_rates(area: &Area<'_>, end: f64, line: &[Second]) -> Drawn {
         .light_line_style(TRANSPARENT)
         .label_style((FONT, 14))
         .axis_desc_style((FONT, 15))
-        .y_desc("a second")
+        .y_desc("per second")
         .x_label_formatter(&|at| seconds(Duration::from_secs_f64(*at)))
         .y_label_formatter(&|rate| grouped(*rate))
         .draw()?;
@@ -87,8 +87,8 @@ fn draw_latencies(area: &Area<'_>, end: f64, line: &[Second]) -> Drawn {
         .light_line_style(TRANSPARENT)
         .label_style((FONT, 14))
         .axis_desc_style((FONT, 15))
-        .x_desc("since the start")
-        .y_desc("until acquired")
+        .x_desc("elapsed time")
+        .y_desc("acquire latency")
         .x_label_formatter(&|at| seconds(Duration::from_secs_f64(*at)))
         .y_label_formatter(&|millis| format!("{millis} ms"))
         .draw()?;

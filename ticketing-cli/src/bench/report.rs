@@ -127,11 +127,11 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seconds, connections, window, operations, .. } = self;
         let rate =
-            self.rate.map_or("a closed loop".to_owned(), |rate| format!("{rate} operations due a second"));
+            self.rate.map_or("closed loop".to_owned(), |rate| format!("open loop at {rate} operations/s"));
         writeln!(f, "load        {seconds:.1} s, connections {connections}, window {window}, {rate}")?;
-        writeln!(f, "operations  {operations}, {} a second", self.operations_per_second)?;
+        writeln!(f, "operations  {operations}, {} per second", self.operations_per_second)?;
         if self.not_begun > 0 {
-            writeln!(f, "not begun   {} that were due", self.not_begun)?;
+            writeln!(f, "not begun   {} scheduled operations", self.not_begun)?;
         }
         for (name, latency) in [("acquire", self.acquire), ("release", self.release)] {
             if let Some(Latency { p50, p90, p99, p999, max }) = latency {
@@ -144,7 +144,7 @@ impl fmt::Display for Report {
         writeln!(f, "errors      {errors}")?;
         match self.violation {
             Some(_) => writeln!(f, "locks       VIOLATED"),
-            None => writeln!(f, "locks       no key had two holders, and tokens rose"),
+            None => writeln!(f, "locks       no key had two holders, and tokens increased"),
         }
     }
 }
@@ -158,11 +158,7 @@ pub(super) fn line(second: &Second) -> String {
         }
         None => "nothing acquired".to_owned(),
     };
-    format!(
-        "{:5.0} s: {rate:8.0} operations a second, {latency}, errors {}",
-        second.at.as_secs_f64(),
-        second.errors
-    )
+    format!("{:5.0} s: {rate:8.0} operations/s, {latency}, errors {}", second.at.as_secs_f64(), second.errors)
 }
 
 fn millis(nanos: u64) -> String {

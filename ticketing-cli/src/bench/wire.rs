@@ -1,6 +1,7 @@
 //! The wires that a load can take. The load knows the messages of the text wire; here they get the bytes of each.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -12,7 +13,7 @@ use ticketing_proto::wire::{Acquire, Release, Request};
 
 use crate::connection::transport::Patience;
 use crate::connection::{Connection, Failed, Step};
-use crate::exit::NO_SECRET;
+use crate::exit::{NO_SECRET, WRONG_SECRET};
 
 /// How long the greeting of V3 is, and so much of it all servers begin with.
 const GREETING_LEN: usize = 28;
@@ -21,12 +22,13 @@ const MAGIC_LEN: usize = 10;
 /// What the clients speak that a load stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub(crate) enum Wire {
-    /// That of this program's clients
+    /// The native protocol
     #[default]
     Text,
-    /// That of the published crate 0.3.0 and the Python package 0.3.0: --server is where --listen-t2 is
+    /// Protocol of the published crate and Python package 0.3.0; set --server to the --listen-t2 address
     T2,
-    /// That of the published crate 0.4.0, to a server alone: --server is where --listen-v3 is
+    /// Protocol of the published crate 0.4.0 (standalone servers only); set --server to the --listen-v3
+    /// address
     V3,
 }
 
@@ -49,15 +51,18 @@ impl Wire {
     pub(super) fn open(
         self,
         address: &str,
+        socket: SocketAddr,
         tls: Option<&ClientTls>,
         secret: &Secret,
         timeout: Duration,
     ) -> Result<Connection, Failed> {
-        if self != Self::V3 {
-            return Connection::open(address, tls, secret, timeout);
+        let mut connection = Connection::reach(address, socket, tls, timeout)?;
+        match self {
+            Self::V3 => greet(&mut connection, secret, &mut Patience::new(timeout))?,
+            Self::Text | Self::T2 => {
+                connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?
+            }
         }
-        let mut connection = Connection::reach(address, tls, timeout)?;
-        greet(&mut connection, secret, &mut Patience::new(timeout))?;
         Ok(connection)
     }
 
@@ -102,10 +107,10 @@ fn greet(connection: &mut Connection, secret: &Secret, patience: &mut Patience) 
     let mut of_one_alone = Vec::new();
     expected.encode(&mut of_one_alone);
     if greeting[..MAGIC_LEN] != of_one_alone[..MAGIC_LEN] {
-        return Err(broken("the server does not speak V3 there".to_owned()));
+        return Err(broken("not a V3 listener; use the server's --listen-v3 address".to_owned()));
     }
     if greeting != of_one_alone[..] {
-        return Err(broken("it is a node of a cluster, which this program does not load over V3".to_owned()));
+        return Err(broken("--wire v3 does not support cluster nodes; use --wire text".to_owned()));
     }
     let proof = expected.proof(secret);
     connection.stream.write_all(&proof).map_err(|error| broken(error.to_string()))?;
@@ -114,7 +119,7 @@ fn greet(connection: &mut Connection, secret: &Secret, patience: &mut Patience) 
     match verdict {
         [WELCOME] => Ok(()),
         _ if secret.is_empty() => Err(Failed(Step::Authenticate, NO_SECRET.to_owned())),
-        _ => Err(Failed(Step::Authenticate, "the server refused the secret".to_owned())),
+        _ => Err(Failed(Step::Authenticate, WRONG_SECRET.to_owned())),
     }
 }
 
@@ -129,7 +134,7 @@ pub(super) fn next_answer(bytes: &mut &[u8]) -> Result<Option<(u64, Answer)>, St
             // Who leads: whoever is asked and does not will say so.
             (b'L', _) => continue,
             (_, Some((&id, more))) => (u64::from_be_bytes(id), more),
-            (_, None) => return Err(format!("an answer of {len} bytes to nothing")),
+            (_, None) => return Err(format!("response of {len} bytes has no request ID")),
         };
         let answer = match (op, more) {
             (b'A', _) => more
@@ -145,7 +150,7 @@ pub(super) fn next_answer(bytes: &mut &[u8]) -> Result<Option<(u64, Answer)>, St
             (b'M', [_]) | (b'E', [3 | 4]) => Some(Answer::Elsewhere),
             _ => None,
         };
-        let answer = answer.ok_or_else(|| format!("an answer that is none: {op:#04x} with {len} bytes"))?;
+        let answer = answer.ok_or_else(|| format!("invalid response: opcode {op:#04x} with {len} bytes"))?;
         return Ok(Some((id, answer)));
     }
 }

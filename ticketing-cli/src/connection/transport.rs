@@ -8,7 +8,7 @@ use ticketing_proto::tls::ClientTls;
 
 use super::Failed;
 
-pub(crate) const NO_ANSWER: &str = "no answer in time";
+pub(crate) const NO_ANSWER: &str = "timed out waiting for a response";
 pub(crate) const CLOSED: &str = "the server closed the connection";
 
 /// How many reads there are past a deadline, and how long each may take.
@@ -170,7 +170,7 @@ pub(crate) fn why(error: &io::Error) -> String {
     }
 }
 
-pub(crate) fn left_until(deadline: Instant) -> Result<Duration, String> {
+fn left_until(deadline: Instant) -> Result<Duration, String> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() { Err(NO_ANSWER.to_owned()) } else { Ok(left) }
 }

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::arguments::TlsArgs;
 
-/// See who holds locks and who waits for them, and break one.
+/// List, inspect and break locks.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct LocksArgs {
     #[command(subcommand)]
     pub(crate) command: LocksCommand,
@@ -21,27 +21,27 @@ pub(crate) enum LocksCommand {
     Break(BreakArgs),
 }
 
-/// List the locks that are held.
+/// List held locks.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ListArgs {
-    /// Only those whose keys begin so
-    #[arg(short, long, value_name = "TEXT", default_value = "")]
+    /// List only keys with this prefix
+    #[arg(short, long, value_name = "TEXT", default_value = "", help_heading = "Selection")]
     pub(crate) prefix: String,
 
-    /// What comes first; without it they come in no order, as one finds them
-    #[arg(short, long)]
+    /// Sort order; unsorted by default
+    #[arg(short, long, help_heading = "Selection")]
     pub(crate) order: Option<Order>,
 
-    /// How many at most, 1 to 1000
-    #[arg(short = 'n', long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    /// Maximum number of locks, 1 to 1000
+    #[arg(short = 'n', long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u16).range(1..=1000), help_heading = "Selection")]
     pub(crate) limit: u16,
 
-    /// All of them
-    #[arg(short, long, conflicts_with_all = ["limit", "order"])]
+    /// List all locks, unsorted
+    #[arg(short, long, conflicts_with_all = ["limit", "order"], help_heading = "Selection")]
     pub(crate) all: bool,
 
-    /// One JSON object a line, as the endpoint gives them
+    /// Print one JSON object per lock, in the admin API's format
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -52,11 +52,11 @@ pub(crate) struct ListArgs {
 /// What comes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Order {
-    /// What has been held longest
+    /// Longest held first
     Age,
-    /// What most wait for
+    /// Most waiters first
     Queue,
-    /// What is over first
+    /// Soonest to expire first
     Lease,
 }
 
@@ -71,14 +71,14 @@ impl Order {
     }
 }
 
-/// Show who holds a lock, and who waits for it.
+/// Show a lock's holder and waiters.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ShowArgs {
-    /// The name of the lock
+    /// Lock name
     pub(crate) key: String,
 
-    /// One JSON object, as the endpoint gives it
+    /// Print the admin API's JSON response
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -86,25 +86,26 @@ pub(crate) struct ShowArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// Take a lock away from who holds it, and give it to the first who waits.
+/// Revoke a lock and grant it to the next waiter.
 ///
-/// Whoever holds it is not told, and may go on working: be sure that it has ended, or that what the lock protects refuses
-/// lower tokens than it has seen. Only the hold that was seen is broken, never a newer one.
+/// The holder is not notified and may still be working. Make sure that it has exited, or that the protected
+/// resource checks fencing tokens. The command revokes one specific hold, identified by its token, and never
+/// a newer one.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct BreakArgs {
-    /// The name of the lock
+    /// Lock name
     pub(crate) key: String,
 
-    /// The token of the hold that was seen [default: that of the hold that there is]
+    /// Fencing token of the hold to revoke [default: the current hold]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) token: Option<u64>,
 
-    /// Why, for the server's log
+    /// Reason to record in the server log
     #[arg(short, long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
 
-    /// Don't ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(crate) yes: bool,
 
@@ -112,11 +113,11 @@ pub(crate) struct BreakArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// Say how a server is.
+/// Show server status.
 #[derive(Args, Debug)]
-#[command(after_help = STATUS_EXIT_CODES)]
+#[command(after_long_help = STATUS_EXIT_CODES)]
 pub(crate) struct StatusArgs {
-    /// One JSON object, as the endpoint gives it
+    /// Print the admin API's JSON response
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -124,13 +125,13 @@ pub(crate) struct StatusArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// Watch a server: what happens each second, and the locks that matter most.
+/// Show live server activity and locks.
 ///
-/// Keys: a for what has been held longest, w for what most wait for, l for what is over first, q to leave.
+/// Press a to sort by age, w by number of waiters, or l by remaining lease. Press q to quit.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct TopArgs {
-    /// What comes first
+    /// Sort order
     #[arg(short, long, default_value = "queue")]
     pub(crate) order: Order,
 
@@ -141,18 +142,27 @@ pub(crate) struct TopArgs {
 /// Where operators find a server.
 #[derive(Args, Debug)]
 pub(crate) struct EndpointArgs {
-    /// What `ticketing serve` has as --admin: HOST:PORT, or a port of 127.0.0.1
+    /// Admin API address
+    ///
+    /// The address passed to `ticketing serve --admin`: HOST:PORT, or a port on 127.0.0.1.
     #[arg(
         long,
         env = "TICKETING_ADMIN",
         hide_env_values = true,
         value_name = "ADDR",
-        default_value = "127.0.0.1:5226"
+        default_value = "127.0.0.1:5226",
+        help_heading = "Connection"
     )]
     pub(crate) admin: String,
 
-    /// A file with the token for operators
-    #[arg(long, env = "TICKETING_ADMIN_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
+    /// File containing the admin token
+    #[arg(
+        long,
+        env = "TICKETING_ADMIN_TOKEN_FILE",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Connection"
+    )]
     pub(crate) admin_token_file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -161,24 +171,21 @@ pub(crate) struct EndpointArgs {
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0   it was done
-  64  wrong command line or environment
-  69  the endpoint cannot be reached, or its node does not lead
-  70  an answer that should not be
-  71  what it found cannot be written
-  75  nobody holds the lock, or not by that token any more; or you said no
-  76  it is not known whether the lock was broken: see `ticketing locks show`
-  77  the endpoint refused the token, or wants one and none was given; or its
-      certificate is refused";
+  0   success
+  64  invalid arguments or environment
+  69  the admin API is unreachable, or the node is not the leader
+  70  unexpected response
+  71  cannot write the output
+  75  the lock is not held, its token has changed, or you declined the prompt
+  76  the lock may or may not have been broken; check `ticketing locks show`
+  77  wrong or missing admin token, or the server's certificate was rejected";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:
-  0   the server is ready: a free lock would be granted now, by it or by the node
-      that leads
-  64  wrong command line or environment
-  69  the endpoint cannot be reached
-  70  an answer that should not be
-  71  what it found cannot be written
+  0   ready: the server, or its cluster's leader, can grant locks
+  64  invalid arguments or environment
+  69  the admin API is unreachable
+  70  unexpected response
+  71  cannot write the output
   75  the server is not ready
-  77  the endpoint refused the token, or wants one and none was given; or its
-      certificate is refused";
+  77  wrong or missing admin token, or the server's certificate was rejected";

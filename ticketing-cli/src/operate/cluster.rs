@@ -2,20 +2,21 @@
 
 mod advice;
 pub(crate) mod args;
+mod status;
 mod table;
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use ticketing_cluster::MAX_LAG;
-use ticketing_program::admin::{Change, Cluster, Member, NodeStatus, Order, Status};
+use ticketing_program::admin::{Change, Cluster, Member, Order};
 use ticketing_program::report;
 
-use self::advice::{advice, majority};
-use self::args::{ChangeArgs, ClusterArgs, ClusterCommand, ReplaceArgs, StatusArgs};
+use self::advice::{majority, tolerance};
+use self::args::{ChangeArgs, ClusterArgs, ClusterCommand, ReplaceArgs};
+use self::status::status;
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::Endpoint;
-use super::locks::json;
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 
 const PATH: &str = "/api/cluster";
@@ -37,21 +38,6 @@ pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-fn status(args: &StatusArgs) -> Result<u8, Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
-    let cluster: Cluster = endpoint.look(PATH)?;
-    let text = if args.json { json(&cluster)? + "\n" } else { table::described(&cluster) };
-    report(format_args!("{text}"))?;
-    let has_fault = advice(&cluster).iter().any(|advice| advice.is_fault);
-    // What it has shown is what others say, who go on without the one that was asked.
-    let Status { node, .. } = endpoint.look("/api/status")?;
-    let stranger = node.filter(|node| !cluster.members.iter().any(|member| member.id == node.id));
-    if let Some(NodeStatus { id, .. }) = &stranger {
-        say(format_args!("node {id}, which was asked, is no member of the cluster"));
-    }
-    Ok(if has_fault || stranger.is_some() { NOT_ACQUIRED } else { 0 })
-}
-
 /// A change, and the cluster as it was found.
 struct Session {
     endpoint: Endpoint,
@@ -67,25 +53,30 @@ impl Session {
     }
 
     fn add(&self, id: u64, peer: &str) -> Result<(), Failure> {
-        self.confirm(&format!("Node {id} at {peer} gets all that cluster {} knows.", self.cluster.name))?;
+        self.confirm(&format!(
+            "Node {id} at {peer} will join cluster {} as a learner and receive its state.",
+            self.cluster.name
+        ))?;
         self.order(Order::Add { id, peer: peer.to_owned() })?;
-        report(format_args!("node {id} is added; to give it a vote: ticketing cluster promote {id}\n"))
+        report(format_args!(
+            "node {id} added as a learner; to make it a voter: ticketing cluster promote {id}\n"
+        ))
     }
 
     fn promote(&self, id: u64) -> Result<(), Failure> {
         self.member(id)?;
-        self.confirm(&format!("Node {id} gets a vote: {}.", consequence(self.voters() + 1)))?;
+        self.confirm(&format!("Node {id} will become a voter. {}.", consequence(self.voters() + 1)))?;
         self.wait_for(id)?;
         self.order(Order::Promote { id })?;
-        report(format_args!("node {id} has a vote\n"))
+        report(format_args!("node {id} is now a voter\n"))
     }
 
     fn remove(&self, id: u64) -> Result<(), Failure> {
         let Member { peer, is_voter, .. } = self.member(id)?;
         let left = self.voters() - usize::from(*is_voter);
-        self.confirm(&format!("Node {id} at {peer} leaves for good: {}.", consequence(left)))?;
+        self.confirm(&format!("Node {id} at {peer} will be removed permanently. {}.", consequence(left)))?;
         self.order(Order::Remove { id })?;
-        report(format_args!("node {id} is removed; stop it, and take it out of the cluster file\n"))
+        report(format_args!("node {id} removed; stop it and delete it from the cluster file\n"))
     }
 
     fn replace(&self, ReplaceArgs { old, new, peer, .. }: &ReplaceArgs) -> Result<(), Failure> {
@@ -93,20 +84,20 @@ impl Session {
         let there = &self.member(old)?.peer;
         let peer = peer.as_ref().unwrap_or(there);
         self.confirm(&format!(
-            "Node {old} at {there} leaves for good, and node {new} at {peer} gets its vote."
+            "Node {old} at {there} will be permanently replaced by node {new} at {peer}."
         ))?;
         if self.member(new).is_err() {
             self.order(Order::Add { id: new, peer: peer.clone() })?;
         }
         self.wait_for(new)?;
         self.order(Order::Replace { old, new })?;
-        report(format_args!("node {new} is in the place of node {old}; take that out of the cluster file\n"))
+        report(format_args!("node {new} replaced node {old}; delete node {old} from the cluster file\n"))
     }
 
     fn transfer(&self, to: Option<u64>) -> Result<(), Failure> {
         let whom = to.map_or_else(|| "Another node".to_owned(), |to| format!("Node {to}"));
-        let now = self.cluster.leader.map(|leader| format!(" in place of node {leader}")).unwrap_or_default();
-        self.confirm(&format!("{whom} leads from now on{now}."))?;
+        let now = self.cluster.leader.map(|leader| format!(" instead of node {leader}")).unwrap_or_default();
+        self.confirm(&format!("{whom} will become the leader{now}."))?;
         self.order(Order::Transfer { to })?;
         let (leader, _) = self.led()?;
         report(format_args!("node {leader} leads\n"))
@@ -121,8 +112,8 @@ impl Session {
                 return Ok((leader, cluster));
             }
             if Instant::now() >= until {
-                let why = "the node that was asked hears of no leader: ask another one, or see that more than half of the \
-                           voters are there";
+                let why = "the queried node has no leader; try another node, or check that a majority of \
+                 voters is running";
                 return Err(Failure::new(NOT_ACQUIRED, why));
             }
             thread::sleep(PAUSE / 10);
@@ -133,7 +124,10 @@ impl Session {
         let found = self.cluster.members.iter().find(|member| member.id == id);
         let name = &self.cluster.name;
         found.ok_or_else(|| {
-            Failure::new(NOT_ACQUIRED, format_args!("node {id} is no member of cluster {name}"))
+            Failure::new(
+                NOT_ACQUIRED,
+                format_args!("node {id} is not a member of cluster {name}; see `ticketing cluster status`"),
+            )
         })
     }
 
@@ -142,12 +136,10 @@ impl Session {
     }
 
     fn confirm(&self, what: &str) -> Result<(), Failure> {
-        if self.is_sure
-            || is_confirmed(&format!("{what} Go on?"), "--yes changes the cluster without a question")?
-        {
+        if self.is_sure || is_confirmed(&format!("{what} Continue?"), "pass --yes to change the cluster")? {
             return Ok(());
         }
-        Err(Failure::new(NOT_ACQUIRED, "nothing was changed"))
+        Err(Failure::new(NOT_ACQUIRED, "cancelled; the cluster is unchanged"))
     }
 
     fn order(&self, change: Order) -> Result<(), Failure> {
@@ -163,7 +155,7 @@ impl Session {
             let member = cluster.members.iter().find(|member| member.id == id);
             let fault = member.and_then(|member| member.fault.as_ref());
             if let Some(fault) = fault {
-                let why = format_args!("node {id} does not answer: {fault}");
+                let why = format_args!("node {id} is unreachable: {fault}");
                 return Err(Failure::new(NOT_ACQUIRED, why));
             }
             let lag = member.and_then(|member| member.lag);
@@ -173,7 +165,7 @@ impl Session {
             if lag != told
                 && let Some(lag) = lag
             {
-                say(format_args!("node {id} lacks {lag} entries; waiting"));
+                say(format_args!("waiting for node {id} to catch up: {lag} entries behind"));
                 told = Some(lag);
             }
             thread::sleep(PAUSE);
@@ -183,13 +175,7 @@ impl Session {
 
 /// What so many voters are worth.
 fn consequence(voters: usize) -> String {
-    let spare = voters.saturating_sub(majority(voters));
-    let losses = match spare {
-        0 => "no loss".to_owned(),
-        1 => "the loss of one".to_owned(),
-        _ => format!("the loss of {spare}"),
-    };
-    let vote =
-        if voters == 1 { "1 node votes then, and it" } else { &format!("{voters} nodes vote then, which") };
-    format!("{vote} survive{} {losses}", if voters == 1 { "s" } else { "" })
+    let failures = tolerance(voters.saturating_sub(majority(voters)));
+    let plural = if voters == 1 { "" } else { "s" };
+    format!("With {voters} voter{plural}, the cluster will tolerate {failures}")
 }

@@ -8,9 +8,11 @@ use crate::exit::{Failure, SYSTEM};
 /// Asks on the terminal. `otherwise` says how it goes without one.
 pub(super) fn is_confirmed(question: &str, otherwise: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format_args!("there is no terminal to ask on; {otherwise}")));
+        return Err(Failure::usage(format_args!(
+            "cannot prompt for confirmation without a terminal; {otherwise}"
+        )));
     }
-    let unanswered = |error| Failure::new(SYSTEM, format_args!("the terminal cannot be used: {error}"));
+    let unanswered = |error| Failure::new(SYSTEM, format_args!("terminal I/O failed: {error}"));
     let mut stderr = io::stderr();
     write!(stderr, "{question} [y/N] ").map_err(unanswered)?;
     let mut answer = String::new();

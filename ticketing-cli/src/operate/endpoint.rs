@@ -51,24 +51,40 @@ impl Endpoint {
     }
 
     pub(super) fn look<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.parse(&self.get(path)?)
+    }
+
+    /// Returns the unparsed body of a successful GET request.
+    pub(super) fn get(&self, path: &str) -> Result<String, Failure> {
         self.ask(Method::GET, path, Bytes::new())
     }
 
-    pub(super) fn act<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T, Failure> {
-        self.ask(Method::POST, path, serde_json::to_vec(what).map_err(Failure::internal)?.into())
+    pub(super) fn parse<T: DeserializeOwned>(&self, body: &str) -> Result<T, Failure> {
+        serde_json::from_str(body).map_err(|error| self.no_endpoint(&error))
     }
 
-    fn ask<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T, Failure> {
+    pub(super) fn act<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T, Failure> {
+        self.parse(&self.ask(
+            Method::POST,
+            path,
+            serde_json::to_vec(what).map_err(Failure::internal)?.into(),
+        )?)
+    }
+
+    fn ask(&self, method: Method, path: &str, body: Bytes) -> Result<String, Failure> {
         let (status, body) = self.runtime.block_on(self.exchange(method, path, body))?;
+        let body = String::from_utf8_lossy(&body).into_owned();
         if status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| self.no_endpoint(&error));
+            return Ok(body);
         }
-        let Fault { error } = serde_json::from_slice(&body).map_err(|error| self.no_endpoint(&error))?;
+        let Fault { error } = self.parse(&body)?;
         Err(match status {
             StatusCode::UNAUTHORIZED if self.token.is_empty() => {
-                Failure::new(AUTH, "the endpoint wants a token; give it by --admin-token-file FILE")
+                Failure::new(AUTH, "the admin API requires a token; set --admin-token-file")
             }
-            StatusCode::UNAUTHORIZED => Failure::new(AUTH, "the endpoint refused the token"),
+            StatusCode::UNAUTHORIZED => {
+                Failure::new(AUTH, "the admin API rejected the token; check --admin-token-file")
+            }
             StatusCode::FORBIDDEN => Failure::new(AUTH, error),
             StatusCode::NOT_FOUND | StatusCode::CONFLICT => Failure::new(NOT_ACQUIRED, error),
             StatusCode::BAD_REQUEST => Failure::usage(error),
@@ -90,23 +106,28 @@ impl Endpoint {
             .header(HOST, &self.address)
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(body))
-            .map_err(|error| Failure::usage(format_args!("--admin: `{}`: {error}", self.address)))?;
+            .map_err(|error| {
+                Failure::usage(format_args!("invalid --admin address `{}`: {error}", self.address))
+            })?;
         if !self.token.is_empty() {
             let mut token =
                 HeaderValue::from_bytes(&[b"Bearer ", self.token.expose()].concat()).map_err(|_| {
-                    Failure::usage("the token for operators has characters that no header can have")
+                    Failure::usage(
+                        "the admin token contains a newline or control character; check --admin-token-file",
+                    )
                 })?;
             token.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, token);
         }
         let is_change = request.method() == Method::POST;
-        let late = |_| format!("no answer came within {} s", EXCHANGE.as_secs());
+        let late = |_| format!("no response within {} s", EXCHANGE.as_secs());
         let mut sender =
             timeout(EXCHANGE, self.connect()).await.map_err(|error| self.unreachable(late(error)))??;
         let exchange = async {
-            let response = sender.send_request(request).await.map_err(|error| {
-                format!("{error}; one inside TLS is silent towards a client without --tls")
-            })?;
+            let response = sender
+                .send_request(request)
+                .await
+                .map_err(|error| format!("{error} (the server may require --tls)"))?;
             let status = response.status();
             let body = Limited::new(response.into_body(), MAX_BODY).collect().await;
             body.map(|body| (status, body.to_bytes())).map_err(|error| error.to_string())
@@ -115,7 +136,7 @@ impl Endpoint {
         answer.map_err(|why| match is_change {
             true => Failure::new(
                 UNKNOWN,
-                format_args!("{}: {why}; it may have been done, or be done yet", self.address),
+                format_args!("{}: {why}; the change may have been applied, or may still be", self.address),
             ),
             false => self.unreachable(why),
         })
@@ -128,7 +149,10 @@ impl Endpoint {
             #[cfg(feature = "tls")]
             Some(tls) => {
                 let name = tls.name_at(&self.address).ok_or_else(|| {
-                    Failure::usage(format_args!("no certificate can hold for `{}`", self.address))
+                    Failure::usage(format_args!(
+                        "`{}` is not a valid TLS server name; set --tls-name",
+                        self.address
+                    ))
                 })?;
                 let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::clone(tls.config()));
                 let stream = connector.connect(name, stream).await;
@@ -154,7 +178,7 @@ impl Endpoint {
         Failure::new(
             NO_SERVER,
             format_args!(
-                "{0}: {why}; has a server its endpoint for operators there? `ticketing serve --admin {0}` opens one",
+                "{0}: {why}; is the admin API enabled (`ticketing serve --admin {0}`)?",
                 self.address
             ),
         )
@@ -163,12 +187,12 @@ impl Endpoint {
     #[cfg(feature = "tls")]
     fn refused(&self, error: &std::io::Error) -> Failure {
         let code = if error.kind() == std::io::ErrorKind::InvalidData { AUTH } else { NO_SERVER };
-        Failure::new(code, format_args!("{}: TLS has failed: {error}", self.address))
+        Failure::new(code, format_args!("{}: TLS handshake failed: {error}", self.address))
     }
 
     fn no_endpoint(&self, error: &serde_json::Error) -> Failure {
         Failure::internal(format_args!(
-            "{} is no endpoint for operators, or another version: {error}",
+            "unexpected response from {}: {error}; check --admin and the server's version",
             self.address
         ))
     }

@@ -44,16 +44,16 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         report(format_args!("{text}"))?;
         from = next.filter(|_| args.all);
         if next.is_some() && !args.all {
-            say(format_args!("there may be more; --all lists them"));
+            say(format_args!("there may be more locks; use --all to list them"));
         }
         if let Some(behind @ 1..) = behind {
             let more = if limit < PAGE { "-n shows up to 1000 of them, and " } else { "" };
-            say(format_args!("there are {behind} more; {more}--all without --order lists all"));
+            say(format_args!("{behind} more not shown; {more}--all without --order lists all"));
         }
     }
     if !is_headed {
-        let whose = if args.prefix.is_empty() { "" } else { " whose key begins so" };
-        say(format_args!("the server knows of no lock{whose}"));
+        let whose = if args.prefix.is_empty() { "" } else { " with this prefix" };
+        say(format_args!("no locks{whose} are held"));
     }
     Ok(())
 }
@@ -72,9 +72,10 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
         (Some(token), true) => token,
         (given, _) => {
             let found = find(&endpoint, &args.key)?;
-            let question = || format!("{}Break it, though its holder may still work?", described(&found));
-            if !args.yes && !is_confirmed(&question(), "--yes breaks the lock without a question")? {
-                return Err(Failure::new(NOT_ACQUIRED, "nothing was broken"));
+            let question =
+                || format!("{}The holder may still be working. Break the lock?", described(&found));
+            if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
+                return Err(Failure::new(NOT_ACQUIRED, "cancelled; the lock was not broken"));
             }
             given.unwrap_or(found.lock.token)
         }
@@ -82,9 +83,9 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     let path = format!("/api/locks/{}/break", encoded(&args.key));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
     let Broken { key, token, others } = endpoint.act(&path, &what)?;
-    let mut text = format!("{}: the hold with token {token} is broken\n", Escaped(&key));
+    let mut text = format!("{}: revoked the hold with token {token}\n", Escaped(&key));
     for other in &others {
-        text += &format!("{}: so is this one, which had the same token\n", Escaped(other));
+        text += &format!("{}: also revoked (same token)\n", Escaped(other));
     }
     report(format_args!("{text}"))
 }
@@ -97,7 +98,7 @@ fn described(found: &LockDetails) -> String {
     let Lock {
         key, token, others, held_since, held_seconds, lease_left_seconds, waiters, connection, ..
     } = &found.lock;
-    let with = |other: &String| format!("  with     {}, which ends together with it\n", Escaped(other));
+    let with = |other: &String| format!("  with     {} (released together)\n", Escaped(other));
     let with: String = others.iter().map(with).collect();
     let mut text = format!(
         "{}\n  token    {token}\n  held     for {}, since {held_since}\n  left     {} at most\n  by       {}\n{with}  waiting  {waiters}\n",
@@ -109,9 +110,9 @@ fn described(found: &LockDetails) -> String {
     for waiter in &found.queue {
         let left = waiter
             .wait_left_seconds
-            .map_or_else(|| "for ever".to_owned(), |left| format!("for {} more", span(left)));
+            .map_or_else(|| "no timeout".to_owned(), |left| format!("times out in {}", span(left)));
         let from = peer(waiter.peer.as_deref(), Some(waiter.connection));
-        text += &format!("           {from} since {}, {left}\n", span(waiter.waited_seconds));
+        text += &format!("           {from} waiting for {}, {left}\n", span(waiter.waited_seconds));
     }
     text
 }

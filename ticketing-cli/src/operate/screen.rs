@@ -47,7 +47,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         gates.into_iter().filter(|(_, gate)| gate.is_closed).map(|(name, _)| name).collect();
     lines.push(match closed.is_empty() {
         true => String::new(),
-        false => format!("TOO MANY, new ones are refused: {}", closed.join(", ")),
+        false => format!("AT CAPACITY, rejecting new: {}", closed.join(", ")),
     });
     lines.push(table::SHORT_HEAD.to_owned());
     let room = usize::from(rows.saturating_sub(OTHERS));
@@ -56,10 +56,10 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let marked =
         |order, text: &str| if view.order == order { format!("[{text}]") } else { format!(" {text} ") };
     lines.push(format!(
-        "{} {} {}  q leaves",
-        marked(Order::Age, "a held longest"),
-        marked(Order::Queue, "w most waiting"),
-        marked(Order::Lease, "l over first"),
+        "{} {} {}  q quit",
+        marked(Order::Age, "a longest held"),
+        marked(Order::Queue, "w most waiters"),
+        marked(Order::Lease, "l soonest to expire"),
     ));
     for line in &mut lines {
         *line = line.chars().take(columns.into()).collect();
@@ -77,7 +77,7 @@ fn rates(view: &View<'_>) -> [String; 2] {
     let mean = (waited > 0).then(|| (now.wait_seconds - before.wait_seconds).max(0.0) / waited as f64);
     [
         format!(
-            "acquires/s: {} at once   {} after a wait (mean {})   {} timed out   {} busy",
+            "acquires/s: {} immediate   {} waited (mean {})   {} timed out   {} busy",
             rate(now.granted_at_once, before.granted_at_once),
             rate(now.granted_after_wait, before.granted_after_wait),
             mean.map_or_else(|| "-".to_owned(), |mean| format!("{mean:.3}s")),
@@ -139,10 +139,11 @@ mod tests {
         };
         let lines = lines(&view, 80, 24);
         assert!(lines.len() == 24 && lines.iter().all(|line| line.chars().count() <= 80), "{lines:#?}");
+        assert!(lines[2].starts_with("acquires/s: 100 immediate   10 waited (mean 0.500s)   1 timed out"));
         assert!(
-            lines[2].starts_with("acquires/s: 100 at once   10 after a wait (mean 0.500s)   1 timed out")
+            lines[4].ends_with("rejecting new: locks") && lines[23].contains("[w most waiters]"),
+            "{lines:#?}"
         );
-        assert!(lines[4].ends_with("refused: locks") && lines[23].contains("[w most waiting]"), "{lines:#?}");
         assert_eq!(lines.iter().filter(|line| line.contains("kkk")).count(), 24 - usize::from(OTHERS));
         super::lines(&view, 1, 1);
     }

@@ -43,10 +43,9 @@ struct Seen {
 /// Shows a server until somebody has seen enough, and gives the exit code.
 pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(Failure::usage("this needs a terminal; `ticketing status --json` is for scripts"));
+        return Err(Failure::usage("`top` requires a terminal; use `ticketing status --json` in scripts"));
     }
-    let failed =
-        |error: io::Error| Failure::new(SYSTEM, format_args!("the terminal cannot be used: {error}"));
+    let failed = |error: io::Error| Failure::new(SYSTEM, format_args!("terminal I/O failed: {error}"));
     let endpoint = Endpoint::new(&args.endpoint)?;
     let address = endpoint.address.clone();
     let mut order = args.order;
@@ -92,7 +91,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         }
         let now = Instant::now();
         if !is_answered && trouble.is_none() && now >= due + PATIENCE {
-            (trouble, is_old) = (Some(format!("{address} does not answer")), true);
+            (trouble, is_old) = (Some(format!("{address} is not responding")), true);
         }
         if is_answered && now >= due {
             (due, is_answered) = (now + PERIOD, false);

@@ -122,7 +122,7 @@ impl Asking<'_> {
                 Err(Without::Code(code))
             }
             Err(signal) => {
-                self.voice.detail(format_args!("{signal} while waiting for the lock"));
+                self.voice.detail(format_args!("received {signal} while waiting for the lock"));
                 let _ = timeout(LEAVE, client.close()).await;
                 Err(Without::Signal(signal))
             }
@@ -146,11 +146,13 @@ impl Asking<'_> {
             Missed::TooLate { left, needed } => {
                 let (left, needed) = (seconds(left), seconds(needed));
                 let came = format!(
-                    "{key} not kept: it came after {waited}, with {left} of the lease left, and the command needs {needed}"
+                    "{key} was granted too late: after {waited}, {left} of the lease remained, but \
+                     the command needs {needed}"
                 );
                 if self.plan.may_come_too_late() {
                     self.voice.warn(format_args!(
-                        "{came}; waiting uses the lease up: let --lease be more than the wait and the budget, or wait less"
+                        "{came}; waiting counts against the lease, so set --lease higher than \
+                         --wait plus --budget"
                     ));
                     exit::USAGE
                 } else {

@@ -109,7 +109,7 @@ impl Guard {
         let until = ticketing_tokio::now() + START;
         loop {
             match poll(&mut fds, timeout(until.saturating_since(ticketing_tokio::now()))) {
-                Ok(0) => return Err(io::Error::new(io::ErrorKind::TimedOut, "it is not ready in time")),
+                Ok(0) => return Err(io::Error::new(io::ErrorKind::TimedOut, "startup timed out")),
                 Ok(_) => break,
                 // A signal came, which is for the command.
                 Err(Errno::EINTR) => {}
@@ -119,7 +119,7 @@ impl Guard {
         let mut byte = [0];
         match stdout.read(&mut byte)? {
             1 if byte == [READY] => Ok(()),
-            _ => Err(io::Error::other("it has ended")),
+            _ => Err(io::Error::other("it exited during startup")),
         }
     }
 

@@ -21,8 +21,8 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(4500);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// What is wrong when servers answer and none of them grants.
-const UNSERVED: &str = "no server grants locks now: one that has just started waits for the end of earlier leases, and a \
-                        cluster for a leader; or it has one that is not among these servers, as `ticketing ping` tells";
+const UNSERVED: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
+ may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
 /// A client of the servers.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl Client {
             }
             for server in unusable {
                 if !said.contains(&server) {
-                    warn(&format!("{server}; it is tried again"));
+                    warn(&format!("{server}; retrying"));
                     said.push(server);
                 }
             }
@@ -165,12 +165,10 @@ impl Client {
         match why {
             Some(why) => format!("no server could be reached: {why}"),
             None if self.is_plain => {
-                "no server has answered: perhaps packets get lost, names are not resolved, or it expects --tls"
+                "no server responded; check the network, DNS, and whether the server requires --tls"
                     .to_owned()
             }
-            None => {
-                "no server has answered: perhaps packets get lost, or names are not resolved".to_owned()
-            }
+            None => "no server responded; check the network and DNS".to_owned(),
         }
     }
 
@@ -192,8 +190,8 @@ impl Client {
             AcquireError::Auth => exit::AUTH,
             AcquireError::Protocol(_) => exit::NO_SERVER,
             AcquireError::Indeterminate => {
-                let why =
-                    "it is not known whether it was granted; if so, it may stay held until its lease ends";
+                let why = "the outcome is unknown; if the lock was granted, it may stay held until its \
+                     lease expires";
                 return Missed::Otherwise(Failure::new(exit::UNKNOWN, why));
             }
             _ => exit::INTERNAL,
@@ -233,15 +231,14 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Released => f.write_str("released"),
-            Self::Lost => f.write_str("the lock was lost while the command ran: another may have held it"),
-            Self::Late => f.write_str("the lease was over before the release"),
-            Self::Over => f.write_str("released, most likely by a try that was not answered"),
+            Self::Lost => {
+                f.write_str("the lock was lost while the command ran; another client may have held it")
+            }
+            Self::Late => f.write_str("the lease expired before the release"),
+            Self::Over => f.write_str("released, probably by an earlier attempt whose response was lost"),
             Self::Unconfirmed { left } => {
                 let left = seconds(*left);
-                write!(
-                    f,
-                    "no server has confirmed the release: the lock may stay held until its lease ends, in {left}"
-                )
+                write!(f, "release not confirmed; the lock may stay held until its lease expires in {left}")
             }
         }
     }

@@ -1,4 +1,32 @@
-//! `ticketing run`: a command that runs while a lock is held.
+//! `ticketing run`: runs a command under a lock and stops it before the lease expires.
+//!
+//! # Processes
+//!
+//! - **The guard** ([`guard`]) is this binary, started before the acquire and told of the grant first. It
+//!   leads the command's process group with all signals blocked, so the group ID cannot be reused while it
+//!   may still be signalled. It polls a clock that includes suspend, and sends SIGTERM and SIGKILL. It
+//!   notifies `run` before signalling a live command, so `run` can distinguish expiry (exit code 79) from a
+//!   normal exit however late it is scheduled.
+//! - **`run`** ([`work`]) takes over if the guard is killed or stopped. It reaps the guard last, which also
+//!   reserves the group ID. It releases the lock only once the group is empty; SIGKILL can take time, so it
+//!   waits for that until the lease expires. If the lease stopped the command, the lock is left to expire.
+//! - **The command** ([`start`]) also starts as this binary. It takes the terminal, checks the clock and its
+//!   parent once more, and calls `exec` directly to preserve inherited signal state ([`dispositions`]).
+//!   Both supervisors hold a pidfd, so the command cannot escape by leaving the group. Its descendants can.
+//!
+//! # If `run` is killed
+//!
+//! The guard sees EOF on its pipe, moves to another process group, and terminates the command's group.
+//! Once the group and the command are dead, it releases the lock ([`give_back`]), retrying within the release
+//! timeout (`CR-1`) and the lease. Addresses, secret and TLS options reach the guard through the pipe, never
+//! through arguments or the environment, and its core dumps are disabled.
+//!
+//! # Job control
+//!
+//! The command gets the terminal immediately if `run` is in the foreground and not in a pipeline. Otherwise
+//! it gets the terminal on first access, because a pager may need it. When Ctrl-Z stops the command, `run`
+//! stops its own job so that the shell notices. When Ctrl-C kills the command, `run` also dies by SIGINT,
+//! because a shell aborts its script only in that case.
 
 pub(crate) mod ask;
 mod dispositions;
@@ -57,15 +85,15 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::internal(format_args!("no runtime: {error}")))?;
+        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
     let run = Run { args, plan, voice, secret: &secret };
     let mut facts = Facts::default();
     let done = runtime.block_on(async {
         let mut signals = Signals::install()
-            .map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
         let client = Client::new(args.client.addresses(), secret.clone(), tls)?;
         let guard = Guard::start()
-            .map_err(|error| Failure::internal(format_args!("the guard process did not start: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("cannot start the guard process: {error}")))?;
         Ok(run.whole(&client, guard, &mut signals, &mut facts).await)
     });
     // What still runs in the background has nothing left to say.
@@ -78,7 +106,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     if let Some(report) = report
         && let Err(error) = report.write(&args.key, &facts, code)
     {
-        run.voice.warn(format_args!("the report cannot be written: {error}"));
+        run.voice.warn(format_args!("cannot write the report: {error}"));
         code = if code == 0 { exit::INTERNAL } else { code };
     }
     Ok(match end {
@@ -135,7 +163,8 @@ impl Run<'_> {
                 if !end.lease_over && end.seen_at >= held.valid_until() {
                     let key = Escaped(&self.args.key);
                     self.voice.detail(format_args!(
-                        "{key}: the command ended by itself; its end was seen after the lease's"
+                        "{key}: the command exited on its own, but this was noticed after the lease \
+                         expired"
                     ));
                 }
                 // Others take HUP for a word to read their files again.
@@ -178,7 +207,7 @@ impl Run<'_> {
         let ends = self.ends(held);
         guard
             .wait_until_ready()
-            .map_err(|error| Failure::internal(format_args!("there is no guard process: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("the guard process failed: {error}")))?;
         let terminal = Terminal::open();
         let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_held_by(getpgrp()))
             && terminal::is_for_command();
@@ -190,9 +219,9 @@ impl Run<'_> {
         let group = guard.group();
         if terminal.is_some() {
             // Before there is a command that would go on alone.
-            signals
-                .take_stops()
-                .map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+            signals.take_stops().map_err(|error| {
+                Failure::internal(format_args!("cannot install signal handlers: {error}"))
+            })?;
         }
         let command = match start::start(&self.args.command, &info, group, ends, foreground) {
             Ok(command) => command,
@@ -201,7 +230,7 @@ impl Run<'_> {
                 Target::new(group).kill();
                 let too_long = error.kind() == ErrorKind::ArgumentListTooLong;
                 let code = if too_long { exit::NOT_EXECUTABLE } else { exit::INTERNAL };
-                return Err(Failure::new(code, format_args!("the command cannot be started: {error}")));
+                return Err(Failure::new(code, format_args!("cannot start the command: {error}")));
             }
         };
         let warn = |text: &str| {
@@ -210,7 +239,7 @@ impl Run<'_> {
         Work::new(command, guard, ends, held.valid_until(), terminal)
             .finish(signals, &warn)
             .await
-            .map_err(|error| Failure::internal(format_args!("the command cannot be waited for: {error}")))
+            .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }
 
     /// Keeps the lock for as long as `--hold-at-least` wants, or until a signal comes. Tells whether it is to be given back:
@@ -220,7 +249,7 @@ impl Run<'_> {
         let left = until.saturating_since(now());
         if !left.is_zero() {
             let (key, left) = (Escaped(&self.args.key), seconds(left));
-            self.voice.detail(format_args!("{key}: the command has ended; the lock is kept for {left}"));
+            self.voice.detail(format_args!("{key}: the command exited; holding the lock for another {left}"));
         }
         while now() < until {
             if now() >= held.valid_until() {
@@ -256,17 +285,18 @@ impl Run<'_> {
 
     fn judge(&self, end: &work::End, lost: bool) -> End {
         if end.others == Others::Ended {
-            self.voice
-                .detail(format_args!("the command left others of its process group behind; they have ended"));
+            self.voice.detail(format_args!("the command left processes in its group; they have now exited"));
         }
         if end.lease_over {
             let (key, status) = (Escaped(&self.args.key), end.status);
             let became = match end.others {
-                Others::GoOn => "processes of another user that the command has left go on without the lock",
-                _ if end.out_of_reach => "the command went on until it ended by itself",
+                Others::GoOn => {
+                    "the command's processes owned by another user are still running without the lock"
+                }
+                _ if end.out_of_reach => "the command kept running until it exited on its own",
                 _ => "the command was stopped",
             };
-            self.voice.warn(format_args!("{key}: the lease ran out and {became} ({status})"));
+            self.voice.warn(format_args!("{key}: the lease expired and {became} ({status})"));
             End::Code(exit::LEASE_OVER)
         } else if let Some(interrupt) = end.interrupted {
             End::Interrupted(interrupt)

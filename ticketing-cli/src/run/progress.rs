@@ -70,13 +70,13 @@ impl<'a> Progress<'a> {
 
     fn text(&self, is_reached: bool) -> String {
         if self.wait.is_zero() {
-            let why = if is_reached { "the server has not answered yet" } else { "no server is reached" };
-            return format!("trying to get {}: {why}", Escaped(self.key));
+            let why = if is_reached { "no response yet" } else { "no server available" };
+            return format!("trying to acquire {}: {why}", Escaped(self.key));
         }
         let waited = now().saturating_since(self.begun).as_secs();
         let (key, wait) = (Escaped(self.key), self.wait.as_secs());
         let (waited, left) = (waited.min(wait), wait.saturating_sub(waited));
-        let server = if is_reached { "" } else { "; no server is reached" };
+        let server = if is_reached { "" } else { "; no server available" };
         format!("waiting for {key}: {waited} of {wait} s, {left} s left{server}")
     }
 

@@ -42,7 +42,7 @@ impl Report {
         };
         file.map(Self).map_err(|error| {
             let shown = path.to_string_lossy();
-            Failure::usage(format_args!("the report cannot be written to {}: {error}", Escaped(&shown)))
+            Failure::usage(format_args!("cannot write the report to {}: {error}", Escaped(&shown)))
         })
     }
 

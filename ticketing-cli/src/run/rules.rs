@@ -51,7 +51,7 @@ impl Plan {
         if hold_at_least > usable {
             let (wanted, lease, usable) = (seconds(hold_at_least), seconds(self.lease), seconds(usable));
             return Err(format!(
-                "--hold-at-least is {wanted}; a lease of {lease} can be relied on for {usable}"
+                "--hold-at-least is {wanted}; the maximum for a lease of {lease} is {usable}"
             ));
         }
         Ok(Self { hold_at_least, ..self })
@@ -78,7 +78,8 @@ impl Plan {
         for (name, needed) in [("budget", budget), ("grace", needed_for_grace)] {
             if needed > usable {
                 return Err(format!(
-                    "the {name} never fits the lease: it needs {}, and a lease of {} can be relied on for {}",
+                    "--{name} needs {}, but a lease of {} provides only {}; lower --{name} or raise \
+                     --lease",
                     seconds(needed),
                     seconds(lease),
                     seconds(usable)
@@ -97,7 +98,7 @@ impl Plan {
 
 /// What is wrong with a value that the protocol has no room for.
 pub(crate) fn out_of_range(option: &str, min: u64, error: UnsupportedDuration) -> String {
-    format!("{option} is {}; allowed are {min} to {} s", seconds(error.given), error.max().as_secs())
+    format!("{option} is {}; it must be {min} to {} s", seconds(error.given), error.max().as_secs())
 }
 
 /// How long a lease can be relied on: a client vouches for a thousandth less, for clocks differ (`CD-3`).
@@ -156,9 +157,9 @@ mod tests {
     #[test]
     fn what_is_out_of_range_is_called_as_users_do_and_rounded() {
         let why = Plan::of(s(1), None, Some(Duration::new(251, 5)), None).expect_err("too much");
-        assert_eq!(why, "--budget is 251 s; allowed are 0 to 250 s");
+        assert_eq!(why, "--budget is 251 s; it must be 0 to 250 s");
         let why = Plan::of(s(1), Some(s(0)), None, None).expect_err("too little");
-        assert_eq!(why, "--lease is 0 s; allowed are 1 to 250 s");
+        assert_eq!(why, "--lease is 0 s; it must be 1 to 250 s");
         assert_eq!(seconds(Duration::from_nanos(8_285_591_914)), "8.286 s");
     }
 

@@ -88,7 +88,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
         return LEASE_OVER;
     }
     if ticketing_tokio::now() >= term_at {
-        say(format_args!("the lease ran out before the command started"));
+        say(format_args!("the lease expired before the command started"));
         return LEASE_OVER;
     }
     match become_command(command, is_pipe_ignored) {
@@ -101,7 +101,7 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
     let shown = command.to_string_lossy();
     let shown = Escaped(&shown);
     if error.kind() != io::ErrorKind::NotFound {
-        say(format_args!("{shown}: cannot be executed: {error}"));
+        say(format_args!("{shown}: cannot execute: {error}"));
         return NOT_EXECUTABLE;
     }
     match find(command) {
@@ -109,7 +109,7 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
         Some(file) => {
             let interpreter = interpreter(&file).unwrap_or_default();
             let named = if interpreter.is_empty() { "" } else { " " };
-            say(format_args!("{shown}: its interpreter{named}{} is not there", Escaped(&interpreter)));
+            say(format_args!("{shown}: interpreter{named}{} not found", Escaped(&interpreter)));
             NOT_EXECUTABLE
         }
         None => {

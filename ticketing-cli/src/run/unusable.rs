@@ -89,8 +89,7 @@ mod tests {
         assert_eq!(shown(&[("a:1", EXPIRED), ("a:1", None)]), [""; 0]);
         assert_eq!(shown(&[("a:1", Some(Failure::Lost))]), [""; 0]);
         let both = [("a:1", EXPIRED), ("a:1", EXPIRED), ("b:2", Some(Failure::Auth)), ("c:3", None)];
-        let expected =
-            ["a:1: TLS: the server's certificate has expired".to_owned(), format!("b:2: {NO_SECRET}")];
+        let expected = [format!("a:1: {}", Failure::Tls(TlsError::Expired)), format!("b:2: {NO_SECRET}")];
         assert_eq!(shown(&both), expected);
     }
 

@@ -174,14 +174,15 @@ impl<'a> Work<'a> {
                     terminal.give(self.target.group());
                 }
                 warn(
-                    "the command runs as another user, so it cannot be stopped when the lease ends: have that user run `ticketing run`",
+                    "the command runs as another user and cannot be stopped when the lease expires; \
+                     start `ticketing run` as that user",
                 );
             }
             let guarded = self.guard.is_well();
             // Of a command that can't be ended only the guard ends.
             if !(guarded || missed_guard || self.out_of_reach) {
                 missed_guard = true;
-                warn("the guard process was killed or stopped; watching the lease without it");
+                warn("the guard process was killed or stopped; enforcing the lease without it");
             }
             let now = now();
             match watch.act(now) {
@@ -331,7 +332,8 @@ impl<'a> Work<'a> {
             if goes_on && !is_told {
                 is_told = true;
                 warn(
-                    "the command has left processes of another user behind, which cannot be ended; the lock is kept until they end or the lease does",
+                    "cannot stop leftover processes owned by another user; holding the lock until \
+                     they exit or the lease expires",
                 );
             }
             pause(signals, now() + if is_told { KILLED_NAP } else { GROUP_NAP }).await;

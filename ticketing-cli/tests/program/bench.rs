@@ -72,7 +72,7 @@ fn a_server_that_locks_passes_under_contention() {
     let plot = evidence.text("plot.svg");
     let output = bench(
         &server.address(),
-        &["-d", "6", "--keys", "2", "--contention", "30", "--hold", "0.001", "--json", "--plot", &plot],
+        &["-d", "3", "--keys", "2", "--contention", "30", "--hold", "0.001", "--json", "--plot", &plot],
     );
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let report = report(&output);
@@ -87,7 +87,7 @@ fn a_server_that_locks_passes_under_contention() {
         .filter_map(|one| one["operations"].as_u64())
         .sum();
     assert_eq!(counted, operations);
-    assert!(stderr(&output).contains(" operations a second, acquire p50 "), "{}", stderr(&output));
+    assert!(stderr(&output).contains(" operations/s, acquire p50 "), "{}", stderr(&output));
     let svg = evidence.read("plot.svg");
     assert!(svg.starts_with("<svg") && svg.contains("operations") && svg.trim_end().ends_with("</svg>"));
 }
@@ -98,8 +98,8 @@ fn a_key_that_is_held_twice_is_seen() {
         bench(&planted(rising(40)), &["-d", "60", "-c", "2", "-W", "1", "--keys", "1", "--hold", "5"]);
     assert_eq!(output.status.code(), Some(81));
     let said = stderr(&output);
-    assert!(said.contains("VIOLATION: bench-") && said.contains("-0 was held twice at once"), "{said}");
-    assert!(said.contains("with token 40 from") && said.contains("with token 41 from"), "{said}");
+    assert!(said.contains("VIOLATION: bench-") && said.contains("-0 had two holders"), "{said}");
+    assert!(said.contains("token 40 (granted") && said.contains("token 41 (granted"), "{said}");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_token_that_falls_is_seen() {
     let output = bench(&planted(falling), &["-d", "60", "-c", "1", "-W", "1"]);
     assert_eq!(output.status.code(), Some(81));
     let said = stderr(&output);
-    assert!(said.contains("VIOLATION: tokens did not rise") && said.contains("999999"), "{said}");
+    assert!(said.contains("VIOLATION: tokens did not increase") && said.contains("999999"), "{said}");
 }
 
 /// Waits until a server whose first token was this one has granted locks to others, or until `is_over`.
@@ -170,7 +170,7 @@ fn it_goes_on_over_restarts_and_holds_the_server_to_what_that_promises() {
     let (code, report, said) = over_a_restart(1, &[]);
     assert_eq!(code, Some(130), "{said}");
     assert!(report["violation"].is_null(), "{report}");
-    assert!(said.contains("the latest trouble with a connection: 127.0.0.1:"), "{said}");
+    assert!(said.contains("last connection error: 127.0.0.1:"), "{said}");
 
     let (code, report, said) = over_a_restart(1, &["--across-restarts", "tokens"]);
     assert_eq!(code, Some(81), "{said}");
@@ -202,7 +202,8 @@ fn in_an_open_loop_a_stall_is_everybodys_latency() {
 
 #[test]
 fn the_exit_code_says_why_there_was_no_load() {
-    assert_eq!(bench("127.0.0.1:1", &[]).status.code(), Some(69));
+    let closed = Port::reserve();
+    assert_eq!(bench(&closed.address().to_string(), &[]).status.code(), Some(69));
     let node = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = node.local_addr().expect("an address").to_string();
     thread::spawn(move || {
@@ -212,20 +213,23 @@ fn the_exit_code_says_why_there_was_no_load() {
     });
     let output = bench(&address, &["--wire", "v3", "-c", "1"]);
     assert_eq!(output.status.code(), Some(69));
-    assert!(stderr(&output).contains("it is a node of a cluster"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("does not support cluster nodes"), "{}", stderr(&output));
     let evidence = Evidence::new();
     let secret = evidence.write("secret", "the right secret, 16+\n");
     let server = Server::with(&["--secret-file", &secret]);
     let output = bench(&server.address(), &["-d", "60"]);
     assert_eq!(output.status.code(), Some(77));
-    assert!(stderr(&output).contains("wants a secret and none was given"), "{}", stderr(&output));
-    assert_eq!(bench(&server.address(), &["-d", "6", "--secret-file", &secret]).status.code(), Some(0));
+    assert!(stderr(&output).contains("requires a secret"), "{}", stderr(&output));
+    assert_eq!(
+        bench(&server.address(), &["-d", "3", "--rate", "100", "--secret-file", &secret]).status.code(),
+        Some(0)
+    );
     for (wrong, why) in [
         (&["-d", "0"][..], "--duration is 0 s"),
-        (&["--lease", "251"], "--lease is 251 s; allowed are 1 to 250 s"),
-        (&["--hold", "251"], "--hold is 251 s; allowed are 0 to 250 s"),
-        (&["--wire", "t2", "--wait", "0"], "--wait is 0 s, which over T2 means for ever"),
-        (&["-c", "10000", "-W", "4096"], "allowed are 1000000 operations"),
+        (&["--lease", "251"], "--lease is 251 s; it must be 1 to 250 s"),
+        (&["--hold", "251"], "--hold is 251 s; it must be 0 to 250 s"),
+        (&["--wire", "t2", "--wait", "0"], "--wait is 0 s, which means no timeout"),
+        (&["-c", "10000", "-W", "4096"], "the maximum is 1000000 operations"),
         (&["--plot", "/nonexistent/plot.svg"], "/nonexistent/plot.svg"),
     ] {
         let output = bench(&server.address(), wrong);
@@ -245,7 +249,19 @@ fn a_load_may_take_each_wire() {
     for (at, wire, refused) in [(1, "v3", 77), (2, "t2", 75)] {
         let address = server.addresses[at].to_string();
         let load = |secret: &str| {
-            let arguments = ["--wire", wire, "--secret-file", secret, "-d", "5", "--keys", "3", "--json"];
+            let arguments = [
+                "--wire",
+                wire,
+                "--secret-file",
+                secret,
+                "-d",
+                "3",
+                "--keys",
+                "3",
+                "--hold",
+                "0.002",
+                "--json",
+            ];
             bench(&address, &arguments)
         };
         let output = load(&secret);

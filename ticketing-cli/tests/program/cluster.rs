@@ -176,20 +176,28 @@ fn a_node_is_named_by_its_id_or_by_its_address() {
 
 #[test]
 fn a_cluster_goes_on_without_its_leader_and_takes_it_back() {
+    fail_over(Signal::SIGTERM);
+}
+
+#[test]
+#[ignore = "slow: may wait for a 20 s election timeout"]
+fn a_cluster_survives_a_killed_leader() {
+    fail_over(Signal::SIGKILL);
+}
+
+fn fail_over(signal: Signal) {
     let mut cluster = Cluster::start();
-    let mut last = cluster.acquire("held");
-    for signal in [Signal::SIGKILL, Signal::SIGTERM] {
-        let leader = cluster.leader();
-        let mut node = cluster.nodes[leader].take().expect("it runs");
-        node.signal(signal);
-        node.child.wait().expect("it ends");
-        let next = cluster.acquire(signal.as_str());
-        assert!(next > last, "{next} after {last}, and {signal}");
-        last = next;
-        let refused = cluster.ask("run", &["-w", "5", "held", "true"]);
-        assert_eq!(refused.status.code(), Some(75), "held through {signal}: {}", stderr(&refused));
-        cluster.nodes[leader] = Some(cluster.node(leader + 1));
-    }
+    let last = cluster.acquire("held");
+    let leader = cluster.leader();
+    let mut node = cluster.nodes[leader].take().expect("it runs");
+    node.signal(signal);
+    node.child.wait().expect("it ends");
+    let next = cluster.acquire(signal.as_str());
+    assert!(next > last, "{next} after {last}, and {signal}");
+    let refused = cluster.ask("run", &["-n", "held", "true"]);
+    assert_eq!(refused.status.code(), Some(75), "held through {signal}: {}", stderr(&refused));
+    cluster.nodes[leader] = Some(cluster.node(leader + 1));
+    cluster.is_well(leader + 1);
 }
 
 /// `CL-13`

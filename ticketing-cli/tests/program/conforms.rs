@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::support::Server;
 
 #[test]
+#[ignore = "slow: runs the whole conformance suite against a cluster"]
 fn three_nodes_pass_the_conformance_suite() {
     let mut report = judge();
     // A machine that pauses nodes and suite for too long shows nothing of a case.

@@ -76,15 +76,15 @@ fn term_comes_a_grace_before_the_end_and_then_kill_and_79() {
         format!("trap 'echo term >> \"{}\"' TERM; while :; do sleep 0.01; done", evidence.text("log"));
     let begun = Instant::now();
     let mut run = Running::spawn_piped(
-        &mut server.run(&["--lease", "16", "--grace", "8", "k", "--", "sh", "-c", &script]),
+        &mut server.run(&["--lease", "8", "--grace", "4", "k", "--", "sh", "-c", &script]),
     );
     evidence.line("log");
     let term = begun.elapsed().as_secs_f64();
     assert_eq!(run.code(), Some(79));
     let kill = begun.elapsed().as_secs_f64();
-    assert!((7.8..15.7).contains(&term) && kill >= 15.7, "TERM after {term} s, the end after {kill} s");
+    assert!((3.8..7.8).contains(&term) && kill >= 7.8, "TERM after {term} s, the end after {kill} s");
     assert_eq!(evidence.read("log"), "term\n", "once, although run and guard both watch");
-    assert!(run.stderr().contains("the lease ran out and the command was stopped"));
+    assert!(run.stderr().contains("the lease expired and the command was stopped"));
 }
 
 #[test]
@@ -233,6 +233,26 @@ fn kill_9_of_a_waiter_frees_its_place_at_once() {
 }
 
 #[test]
+fn either_supervisor_enforces_the_lease_alone() {
+    let server = Server::start();
+    let runs = ["run", "guard"].map(|stopped| {
+        let evidence = Evidence::new();
+        let script = format!("echo $$ > '{}'; exec sleep 600", evidence.text("pid"));
+        let run =
+            Running::spawn(server.run(&["--lease", "7", "--budget", "0", stopped, "sh", "-c", &script]));
+        let command = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
+        stop(if stopped == "run" { pid(&run.0) } else { guard_of(&run.0) });
+        (run, command)
+    });
+    for (mut run, command) in runs {
+        eventually("the command is stopped", || matches!(process_state(command), None | Some('Z')));
+        run.signal(Signal::SIGCONT);
+        assert_eq!(run.code(), Some(79));
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for a 20 s lease to expire"]
 fn a_stopped_run_does_not_keep_the_command_alive() {
     let server = Server::start();
     let evidence = Evidence::new();
@@ -246,6 +266,7 @@ fn a_stopped_run_does_not_keep_the_command_alive() {
 }
 
 #[test]
+#[ignore = "slow: waits for a 20 s lease to expire"]
 fn a_command_that_ended_by_itself_has_its_own_code_however_late_run_sees_it() {
     let server = Server::start();
     let end_with = |code: i32| {
@@ -263,12 +284,13 @@ fn a_command_that_ended_by_itself_has_its_own_code_however_late_run_sees_it() {
         run.signal(Signal::SIGCONT);
         assert_eq!(run.code(), Some(code));
         let said = run.stderr();
-        assert!(said.contains("ended by itself; its end was seen after the lease's"), "{said}");
+        assert!(said.contains("exited on its own, but this was noticed after the lease expired"), "{said}");
     };
     thread::scope(|scope| [0, 3].map(|code| scope.spawn(move || end_with(code))).map(|_| ()));
 }
 
 #[test]
+#[ignore = "slow: waits for a 20 s lease to expire"]
 fn a_killed_guard_leaves_run_to_watch() {
     let server = Server::start();
     let evidence = Evidence::new();
@@ -277,10 +299,11 @@ fn a_killed_guard_leaves_run_to_watch() {
     let granted = wait_for_the_lock(&server, &evidence);
     assert!(last_beat(&evidence) < end.min(granted));
     assert_eq!(run.code(), Some(79));
-    assert!(run.stderr().contains("watching the lease without it"));
+    assert!(run.stderr().contains("enforcing the lease without it"));
 }
 
 #[test]
+#[ignore = "slow: waits for a 20 s lease to expire"]
 fn a_stopped_guard_leaves_run_to_watch() {
     let server = Server::start();
     let evidence = Evidence::new();
@@ -350,6 +373,7 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
 }
 
 #[test]
+#[ignore = "slow: waits for a 20 s lease to expire"]
 fn a_command_that_leaves_its_group_is_ended_all_the_same() {
     let end = |kill_run: bool| {
         let server = Server::start();

@@ -2,8 +2,10 @@
 
 mod bench;
 mod cluster;
+mod cluster_status;
 mod conforms;
 mod handover;
+mod help;
 mod lease;
 mod manager;
 mod members;

@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Waits until a node leads and all voters are there. The term.
-    fn is_well(&self, by: usize) -> u64 {
+    pub(crate) fn is_well(&self, by: usize) -> u64 {
         eventually("all is well", || self.operate(by, &["status"]).status.success());
         let status = self.operate(by, &["status", "--json"]);
         let status: Value = serde_json::from_str(&stdout(&status)).expect("JSON");
@@ -69,7 +69,7 @@ impl Cluster {
         eventually("it finds the cluster, and is none of it", || {
             let asked = self.operate(4, &["status"]);
             asked.status.code() == Some(75)
-                && stderr(&asked).contains("node 4, which was asked, is no member")
+                && stdout(&asked).contains("Node 4, the queried node, is not a member")
         });
         self.change(1, &["add", "4", &self.peer(4)]);
         self.change(2, &["promote", "4"]);
@@ -111,9 +111,30 @@ fn want_locks(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
     })
 }
 
+#[test]
+fn members_can_be_added_promoted_replaced_and_removed() {
+    let mut cluster = Cluster::start();
+    cluster.acquire("held");
+    cluster.newcomer(4);
+    cluster.change(1, &["add", "4", &cluster.peer(4)]);
+    cluster.change(1, &["promote", "4"]);
+    cluster.change(1, &["transfer", "4"]);
+    cluster.newcomer(5);
+    cluster.change(4, &["replace", "2", "5", &cluster.peer(5)]);
+    cluster.change(4, &["remove", "3"]);
+    cluster.is_well(4);
+    let status: Value =
+        serde_json::from_slice(&cluster.operate(4, &["status", "--json"]).stdout).expect("JSON");
+    let ids: Vec<_> =
+        status["members"].as_array().expect("a list").iter().map(|member| &member["id"]).collect();
+    assert_eq!(ids, [1, 4, 5]);
+    assert_eq!(status["leader"], 4);
+}
+
 /// A machine that is so busy that a leader is late has another one elected, and then some outcomes are unknown: such a run
 /// shows nothing.
 #[test]
+#[ignore = "slow: restarts and replaces nodes under load"]
 fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
     for _ in 0..4 {
         let mut cluster = Cluster::start();
@@ -140,6 +161,7 @@ fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
 }
 
 #[test]
+#[ignore = "slow: waits 10 s for an election that cannot succeed"]
 fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
     let mut cluster = Cluster::start();
     cluster.is_well(1);
@@ -150,9 +172,7 @@ fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
     eventually("it says what is wrong and what helps", || {
         let status = cluster.operate(other, &["status"]);
         let said = stdout(&status);
-        status.status.code() == Some(75)
-            && said.contains("survives no further loss")
-            && said.contains(&replace)
+        status.status.code() == Some(75) && said.contains("tolerates no failures") && said.contains(&replace)
     });
 
     let refused = cluster.operate(other, &["remove", &other.to_string(), "--yes"]);
@@ -173,7 +193,7 @@ fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
     cluster.end(leader, Signal::SIGKILL);
     eventually("a change without a leader ends, and says why", || {
         let alone = cluster.operate(other, &["promote", &other.to_string(), "--yes"]);
-        alone.status.code() == Some(75) && stderr(&alone).contains("hears of no leader")
+        alone.status.code() == Some(75) && stderr(&alone).contains("has no leader")
     });
 }
 

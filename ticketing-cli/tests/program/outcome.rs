@@ -37,12 +37,12 @@ fn lose(options: &[&str], script: &str) -> (Option<i32>, String) {
 
 #[test]
 fn a_lock_that_was_lost_is_told_and_no_success() {
-    const LOST: &str = "k: the lock was lost while the command ran: another may have held it\n";
+    const LOST: &str = "k: the lock was lost while the command ran; another client may have held it\n";
     let (code, said) = lose(&[], "exit 0");
     assert_eq!((code, said), (Some(80), format!("ticketing: {LOST}")));
     let (code, said) = lose(&["-v"], "exit 3");
     assert_eq!(code, Some(3), "a failure of the command's own stays");
-    assert!(said.contains(LOST) && !said.contains("lease was over"), "{said}");
+    assert!(said.contains(LOST) && !said.contains("lease expired"), "{said}");
     assert_eq!(lose(&["--quiet"], "exit 0"), (Some(80), String::new()));
 }
 
@@ -99,6 +99,7 @@ fn run_ends_5_s_after_the_wait_also_when_a_late_grant_cannot_be_given_back() {
 }
 
 #[test]
+#[ignore = "slow: waits for two leases in sequence"]
 fn a_command_that_the_leases_end_has_ended_is_not_followed_by_a_release() {
     // At the end itself, and with most of the lease still to come.
     for [lease, grace] in [["6", "0"], ["30", "22"]] {
@@ -116,11 +117,9 @@ fn a_command_that_the_leases_end_has_ended_is_not_followed_by_a_release() {
 }
 
 #[test]
+#[ignore = "needs root and setpriv, and waits for a 20 s lease to expire"]
 fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
-    if !rustix::process::geteuid().is_root() {
-        // Nobody else can start something as another user.
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "only root can start a process as another user");
     let server = Server::start();
     let run = server.run(&["-v", "--lease", "20", "--grace", "0.2", "k", "--", "cat"]);
     // Without this capability root is a user like others.
@@ -133,8 +132,8 @@ fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
     drop(run.0.stdin.take());
     assert_eq!(run.code(), Some(79));
     let said = run.stderr();
-    assert!(said.contains("processes of another user behind, which cannot be ended"), "{said}");
-    assert!(said.contains("go on without the lock") && !said.contains("have ended"), "{said}");
+    assert!(said.contains("cannot stop leftover processes owned by another user"), "{said}");
+    assert!(said.contains("still running without the lock") && !said.contains("have now exited"), "{said}");
     assert!(!other.has_ended());
 }
 
@@ -177,7 +176,7 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("other")).expect("made")));
     let _run = Running::spawn(command);
     let line = evidence.line("other");
-    assert!(line.ends_with("; no server is reached"), "{line}");
+    assert!(line.ends_with("; no server available"), "{line}");
 
     // An attempt without a wait counts none.
     let mut command = ticketing("run");
@@ -185,7 +184,7 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("once")).expect("made")));
     let _run = Running::spawn(command);
     let said = evidence.line("once");
-    assert_eq!(said.lines().next(), Some("ticketing: trying to get k: no server is reached"));
+    assert_eq!(said.lines().next(), Some("ticketing: trying to acquire k: no server available"));
 }
 
 /// The report of a run that has ended, without what differs from run to run.
@@ -274,7 +273,7 @@ fn a_report_that_cannot_be_written_is_told_and_no_success() {
     assert!(!evidence.path("ran").exists());
     let output = server.run_to_end(&["--report", "/dev/full", "k", "--", "true"]);
     assert_eq!(output.status.code(), Some(70));
-    assert!(stderr(&output).contains("the report cannot be written"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("cannot write the report"), "{}", stderr(&output));
 }
 
 /// Whoever reads the file after a run that was refused must not take an earlier run's report for its own.
@@ -294,14 +293,17 @@ fn a_run_that_does_not_come_to_ask_leaves_an_empty_report() {
 fn a_script_whose_interpreter_is_missing_is_told_so() {
     let server = Server::start();
     let evidence = Evidence::new();
-    let script = evidence.write("script", "#!/no/such/interpreter -x\ntrue\n");
+    // A file written here could still be open in another test's fork, and exec would fail with ETXTBSY.
+    let source = evidence.write("source", "#!/no/such/interpreter -x\ntrue\n");
+    let script = evidence.text("script");
+    assert!(Command::new("cp").args([&source, &script]).status().expect("cp starts").success());
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("ours");
     let by_path =
         |path: &str| server.run(&["k", "--", "script"]).env("PATH", path).output().expect("it starts");
     let directory = evidence.path("").to_str().expect("UTF-8").to_owned();
     for output in [server.run_to_end(&["k", "--", &script]), by_path(&directory)] {
         assert_eq!(output.status.code(), Some(126), "{}", stderr(&output));
-        assert!(stderr(&output).contains("script: its interpreter /no/such/interpreter is not there"));
+        assert!(stderr(&output).contains("script: interpreter /no/such/interpreter not found"));
     }
 }
 

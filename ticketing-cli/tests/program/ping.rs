@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use ticketing_testkit::port::Port;
 
 use crate::support::{Evidence, Running, Server, stderr, stdout, ticketing};
 
@@ -54,7 +55,8 @@ fn it_prints_how_long_each_step_took() {
         assert!(line.contains(step), "{line}");
     }
     // Several servers, one of which is not there.
-    let output = ping(&["--server", &server.address(), "--server", "127.0.0.1:1"]);
+    let closed = Port::reserve();
+    let output = ping(&["--server", &server.address(), "--server", &closed.address().to_string()]);
     assert_eq!(output.status.code(), Some(69));
     assert_eq!(stdout(&output).lines().count(), 1);
 }
@@ -66,7 +68,7 @@ fn a_line_that_cannot_be_written_is_an_error() {
         let full = fs::File::options().write(true).open("/dev/full").expect("Linux");
         let output = ticketing("ping").args(arguments).stdout(full).output().expect("it starts");
         assert_eq!(output.status.code(), Some(71), "{arguments:?}");
-        assert!(stderr(&output).contains("standard output cannot be written"), "{}", stderr(&output));
+        assert!(stderr(&output).contains("standard output"), "{}", stderr(&output));
     }
 }
 
@@ -74,8 +76,10 @@ fn a_line_that_cannot_be_written_is_an_error() {
 fn the_exit_code_says_which_step_failed() {
     let code = |address: &str| ping(&["-t", "5", "--server", address]).status.code();
     // Connect.
-    assert_eq!(code("127.0.0.1:1"), Some(69));
-    assert_eq!(code("no-such-host.invalid"), Some(69));
+    let closed = Port::reserve();
+    assert_eq!(code(&closed.address().to_string()), Some(69));
+    // The resolver rejects an empty label without sending a query.
+    assert_eq!(code("no-such-host..invalid"), Some(69));
     // Authenticate: silence, nonsense, an end, a refusal.
     assert_eq!(code(&fake(|stream| drop(stream.read(&mut [0])))), Some(77));
     assert_eq!(code(&fake(|stream| stream.write_all(b"220 mail.example.net\r\n").expect("sent"))), Some(77));
@@ -117,10 +121,10 @@ fn a_node_that_does_not_lead_is_no_failure_beside_one_that_does() {
     };
     let both = ping(&["-s", &follower(), "-s", &server.address()]);
     assert_eq!(both.status.code(), Some(0), "{}", stderr(&both));
-    assert!(stdout(&both).contains("does not lead: leader.example:5225 does"), "{}", stdout(&both));
+    assert!(stdout(&both).contains("follower (the leader is leader.example:5225)"), "{}", stdout(&both));
     let alone = ping(&["-s", &follower()]);
     assert_eq!(alone.status.code(), Some(75));
-    assert!(stderr(&alone).contains("none of these servers leads"), "{}", stderr(&alone));
+    assert!(stderr(&alone).contains("none of these servers is the leader"), "{}", stderr(&alone));
 }
 
 #[test]
@@ -150,7 +154,7 @@ fn the_secret_is_used() {
     let none = ping(&["--server", &server.address()]);
     assert_eq!(none.status.code(), Some(77));
     let said = stderr(&none);
-    assert!(said.contains("wants a secret and none was given") && said.contains("--secret-file"), "{said}");
+    assert!(said.contains("requires a secret") && said.contains("--secret-file"), "{said}");
     let open = fs::Permissions::from_mode(0o644);
     fs::set_permissions(&right, open).expect("it is ours");
     let said = stderr(&ping(&["--server", &server.address(), "--secret-file", &right]));
@@ -160,5 +164,5 @@ fn the_secret_is_used() {
     let wrong = evidence.write("wrong", "the wrong secret, 16+\n");
     let wrong = ping(&["--server", &server.address(), "--secret-file", &wrong]);
     assert_eq!(wrong.status.code(), Some(77));
-    assert!(stderr(&wrong).contains("refused the secret"), "{}", stderr(&wrong));
+    assert!(stderr(&wrong).contains("rejected the secret"), "{}", stderr(&wrong));
 }

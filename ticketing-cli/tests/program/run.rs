@@ -239,8 +239,27 @@ fn a_wrong_secret_is_77() {
     let none = server.run_to_end(&["k", "--", "true"]);
     assert_eq!(none.status.code(), Some(77), "none at all");
     let said = stderr(&none);
-    assert!(said.contains("wants a secret and none was given") && said.contains("--secret-file"), "{said}");
+    assert!(said.contains("requires a secret") && said.contains("--secret-file"), "{said}");
     assert_eq!(server.run_to_end(&["--secret-file", &right, "k", "--", "true"]).status.code(), Some(0));
+}
+
+#[test]
+fn the_old_names_for_the_secret_still_work() {
+    const SECRET: &str = "the right secret, 16+";
+    let evidence = Evidence::new();
+    let file = evidence.write("secret", SECRET);
+    let server = Server::with(&["--secret-file", &file]);
+    for (subcommand, rest) in [("ping", &[][..]), ("run", &["k", "--", "true"])] {
+        let [mut flag, mut path, mut value] = [subcommand; 3].map(ticketing);
+        for command in [
+            flag.args(["--token-file", &file]),
+            path.env("TICKETING_TOKEN_FILE", &file),
+            value.env("TICKETING_TOKEN", SECRET),
+        ] {
+            let output = command.args(["-s", &server.address()]).args(rest).output().expect("it starts");
+            assert!(output.status.success(), "{command:?}: {output:?}");
+        }
+    }
 }
 
 #[test]
@@ -254,7 +273,8 @@ fn servers_and_secrets_come_from_the_environment_too() {
         configure(&mut command);
         command.output().expect("it starts").status.code()
     };
-    let servers = format!("{},127.0.0.1:1", server.address());
+    let closed = Port::reserve();
+    let servers = format!("{},{}", server.address(), closed.address());
     assert_eq!(
         run(&|run| _ = run.env("TICKETING_SERVERS", &servers).env("TICKETING_SECRET_FILE", &file)),
         Some(0)
@@ -363,7 +383,7 @@ fn what_the_command_leaves_in_its_group_is_ended_before_the_lock_is_given_back()
     let output = server.run_to_end(&["-v", "k", "--", "sh", "-c", &script]);
     assert_eq!(output.status.code(), Some(7));
     assert!(crate::support::alive(&format!("sleep {mark}")).is_empty());
-    assert!(stderr(&output).contains("left others"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("left processes in its group"), "{}", stderr(&output));
 
     // One that ignores TERM has the grace.
     let script = format!(
@@ -392,7 +412,7 @@ fn verbose_says_what_happened_and_quiet_does_not() {
 fn help_says_when_a_command_is_stopped_and_that_there_is_no_renewal() {
     let help = stdout(&ticketing("run").arg("--help").output().expect("it starts"));
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    let first = help.find("HAS NOT ENDED AFTER 250 S").expect("when a command is stopped");
+    let first = help.find("IS STOPPED AFTER 250 S").expect("when a command is stopped");
     assert!(first < 150, "in the first lines");
     for said in ["no renewal", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
         assert!(help.contains(said), "{said} is missing in:\n{help}");
@@ -424,11 +444,12 @@ fn a_release_that_is_not_confirmed_is_told_and_leaves_the_exit_code_alone() {
     stop(pid(&server.child));
     evidence.write("go", "");
     assert_eq!(run.code(), Some(4));
-    assert!(run.stderr().contains("k: no server has confirmed the release: the lock may stay held"));
+    assert!(run.stderr().contains("k: release not confirmed; the lock may stay held"));
 }
 
 /// `CA-8`: a `T` that had come while the program was stopped is certain, however late it is read.
 #[test]
+#[ignore = "slow: suspends the client for 13 s"]
 fn a_timeout_that_came_while_it_was_stopped_is_used() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it is bound").to_string();

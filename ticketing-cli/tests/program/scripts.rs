@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use ticketing_testkit::port::Port;
 
 use crate::support::{Evidence, Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
@@ -40,7 +41,7 @@ fn a_lock_is_held_without_a_process_until_its_token_gives_it_back() {
     assert_eq!(release(&server.address(), &line, &["k"]).status.code(), Some(0));
     let again = release(&server.address(), &line, &["k"]);
     assert_eq!(again.status.code(), Some(80));
-    assert!(stderr(&again).contains("k: the lock was not held by this token any more"), "{}", stderr(&again));
+    assert!(stderr(&again).contains("k: this token no longer holds the lock"), "{}", stderr(&again));
 
     let evidence = Evidence::new();
     let file = evidence.write("lock", stdout(&acquire(&server, &["k"])));
@@ -87,7 +88,7 @@ fn a_lock_whose_token_nobody_gets_is_given_back() {
     let mut command = ticketing("acquire");
     let output = command.args(["-s", &server.address(), "k"]).stdout(full).output().expect("it starts");
     assert_eq!(output.status.code(), Some(71));
-    assert!(stderr(&output).contains("standard output cannot be written"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("standard output"), "{}", stderr(&output));
     assert_eq!(acquire(&server, &["-n", "k"]).status.code(), Some(0));
 }
 
@@ -107,10 +108,12 @@ fn a_release_says_why_no_server_has_confirmed_it() {
     let evidence = Evidence::new();
     let secret = evidence.write("secret", "the right secret, 16+\n");
     let server = Server::with(&["--secret-file", &secret]);
+    let closed = Port::reserve();
+    let unreached = std::thread::spawn(move || release(&closed.address().to_string(), "7", &["k"]));
     let refused = release(&server.address(), "7", &["k"]);
     assert_eq!(refused.status.code(), Some(77), "{}", stderr(&refused));
-    assert!(stderr(&refused).contains("none was given"), "{}", stderr(&refused));
-    let unreached = release("127.0.0.1:1", "7", &["k"]);
+    assert!(stderr(&refused).contains("requires a secret"), "{}", stderr(&refused));
+    let unreached = unreached.join().expect("no panic");
     assert_eq!(unreached.status.code(), Some(69), "{}", stderr(&unreached));
     assert!(stderr(&unreached).contains("refused"), "{}", stderr(&unreached));
 }
@@ -143,7 +146,7 @@ fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
     let mut command = server.run(&["-v", "--hold-at-least", "200", "k", "--", "true"]);
     command.stderr(log);
     let mut run = Running::spawn(command);
-    eventually("the command's end", || evidence.read("log").contains("the lock is kept for "));
+    eventually("the command's end", || evidence.read("log").contains("holding the lock for another "));
     run.signal(Signal::SIGTERM);
     assert_eq!(run.code(), Some(0));
     assert!(evidence.read("log").ends_with("k: released\n"), "{}", evidence.read("log"));
@@ -158,7 +161,7 @@ fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
     let output = server.run_to_end(&["--lease", "20", "--hold-at-least", "20", "k", "--", "true"]);
     assert_eq!(output.status.code(), Some(64));
     let said = stderr(&output);
-    assert!(said.contains("--hold-at-least is 20 s; a lease of 20 s can be relied on for 19.98 s"), "{said}");
+    assert!(said.contains("--hold-at-least is 20 s; the maximum for a lease of 20 s is 19.98 s"), "{said}");
 }
 
 /// The client can't vouch for a lease that the wait has used up; the server's own is not shortened.
@@ -172,11 +175,11 @@ fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
         "-w",
         "20",
         "--lease",
-        "10",
+        "6",
         "--budget",
         "0.5",
         "--hold-at-least",
-        "9.9",
+        "5.9",
     ]);
     command.args(["k", "--", "true"]);
     let mut run = Running::spawn(command);

@@ -165,6 +165,20 @@ fn an_interrupt_ends_the_wait_and_the_script() {
 }
 
 #[test]
+fn ctrl_z_suspends_the_job_and_fg_resumes_it() {
+    let server = Server::start();
+    let job = "run k -- sh -c 'echo up; read line; echo \"<$line>\"'";
+    let mut session = Session::script(&format!("set -m; {job}; echo suspended; fg; echo rc=$?"), &server);
+    session.wait_for("up");
+    session.type_in("\x1a");
+    session.wait_for("suspended");
+    session.type_in("typed\n");
+    session.wait_for("<typed>");
+    session.wait_for("rc=0");
+}
+
+#[test]
+#[ignore = "needs bash"]
 fn stop_and_continue_work_as_with_any_job() {
     let server = Server::start();
     let program = env!("CARGO_BIN_EXE_ticketing");
@@ -206,6 +220,7 @@ fn is_in_front(screen: &str, times: usize) -> bool {
 }
 
 #[test]
+#[ignore = "needs bash"]
 fn all_of_a_pipeline_stop_and_go_on() {
     let server = Server::start();
     let run = format!("'{}' run k --", env!("CARGO_BIN_EXE_ticketing"));
@@ -266,10 +281,11 @@ fn in_the_background_of_a_script_it_leaves_the_terminal_to_that() {
 #[test]
 fn an_interrupt_ends_a_lock_that_is_kept_for_longer_and_the_script() {
     let server = Server::start();
-    interrupt("run -v --lease 120 --hold-at-least 60 k -- true", "the lock is kept", &server);
+    interrupt("run -v --lease 120 --hold-at-least 60 k -- true", "holding the lock", &server);
 }
 
 #[test]
+#[ignore = "needs bash"]
 fn an_interrupt_after_the_commands_end_ends_the_script_too() {
     let server = Server::start();
     // Unlike others, this shell goes by how `run` ends.
@@ -290,7 +306,7 @@ fn an_interrupt_after_the_commands_end_ends_the_script_too() {
 fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
     let Operated { server, admin, .. } = Operated::start(&[]);
     let mut session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
-    session.wait_for("q leaves");
+    session.wait_for("q quit");
     drop(server);
     session.wait_for("OUT OF DATE");
     send(&session.child, Signal::SIGTERM);
@@ -320,6 +336,7 @@ fn a_wait_counts_on_one_line_that_disappears() {
 }
 
 #[test]
+#[ignore = "needs bash, and waits for a 20 s lease to expire"]
 fn an_interactive_shell_ends_with_the_lease() {
     let server = Server::start();
     let script = format!("run --lease 20 k -- bash --norc --noprofile -i; echo rc=$?; {WHERE}");

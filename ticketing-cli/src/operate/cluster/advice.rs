@@ -3,6 +3,9 @@
 use ticketing_cluster::MAX_LAG;
 use ticketing_program::admin::{Cluster, Member};
 
+/// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
+const MAX_SILENCE: f64 = 5.0;
+
 /// Something to be done.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Advice {
@@ -19,14 +22,15 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     let mut all = Vec::new();
     let mut say = |is_fault, text| all.push(Advice { is_fault, text });
     if voters.is_empty() {
-        say(true, "This node belongs to no cluster yet; its log says what it waits for.".to_owned());
+        say(true, "This node has not joined a cluster yet. Check its log.".to_owned());
     } else if there < needed {
         say(
             true,
             format!(
-                "NOBODY GETS A LOCK: of {} nodes that vote, {there} can be reached from node {}, and {needed} must be there.",
-                voters.len(),
-                cluster.by
+                "NO QUORUM: node {} can reach {there} of {} voters, but {needed} are needed to \
+                 grant locks.",
+                cluster.by,
+                voters.len()
             ),
         );
     } else if cluster.leader.is_none() {
@@ -37,9 +41,10 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
             match ready.first() {
                 // One that is ready itself has missed its leader only just now.
                 Some(id) if !ready.contains(&by) => format!(
-                    "Node {by} hears of no leader, and node {id} does. Was node {by} removed? Its log says more. Ask node {id}."
+                    "Node {by} has no leader, but node {id} has one. Query node {id}, and check the \
+                     log of node {by} to see if it was removed."
                 ),
-                _ => "NOBODY GETS A LOCK: no node leads. An election takes a second or two; look again."
+                _ => "NO LEADER: locks cannot be granted. An election usually takes 1 to 2 s; try again."
                     .to_owned(),
             },
         );
@@ -47,25 +52,28 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     for member in &silent {
         let Member { id, fault, .. } = member;
         let heard = match (cluster.leader, member.silent_seconds) {
-            (Some(_), Some(silence)) => format!("has not been heard of for {silence:.0} s"),
-            (Some(leader), None) => format!("has not been heard of since node {leader} leads"),
-            (None, _) => "does not answer".to_owned(),
+            (Some(_), Some(silence)) => format!("has not responded for {silence:.0} s"),
+            (Some(leader), None) => format!("has not responded since node {leader} became leader"),
+            (None, _) => "is unreachable".to_owned(),
         };
-        let spare = there.checked_sub(needed).map(survives).unwrap_or_default();
+        let working =
+            voters.iter().filter(|voter| voter.fault.is_none() && problem(cluster, voter).is_none());
+        let spare = working
+            .count()
+            .checked_sub(needed)
+            .map(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)))
+            .unwrap_or_default();
         let fault = fault.as_deref().unwrap_or_default();
         let replace = match there >= needed {
             true => format!(" If its disk is lost: ticketing cluster replace {id} NEW-ID"),
             false => String::new(),
         };
-        say(true, format!("Node {id} {heard} ({fault}).{spare} Start it again.{replace}"));
+        say(true, format!("Node {id} {heard} ({fault}).{spare} Restart the node.{replace}"));
     }
-    for Member { id, lag, .. } in voters.iter().filter(|member| member.fault.is_none()) {
-        if let Some(lag) = lag.filter(|&lag| lag > MAX_LAG) {
-            say(
-                true,
-                format!("Node {id} lacks {lag} entries: it catches up, or its disk or network is too slow."),
-            );
-        }
+    for text in
+        voters.iter().filter(|voter| voter.fault.is_none()).filter_map(|voter| problem(cluster, voter))
+    {
+        say(true, text);
     }
     for Member { id, lag, fault, .. } in cluster.members.iter().filter(|member| !member.is_voter) {
         say(
@@ -73,30 +81,24 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
             match (fault, lag) {
                 (Some(fault), _) => {
                     format!(
-                        "Node {id} has no vote and does not answer ({fault}). Not needed? ticketing cluster remove {id}"
+                        "Learner {id} is unreachable ({fault}). To remove it: ticketing cluster \
+                         remove {id}"
                     )
                 }
                 (None, Some(0..=MAX_LAG)) => {
-                    format!(
-                        "Node {id} has caught up and has no vote. To give it one: ticketing cluster promote {id}"
-                    )
+                    format!("Learner {id} has caught up. To make it a voter: ticketing cluster promote {id}")
                 }
-                (None, _) => format!("Node {id} is still catching up."),
+                (None, _) => format!("Learner {id} is catching up."),
             },
         );
     }
     match voters.len() {
         0 => {}
-        1 => say(false, "The loss of this node ends the service: three survive the loss of one.".to_owned()),
-        2 => say(false, "The loss of either node ends the service: add a third one.".to_owned()),
+        1 => say(true, "The cluster has 1 voter, so stopping it loses quorum. Add two voters.".to_owned()),
+        2 => say(true, "The cluster has 2 voters, so stopping either loses quorum. Add a third.".to_owned()),
         count if count.is_multiple_of(2) => {
             let fewer = count - 1;
-            say(
-                false,
-                format!(
-                    "{count} nodes that vote survive no more losses than {fewer} do: add one, or remove one."
-                ),
-            );
+            say(false, format!("{count} voters tolerate no more failures than {fewer}. Add or remove one."));
         }
         _ => {}
     }
@@ -107,10 +109,30 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     if versions.len() > 1 {
         say(
             false,
-            format!("The nodes have different versions ({}): finish the upgrade.", versions.join(", ")),
+            format!("The nodes run different versions ({}). Finish the upgrade.", versions.join(", ")),
         );
     }
     all
+}
+
+/// Explains why a voter that responds to status queries cannot be counted towards a quorum.
+fn problem(cluster: &Cluster, voter: &Member) -> Option<String> {
+    // Without a leader no voter is ready, which is reported once for the whole cluster.
+    cluster.leader?;
+    let what = match (voter.silent_seconds, voter.lag) {
+        (Some(silence), _) if silence > MAX_SILENCE => {
+            format!("has not responded to the leader for {silence:.0} s")
+        }
+        (_, Some(lag)) if lag > MAX_LAG => format!("is {lag} entries behind"),
+        _ if voter.is_ready != Some(true) => "is not ready".to_owned(),
+        _ => return None,
+    };
+    Some(unhealthy(voter.id, &what))
+}
+
+/// Describes what is wrong with a running voter, and the remedy.
+pub(super) fn unhealthy(id: u64, what: &str) -> String {
+    format!("Node {id} {what}. Do not stop another node. If this persists, check its log, disk and network.")
 }
 
 /// More than half.
@@ -118,11 +140,11 @@ pub(super) const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// What so many nodes more than needed are worth.
-fn survives(spare: usize) -> String {
+/// Describes how many failures a cluster tolerates with `spare` voters beyond its quorum.
+pub(super) fn tolerance(spare: usize) -> String {
     match spare {
-        0 => " The cluster survives no further loss.".to_owned(),
-        1 => " The cluster survives the loss of one more.".to_owned(),
-        _ => format!(" The cluster survives the loss of {spare} more."),
+        0 => "no failures".to_owned(),
+        1 => "1 failure".to_owned(),
+        _ => format!("{spare} failures"),
     }
 }

@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 
 use crate::operate::args::EndpointArgs;
 
-/// See how a cluster is, and change who belongs to it.
+/// Show cluster health and manage membership.
 ///
-/// Any of its nodes will do that has an endpoint for operators (`ticketing serve --admin`): it has the one that leads do what is
-/// asked for. What changes something asks first. What would leave the cluster without a majority is refused.
+/// Connect to the admin API (`ticketing serve --admin`) of any node; it forwards requests to the leader.
+/// Changes require confirmation. The leader rejects a change that would lose quorum.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     pub(crate) command: ClusterCommand,
@@ -25,14 +25,22 @@ pub(crate) enum ClusterCommand {
     Transfer(TransferArgs),
 }
 
-/// Show who leads, how each node is, and what is to be done.
+/// Show cluster health and check that one node can stop safely.
 ///
-/// Behind the nodes stands what is wrong or can be better, each with what helps. HEARD is how long ago a node last answered the
-/// one that leads, LAG how many entries it lacks.
+/// Exits with 0 only if the cluster would keep its quorum after any one node stops. This requires a leader,
+/// at least three voters, and no membership change in progress. Every voter must be reachable, ready and
+/// caught up, and must respond to the leader while the command runs. The command waits up to 5 s for that.
+/// Run it before each step of a rolling restart.
+///
+/// LAG is the number of log entries a node is behind. HEARD is the time since it last responded to the
+/// leader. Below the table, lines starting with `!` explain why stopping a node is unsafe. Lines starting
+/// with `-` are advice and do not affect the exit code.
 #[derive(Args, Debug)]
-#[command(after_help = STATUS_EXIT_CODES)]
+#[command(after_long_help = STATUS_EXIT_CODES)]
 pub(crate) struct StatusArgs {
-    /// One JSON object, as the endpoint gives it
+    /// Print the admin API's JSON response
+    ///
+    /// The exit code is the same, and the reasons for a failure go to stderr.
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -40,18 +48,18 @@ pub(crate) struct StatusArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// Take a node into the cluster that has been started for it.
+/// Add a running node as a learner.
 ///
-/// The node is started before, with a new id and a cluster file that has it, and waits. It gets everything, and has no vote
-/// until `ticketing cluster promote`.
+/// First start the node with an unused ID and a cluster file that lists it. A learner receives the Raft log
+/// but does not vote until you run `ticketing cluster promote`.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct AddArgs {
-    /// The node's id
+    /// ID of the new node
     #[arg(value_name = "ID")]
     pub(crate) id: u64,
 
-    /// Where other nodes reach it: its `peer` in the cluster file
+    /// The node's `peer` address in the cluster file
     #[arg(value_name = "HOST:PORT")]
     pub(crate) peer: String,
 
@@ -59,11 +67,11 @@ pub(crate) struct AddArgs {
     pub(crate) change: ChangeArgs,
 }
 
-/// Give a vote to a node that was added, once it has caught up.
+/// Promote a learner to voter once it has caught up.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct PromoteArgs {
-    /// The node's id
+    /// ID of the learner
     #[arg(value_name = "ID")]
     pub(crate) id: u64,
 
@@ -71,34 +79,37 @@ pub(crate) struct PromoteArgs {
     pub(crate) change: ChangeArgs,
 }
 
-/// Remove a node for good. Its id is never used again.
-#[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
-pub(crate) struct RemoveArgs {
-    /// The node's id
-    #[arg(value_name = "ID")]
-    pub(crate) id: u64,
-
-    #[command(flatten)]
-    pub(crate) change: ChangeArgs,
-}
-
-/// Put a new node in the place of one, for good: add it, let it catch up, and give it the vote.
+/// Remove a node permanently.
 ///
-/// The new node is started before, with a new id and a cluster file that has it, and waits. When this was interrupted, the
-/// same command goes on.
+/// Its ID cannot be reused.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
+pub(crate) struct RemoveArgs {
+    /// ID of the node to remove
+    #[arg(value_name = "ID")]
+    pub(crate) id: u64,
+
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
+}
+
+/// Replace a voter with a new node.
+///
+/// First start the new node with an unused ID and a cluster file that lists it. The command adds it, waits
+/// for it to catch up, makes it a voter and permanently removes the old node. If the command is interrupted,
+/// run it again to resume.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ReplaceArgs {
-    /// The id of the node that leaves
+    /// ID of the node to remove
     #[arg(value_name = "OLD-ID")]
     pub(crate) old: u64,
 
-    /// The id of the new one
+    /// ID of the new node
     #[arg(value_name = "NEW-ID")]
     pub(crate) new: u64,
 
-    /// Where other nodes reach the new one [default: where the old one was]
+    /// Peer address of the new node [default: the old node's address]
     #[arg(value_name = "HOST:PORT")]
     pub(crate) peer: Option<String>,
 
@@ -106,11 +117,13 @@ pub(crate) struct ReplaceArgs {
     pub(crate) change: ChangeArgs,
 }
 
-/// Have another node lead, as before work on the machine of the one that does. No client loses a request.
+/// Transfer leadership to another voter.
+///
+/// Use this before maintenance on the leader's host. No client request is lost.
 #[derive(Args, Debug)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct TransferArgs {
-    /// The id of the node that is to lead [default: the one that lacks least]
+    /// ID of the new leader [default: the most up-to-date voter]
     #[arg(value_name = "ID")]
     pub(crate) to: Option<u64>,
 
@@ -121,7 +134,7 @@ pub(crate) struct TransferArgs {
 /// What all changes take.
 #[derive(Args, Debug)]
 pub(crate) struct ChangeArgs {
-    /// Don't ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(crate) yes: bool,
 
@@ -131,24 +144,23 @@ pub(crate) struct ChangeArgs {
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0   it was done
-  64  wrong command line or environment
-  69  the endpoint cannot be reached
-  70  an answer that should not be
-  71  what it found cannot be written
-  75  it was refused, and nothing has changed; or you said no
-  76  it is not known whether it was done: see `ticketing cluster status`
-  77  the endpoint refused the token, or wants one and none was given; or its
-      certificate is refused";
+  0   success
+  64  invalid arguments or environment
+  69  the admin API is unreachable
+  70  unexpected response
+  71  cannot write the output
+  75  the change was rejected, or you declined the prompt
+  76  the outcome is unknown; check `ticketing cluster status`
+  77  wrong or missing admin token, or the server's certificate was rejected";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:
-  0   a node leads, and all that vote answer and keep up
-  64  wrong command line or environment
-  69  the endpoint cannot be reached
-  70  an answer that should not be
-  71  what it found cannot be written
-  75  something is wrong; or the server is no node of a cluster
-  76  the node that was asked ends
-  77  the endpoint refused the token, or wants one and none was given; or its
-      certificate is refused";
+  0   any one node can stop without loss of quorum
+  64  invalid arguments or environment
+  69  the admin API is unreachable
+  70  unexpected response
+  71  cannot write the output
+  75  a voter is unhealthy, stopping a node could lose quorum, or the server is
+      not a cluster member
+  76  the queried node is shutting down
+  77  wrong or missing admin token, or the server's certificate was rejected";

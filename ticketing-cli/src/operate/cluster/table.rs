@@ -2,15 +2,15 @@
 
 use ticketing_program::admin::{Cluster, Member};
 
-use super::advice::advice;
+use super::advice::Advice;
 use crate::operate::table::span;
 
 /// Who leads, a line for each node, and what is to be done.
-pub(super) fn described(cluster: &Cluster) -> String {
+pub(super) fn described(cluster: &Cluster, advice: &[Advice]) -> String {
     let Cluster { name, by, leader, term, members, v3_fingerprint } = cluster;
     let mut text = match leader {
         Some(leader) => format!("{name}: node {leader} leads in term {term}\n"),
-        None => format!("{name}: nobody leads that node {by} can reach; term {term}\n"),
+        None => format!("{name}: no leader reachable from node {by}; term {term}\n"),
     };
     let width = members.iter().map(|member| member.peer.len()).max().unwrap_or(0);
     text += &format!("  NODE  ROLE     LAG    HEARD      LOG  VERSION   {:<width$}  CLIENTS\n", "PEERS");
@@ -34,7 +34,7 @@ pub(super) fn described(cluster: &Cluster) -> String {
     if let Some(fingerprint) = v3_fingerprint {
         text += &format!("  fingerprint for clients of V3: {fingerprint}\n");
     }
-    for advice in advice(cluster) {
+    for advice in advice {
         text += &format!("{} {}\n", if advice.is_fault { "!" } else { "-" }, advice.text);
     }
     text
@@ -50,6 +50,7 @@ fn bytes(count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::advice::advice;
     use super::*;
 
     fn member(id: u64) -> Member {
@@ -91,7 +92,7 @@ mod tests {
     fn a_lost_node_is_seen_at_a_glance_with_what_helps() {
         let mut cluster = cluster(vec![member(1), member(2), gone(3)]);
         cluster.v3_fingerprint = Some("00ff".to_owned());
-        let text = described(&cluster);
+        let text = described(&cluster, &advice(&cluster));
         assert_eq!(
             text,
             "shop: node 1 leads in term 7
@@ -100,7 +101,7 @@ mod tests {
      2  votes      0     0.1s      1MB  0.1.0     10.0.0.2:5301  10.0.0.2:5225
      3  GONE     812    40.0s        -  -         10.0.0.3:5301  10.0.0.3:5225
   fingerprint for clients of V3: 00ff
-! Node 3 has not been heard of for 40 s (Connection refused). The cluster survives no further loss. Start it again. \\
+! Node 3 has not responded for 40 s (Connection refused). The cluster now tolerates no failures. Restart the node. \\
 If its disk is lost: ticketing cluster replace 3 NEW-ID
 "
             .replace("\\\n", "")
@@ -111,7 +112,7 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
     fn what_can_be_better_is_no_fault_and_what_stops_all_comes_first() {
         assert_eq!(said(&cluster((1..=3).map(member).collect())), []);
         let mut learner = Member { is_voter: false, ..member(4) };
-        let promote = "Node 4 has caught up and has no vote. To give it one: ticketing cluster promote 4";
+        let promote = "Learner 4 has caught up. To make it a voter: ticketing cluster promote 4";
         let mut grown = cluster((1..=3).map(member).chain([learner.clone()]).collect());
         assert_eq!(said(&grown), [(false, promote.to_owned())]);
         learner.is_voter = true;
@@ -121,10 +122,7 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
         let mut stuck = cluster(vec![member(1), gone(2), gone(3)]);
         stuck.leader = None;
         let said = said(&stuck);
-        assert!(
-            said[0].1.starts_with("NOBODY GETS A LOCK: of 3 nodes that vote, 1 can be reached"),
-            "{said:?}"
-        );
+        assert!(said[0].1.starts_with("NO QUORUM: node 1 can reach 1 of 3 voters"), "{said:?}");
         assert!(said.len() == 3 && !said[1].1.contains("replace"), "{said:?}");
     }
 
@@ -133,8 +131,8 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
         let mut left = cluster((1..=3).map(member).collect());
         left.leader = None;
         left.members[0].is_ready = Some(false);
-        assert!(said(&left)[0].1.starts_with("Node 1 hears of no leader, and node 2 does"));
+        assert!(said(&left)[0].1.starts_with("Node 1 has no leader, but node 2 has one"));
         left.members.iter_mut().for_each(|member| member.is_ready = Some(false));
-        assert!(said(&left)[0].1.starts_with("NOBODY GETS A LOCK: no node leads"));
+        assert!(said(&left)[0].1.starts_with("NO LEADER"));
     }
 }

@@ -1,0 +1,102 @@
+//! `ticketing cluster status`: decides whether any one node can stop.
+//!
+//! One snapshot is not enough. A follower that was cut off a moment ago still looks healthy, and one with a
+//! hung disk answers heartbeats while its lag grows only slowly. The command therefore polls until it has
+//! seen every voter respond to the leader and store the entries that were committed when the command started.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ticketing_program::admin::{Cluster, Diagnosed, Member, NodeStatus};
+use ticketing_program::report;
+
+use super::advice::{Advice, advice, unhealthy};
+use super::args::StatusArgs;
+use super::{PATH, table};
+use crate::exit::{Failure, NOT_ACQUIRED, say};
+use crate::operate::diagnostics;
+use crate::operate::endpoint::Endpoint;
+
+/// How long voters have to show progress. An idle leader appends an entry every 2 s.
+const DEADLINE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+
+/// The queried node's own state, from `/api/status`.
+#[derive(serde::Deserialize)]
+struct Local {
+    node: Option<NodeStatus>,
+    #[serde(default)]
+    is_joint: bool,
+}
+
+/// Prints the cluster's state and returns the exit code.
+pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
+    let endpoint = Endpoint::new(&args.endpoint)?;
+    let start = Instant::now();
+    let mut first_applied = None;
+    let (body, cluster, diagnostics, findings) = loop {
+        // Both values are read before the survey, so that they underestimate the voters' progress.
+        let local: Local = endpoint.look("/api/status")?;
+        let elapsed = start.elapsed();
+        let applied = local.node.as_ref().map_or(0, |node| node.applied);
+        let new_entries = applied.saturating_sub(*first_applied.get_or_insert(applied));
+
+        let body = endpoint.get(PATH)?;
+        let Diagnosed::<Cluster> { inner: cluster, diagnostics, .. } = endpoint.parse(&body)?;
+        let mut findings: Vec<Advice> = local_fault(&local, &cluster).map(fault).into_iter().collect();
+        findings.extend(advice(&cluster));
+        if !findings.iter().any(|finding| finding.is_fault) {
+            let voters = cluster.members.iter().filter(|member| member.is_voter);
+            let stalled: Vec<Advice> =
+                voters.filter_map(|voter| stall(&cluster, voter, elapsed, new_entries)).map(fault).collect();
+            if !stalled.is_empty() && elapsed < DEADLINE {
+                thread::sleep(POLL_INTERVAL);
+                continue;
+            }
+            findings.splice(..0, stalled);
+        }
+        break (body, cluster, diagnostics, findings);
+    };
+
+    let faults: Vec<&Advice> = findings.iter().filter(|finding| finding.is_fault).collect();
+    if args.json {
+        report(format_args!("{}\n", body.trim_end()))?;
+        for fault in &faults {
+            say(format_args!("{}", fault.text));
+        }
+    } else {
+        report(format_args!(
+            "{}{}",
+            table::described(&cluster, &findings),
+            diagnostics::lines(&diagnostics)
+        ))?;
+    }
+    Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })
+}
+
+const fn fault(text: String) -> Advice {
+    Advice { is_fault: true, text }
+}
+
+/// Returns a fault that the leader's survey does not show.
+fn local_fault(local: &Local, cluster: &Cluster) -> Option<String> {
+    let id = local.node.as_ref()?.id;
+    if !cluster.members.iter().any(|member| member.id == id) {
+        return Some(format!("Node {id}, the queried node, is not a member of the cluster. Query a member."));
+    }
+    // Joint consensus needs a majority of both voter sets, and either may be smaller than the list shown.
+    local.is_joint.then(|| "A membership change is in progress. Wait for it to complete.".to_owned())
+}
+
+/// Explains why `voter` has shown no progress in the last `elapsed`, during which `new_entries` were applied.
+fn stall(cluster: &Cluster, voter: &Member, elapsed: Duration, new_entries: u64) -> Option<String> {
+    let has_responded = cluster.leader == Some(voter.id)
+        || voter.silent_seconds.is_some_and(|silence| silence <= elapsed.as_secs_f64());
+    let what = match voter.lag {
+        _ if !has_responded => "is not responding to the leader".to_owned(),
+        Some(lag) if lag <= new_entries => return None,
+        Some(lag) => format!("has not caught up within {} s (lag {lag})", DEADLINE.as_secs()),
+        None => "has not acknowledged any log entry".to_owned(),
+    };
+    Some(unhealthy(voter.id, &what))
+}

@@ -1,0 +1,101 @@
+//! `ticketing cluster status` against a scripted admin API: exit code 0 means that any one node can stop.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Output;
+use std::thread;
+
+use serde_json::{Value, json};
+
+use crate::support::{stderr, stdout, ticketing};
+
+fn member(id: u64) -> Value {
+    json!({
+        "id": id, "peer": "peer:1", "client": "client:1", "is_voter": true, "lag": 0,
+        "silent_seconds": (id != 1).then_some(0.0), "version": "0.1.0", "is_ready": true,
+    })
+}
+
+/// Runs the command against three healthy voters, as modified by `edit`.
+///
+/// One document serves as both `/api/status` and `/api/cluster`. Each request applies 10 more entries.
+fn status(arguments: &[&str], edit: impl Fn(&mut Value) + Send + 'static) -> Output {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    thread::spawn(move || {
+        for (applied, stream) in (0..).step_by(10).zip(listener.incoming()) {
+            let mut stream = stream.expect("a client");
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).expect("a request");
+            let mut state = json!({
+                "name": "shop", "by": 1, "leader": 1, "term": 1, "members": [member(1), member(2), member(3)],
+                "node": {
+                    "id": 1, "is_ready": true, "is_leading": true, "term": 1, "leaders_seen": 1, "voters": 3,
+                    "last_entry": applied, "applied": applied, "last_token": 0, "log_bytes": 0, "proposals": 0,
+                },
+            });
+            edit(&mut state);
+            let body = state.to_string();
+            write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
+        }
+    });
+    ticketing("cluster").args(["status", "--admin", &address]).args(arguments).output().expect("it starts")
+}
+
+/// Asserts that both output formats exit with 75 and give the reason.
+fn assert_unsafe(reason: &str, edit: fn(&mut Value)) {
+    let json = thread::spawn(move || status(&["--json"], edit));
+    let (text, json) = (status(&[], edit), json.join().expect("no panic"));
+    assert_eq!([text.status.code(), json.status.code()], [Some(75); 2], "{reason}: {text:?} {json:?}");
+    assert!(stdout(&text).contains(&format!("! {reason}")), "{text:?}");
+    assert!(stderr(&json).contains(reason), "{json:?}");
+    assert_eq!(serde_json::from_slice::<Value>(&json.stdout).expect("JSON")["name"], "shop");
+}
+
+#[test]
+fn an_unhealthy_voter_fails() {
+    assert_unsafe("Node 3 has not responded to the leader for 15 s", |state| {
+        state["members"][2]["silent_seconds"] = json!(15)
+    });
+    assert_unsafe("Node 3 is 1001 entries behind", |state| state["members"][2]["lag"] = json!(1001));
+    assert_unsafe("Node 3 has not responded", |state| state["members"][2]["fault"] = json!("refused"));
+    assert_unsafe("Node 3 is not ready", |state| state["members"][2]["is_ready"] = json!(false));
+    assert_unsafe("Node 1 is not ready", |state| state["members"][0]["is_ready"] = json!(false));
+}
+
+#[test]
+fn a_voter_that_never_responded_to_the_leader_fails() {
+    assert_unsafe("Node 3 is not responding", |state| state["members"][2]["silent_seconds"] = Value::Null);
+}
+
+#[test]
+fn a_voter_with_a_hung_disk_fails_despite_heartbeats() {
+    assert_unsafe("Node 3 has not caught up", |state| {
+        state["members"][2]["lag"] = state["node"]["applied"].clone()
+    });
+}
+
+#[test]
+fn a_membership_without_a_spare_voter_fails() {
+    assert_unsafe("The cluster has 1 voter", |state| state["members"] = json!([member(1)]));
+    assert_unsafe("The cluster has 2 voters", |state| state["members"][2]["is_voter"] = json!(false));
+    assert_unsafe("A membership change is in progress", |state| state["is_joint"] = json!(true));
+    assert_unsafe("Node 4, the queried node, is not a member", |state| state["node"]["id"] = json!(4));
+    assert_unsafe("NO LEADER", |state| state["leader"] = Value::Null);
+}
+
+#[test]
+fn steady_lag_warnings_and_a_dead_learner_pass() {
+    let output = status(&[], |state| {
+        let mut members = [1, 2, 3, 4].map(member);
+        state["diagnostics"] = json!([
+            {"id": 2, "warnings": ["slow fsync"], "feature_level": 1, "max_feature_level": 2},
+            {"id": 3, "warnings": [], "feature_level": 1, "max_feature_level": 1},
+        ]);
+        members[1]["lag"] = json!(15);
+        (members[3]["is_voter"], members[3]["fault"]) = (json!(false), json!("refused"));
+        state["members"] = json!(members);
+    });
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let end = "feature level 1; node 3 supports only level 1\nwarning: node 2: slow fsync\n";
+    assert!(stdout(&output).ends_with(end), "{output:?}");
+}
