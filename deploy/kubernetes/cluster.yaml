@@ -58,7 +58,10 @@ spec:
   # No node is ready without its peers, so OrderedReady would deadlock at bootstrap and after a full outage.
   podManagementPolicy: Parallel
   # With Parallel, RollingUpdate can stop a second node while one is down. Run ./rollout after changing the template.
-  updateStrategy: {type: OnDelete}
+  updateStrategy:
+    type: OnDelete
+    # Clears the default of an existing StatefulSet, which would otherwise reject the change of type.
+    rollingUpdate: null
   # DNS caches can return a restarted pod's old address for this long.
   minReadySeconds: 30
   selector:
