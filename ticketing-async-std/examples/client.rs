@@ -1,4 +1,4 @@
-//! Two tasks take turns with one lock.
+//! Queues two acquires for the same lock.
 //!
 //! ```console
 //! $ TICKETING_SECRET=... cargo run -p ticketing-async-std --example client -- 127.0.0.1:5225
@@ -17,10 +17,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let client = ClientBuilder::new().address(address).secret(secret).build()?;
 
     block_on(async {
-        // Both are under way from here on, whoever is awaited first.
+        // Both acquires start here, before either is awaited.
         let one = client.acquire("an-example", options());
         let other = client.acquire("an-example", options());
-        for (name, acquiring) in [("one", one), ("the other", other)] {
+        for (name, acquiring) in [("first", one), ("second", other)] {
             if let Err(error) = work(name, acquiring.await).await {
                 println!("{name}: {error}");
             }
@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The work needs 1 s of the lease at least; the lease covers a wait that is used up.
+/// Require 1 s of remaining lease for the work. The default lease also covers the full wait.
 const fn options() -> AcquireOptions {
     AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(10))
 }

@@ -1,10 +1,10 @@
-//! A lock server on 127.0.0.1:5225, or on the addresses given; ends when its standard input does.
+//! Runs a lock server on the given addresses (default 127.0.0.1:5225) until standard input closes.
 //!
 //! ```console
 //! $ TICKETING_SECRET=... cargo run -p ticketing-async-std --example server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without the variable anybody who reaches the addresses may use the locks.
+//! Without `TICKETING_SECRET`, the server accepts any client.
 
 use std::env;
 use std::io::{self, Read as _};
@@ -29,7 +29,7 @@ fn main() -> io::Result<()> {
         let server = Server::bind(addresses.as_slice(), ServerConfig::new(secret, fresh_tokens()?)).await?;
         let shutdown = server.handle();
         thread::spawn(move || {
-            // However it ends, it has ended.
+            // Treat a read error like EOF.
             let _ = io::stdin().read_to_end(&mut Vec::new());
             shutdown.shut_down();
         });

@@ -1,8 +1,7 @@
-//! Ticketing for async-std and smol: a lock server and its client.
+//! Ticketing lock server and client for async-std and smol.
 //!
-//! Sockets and timers are those of async-io, which both runtimes are built on. Only where tasks run is chosen: with
-//! the feature `async-std`, which is on by default, on async-std's executor, with `smol` on smol's. Futures may be
-//! awaited anywhere.
+//! Sockets and timers come from async-io, which both runtimes use. The `async-std` (default) or `smol`
+//! feature selects the executor for background tasks. Any executor can await the futures.
 //!
 //! ```
 //! use std::time::Duration;
@@ -16,10 +15,10 @@
 //!     std::thread::spawn(|| async_io::block_on(server.serve()));
 //!
 //!     let client = ClientBuilder::new().address(address).secret(secret).build()?;
-//!     // 5 s of the lease must be left for the work when the ticket is handed over; the acquire may take 20 s.
+//!     // Wait up to 20 s for the lock, and require 5 s of remaining lease for the work.
 //!     let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20));
 //!     let ticket = client.acquire("nightly-report", options).await?;
-//!     // The work; what it writes to should refuse tokens lower than ticket.token().
+//!     // Do the work here. The protected resource should reject tokens lower than ticket.token().
 //!     ticket.release().await?;
 //!     Ok(())
 //! })
@@ -30,7 +29,7 @@
 pub mod runtime;
 mod spawn;
 
-/// TLS for server and client (`TR-2`): `ServerConfig::tls` and `ClientBuilder::tls`.
+/// TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 #[cfg(feature = "tls")]
 pub mod tls {
     pub use ticketing_host::tls::*;
@@ -54,7 +53,7 @@ pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, 
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
 
-/// What a [`Client`] is made with. Its connections belong to a task of the executor.
+/// Builds a [`Client`] whose background task runs on the selected executor.
 pub type ClientBuilder = ticketing_host::client::ClientBuilder<AsyncIo>;
 /// A lock server on async-std or smol.
 pub type Server = ticketing_host::server::Server<AsyncIo>;

@@ -1,4 +1,4 @@
-//! What async-io brings, and whoever runs tasks.
+//! The [`Runtime`] implementation for async-std and smol.
 
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use socket2::SockRef;
 use ticketing_host::runtime::{self, Runtime};
 use ticketing_host::socket::Writer;
 
-/// Sockets and timers of async-io, and the tasks of the executor that the crate's features name.
+/// A runtime that combines async-io with the executor selected by this crate's features.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AsyncIo;
 
@@ -25,7 +25,7 @@ impl Runtime for AsyncIo {
         crate::spawn::spawn(task);
     }
 
-    /// The executor puts it behind all others, and the system is asked on a thread of its own.
+    /// Wakes the task, which requeues it last. async-io polls for I/O on its own thread.
     fn give_way(cx: &mut Context<'_>) {
         cx.waker().wake_by_ref();
     }
@@ -44,7 +44,7 @@ impl Runtime for AsyncIo {
     }
 }
 
-/// A connection on async-io.
+/// An async-io TCP connection.
 #[derive(Debug)]
 pub struct Stream {
     stream: Async<TcpStream>,
@@ -104,7 +104,7 @@ impl runtime::Stream for Stream {
     }
 }
 
-/// A timer of async-io's. It is apart, so that what has none is small.
+/// An async-io timer, boxed to keep connections without a timer small.
 #[derive(Debug)]
 pub struct Timer(Box<async_io::Timer>);
 

@@ -11,4 +11,4 @@ pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 }
 
 #[cfg(not(any(feature = "async-std", feature = "smol")))]
-compile_error!("one of the features `async-std` and `smol` says where tasks run");
+compile_error!("enable the `async-std` or `smol` feature to select an executor");

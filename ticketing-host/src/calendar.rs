@@ -1,8 +1,8 @@
-//! Points in time, as people and logs read them.
+//! UTC timestamp formatting.
 
 use std::fmt;
 
-/// A second since 1970, as its date and time of day in UTC: `2026-11-30T19:21:27`.
+/// A Unix timestamp in seconds, displayed in UTC as `2026-11-30T19:21:27`.
 pub struct Second(pub u64);
 
 impl fmt::Display for Second {

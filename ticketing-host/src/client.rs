@@ -1,8 +1,11 @@
-//! What the handles of a client and its driver share, and what an application holds: no runtime is known here.
+//! The runtime-independent client, its tickets and its futures.
 //!
-//! A *driver* owns the sockets and carries bytes, events and the time between them and the broker, which is behind
-//! a lock. The one that is here is for any async [`Runtime`](crate::runtime::Runtime); `ticketing-mio`, which has none,
-//! brings its own.
+//! A mutex guards the sans-IO [`Broker`], and a single *driver* owns the sockets. Acquiring, releasing or
+//! dropping a ticket only calls the broker and wakes the driver, so it works on any thread, with or without a
+//! runtime.
+//!
+//! The driver in this module runs on any async [`Runtime`](crate::runtime::Runtime). `ticketing-mio` has its
+//! own driver and shares the rest.
 
 mod addresses;
 mod connect;
@@ -28,7 +31,7 @@ pub use watch::ClientClosed;
 use crate::clock;
 use shared::Shared;
 
-/// What a driver outside of this crate is made of. It is for the project's own adapters, and changes with them.
+/// Building blocks for the drivers of Ticketing's own adapters.
 #[doc(hidden)]
 pub mod internal {
     use std::sync::Arc;
@@ -38,7 +41,7 @@ pub mod internal {
     pub use super::shared::Shared;
     pub use super::start;
 
-    /// The first handle of a client whose driver has `shared`.
+    /// Creates the first handle of the client whose driver uses `shared`.
     #[must_use]
     pub fn client(shared: Arc<Shared>) -> super::Client {
         super::Client::new(shared)
@@ -49,11 +52,13 @@ pub mod internal {
 /// ordinary timeout is so a certain one.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
-/// Makes what a client's handles and its driver share. The jitter seed is filled in: it differs from client to
-/// client, also on one host (`CC-3`). So is the grace of acquires, with 1 s (`CA-12`).
+/// Creates the state that a client's handles share with its driver.
+///
+/// Overrides two fields of `config`: the jitter seed is random for each client (`CC-3`), and the default
+/// response grace is 1 s (`CA-12`).
 ///
 /// # Errors
-/// [`ConfigError`]
+/// Returns [`ConfigError`] if the configuration is invalid.
 pub fn start(config: BrokerConfig) -> Result<Arc<Shared>, ConfigError> {
     let jitter_seed = RandomState::new().hash_one(());
     let config = BrokerConfig { jitter_seed, response_grace: RESPONSE_GRACE, ..config };

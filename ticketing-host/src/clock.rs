@@ -1,19 +1,21 @@
-//! The client's clock: it goes on while the host sleeps (`CD-5`).
+//! The client's monotonic clock, which includes time spent in system suspend (`CD-5`).
 
 use std::time::Duration;
 
 use ticketing_proto::time::Instant;
 
-/// For how long a driver sleeps at the most before a deadline. What wakes it may stand still while the host sleeps, and
-/// would come late by all of that.
+/// The longest time a driver sleeps while a deadline is pending.
+///
+/// Runtime timers may stop during system suspend. This limit bounds how late they fire afterwards.
 pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
-/// What the client's clock shows: the time since the host started, sleep included.
+/// Returns the current time on the client's clock.
 ///
-/// On Linux and Android it is `CLOCK_BOOTTIME`, on Apple's systems `CLOCK_MONOTONIC`: both are the same for all
-/// processes of a host and can't be set. Elsewhere it is [`std::time::Instant`], whose origin is of this process
-/// alone, and which may stand still while the host sleeps: there a ticket that was held over a sleep may be over
-/// although its [`remaining`](crate::client::Ticket::remaining) says otherwise.
+/// The clock is `CLOCK_BOOTTIME` on Linux and Android, and `CLOCK_MONOTONIC` on Apple platforms. Both count
+/// from boot, include system suspend, are shared by all processes and cannot be set.
+///
+/// Other platforms use [`std::time::Instant`] with a per-process origin. That clock may stop during suspend,
+/// so a lease may have expired although [`remaining`](crate::client::Ticket::remaining) is not zero.
 #[must_use]
 pub fn now() -> Instant {
     system::now()

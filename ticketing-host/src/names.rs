@@ -1,4 +1,11 @@
-//! From an address as it is written to addresses that can be connected to.
+//! DNS resolution, and failover between the addresses of one name.
+//!
+//! A frozen server still accepts TCP connections, because its kernel does. If the name has another usable
+//! address, the client therefore waits only 500 ms for the server's first byte. The limit doubles each time
+//! the address misses it, so a slow server remains reachable.
+//!
+//! An address that stays silent, redirects the client or leaves a request unanswered moves to the end of the
+//! rotation. It stays in the rotation because it may be, or become, the leader.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -9,29 +16,39 @@ use ticketing_proto::time::Instant;
 
 use crate::clock;
 
-/// What one resolved address has to connect (`CC-4`).
+/// The TCP connect timeout for each resolved address (`CC-4`).
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// For so long an address that could not be connected to comes behind those that could, whatever use they were: each try may
 /// cost as much as a caller is ready to wait.
 const UNREACHED: Duration = Duration::from_secs(30);
-/// Lookups of one name that a client may have under way at once: those that hang don't pile up, and don't keep other names
-/// waiting.
+/// The maximum number of concurrent lookups per name and client, so that hung lookups neither accumulate nor
+/// delay other names.
 pub const MAX_LOOKUPS: usize = 2;
 
-/// The addresses of `host:port` by the system's resolver, where the host may be an IPv6 literal with a scope, in
-/// brackets. It may block, for as long as the system likes, unless the host is an address itself.
+/// Resolves `host:port` with the system resolver.
+///
+/// The host may be a bracketed IPv6 literal with a scope. Unless it is an IP address, this call can block
+/// indefinitely.
 ///
 /// # Errors
-/// The system's, and `InvalidInput` for what is not `host:port`.
+/// Fails if `address` is not `host:port` or the lookup fails.
 pub fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    let invalid = || {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("invalid address `{address}`: expected HOST:PORT"),
+        )
+    };
+    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let port = port.parse().map_err(io::Error::other)?;
+    let port = port.parse().map_err(|_| invalid())?;
     Ok((host, port).to_socket_addrs()?.collect())
 }
 
-/// In which order to try the addresses of one name: the time that one connection has is too short for many dead ones
-/// (`CC-4`), and one that accepts may still be of no use.
+/// The order in which to try the addresses of one name (`CC-4`).
+///
+/// The order persists across attempts: one attempt is too short to try many dead addresses, and an address
+/// that accepts connections may still be unable to serve.
 #[derive(Clone, Default, Debug)]
 pub struct Turns {
     /// The latest one at the end.
@@ -47,7 +64,9 @@ struct Useless {
 }
 
 impl Turns {
-    /// Puts what a lookup gave in order: those that were of no use come last, the latest one at the end.
+    /// Sorts resolved addresses so that failed ones come last, least recent failure first.
+    ///
+    /// Addresses that were unreachable in the last 30 s follow all others.
     pub fn put_in_turn(&self, addresses: &mut [SocketAddr]) {
         let mut useless = self.useless.lock().unwrap_or_else(PoisonError::into_inner);
         // What the name does not stand for any more is forgotten.
@@ -60,15 +79,15 @@ impl Turns {
         });
     }
 
-    /// Begins to connect to one of them.
+    /// Starts tracking a connection attempt to `address`.
     #[must_use]
     pub fn begin(&self, address: SocketAddr) -> Turn {
         Turn { turns: self.clone(), address, is_reached: false, was_useful: false }
     }
 }
 
-/// One connection to an address, from the first try on. However it ends, it was of no use unless that is
-/// [said](Self::end).
+/// Tracks one connection to a resolved address. Dropping it without calling [`end`](Self::end) records a
+/// failure.
 #[derive(Debug)]
 pub struct Turn {
     turns: Turns,
@@ -78,14 +97,15 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// The connection is made.
+    /// Records that the TCP connection is established.
     #[must_use]
     pub fn reached(mut self) -> Self {
         self.is_reached = true;
         self
     }
 
-    /// The connection is over.
+    /// Records that the connection has closed. Unless it `was_useful`, the address moves to the end of the
+    /// rotation.
     pub fn end(mut self, was_useful: bool) {
         self.was_useful = was_useful;
     }

@@ -1,4 +1,7 @@
-//! What an async runtime brings, and what is built on that alone: the client's and the server's tasks know no more.
+//! Traits that connect the client and server to an async runtime.
+//!
+//! A runtime only supplies sockets, timers and task spawning. Notification, task cancellation and blocking
+//! work are built on [`std::task::Waker`] in this crate, so they behave the same on every runtime.
 
 mod alarm;
 mod blocking;
@@ -21,49 +24,50 @@ pub(crate) use blocking::Threads;
 pub(crate) use signal::Signal;
 pub(crate) use task::Task;
 
-/// An async runtime: sockets and timers that wake whoever polls them, and tasks.
+/// An async runtime's sockets, timers and executor.
 pub trait Runtime: fmt::Debug + Copy + Send + Sync + 'static {
-    /// A connection.
+    /// A TCP connection.
     type Stream: Stream;
     /// A listening socket.
     type Listener: fmt::Debug + Send + Sync;
-    /// What wakes at a time.
+    /// A resettable one-shot timer.
     type Timer: Timer;
 
-    /// Runs a task that nobody waits for. A panic in it is its own.
+    /// Spawns a detached task. A panic in the task must not affect other tasks.
     fn spawn(task: impl Future<Output = ()> + Send + 'static);
 
-    /// Has the task polled again when all others have had their turn, those included that the system has something
-    /// for by then.
+    /// Yields: schedules the current task after all other runnable tasks, including those with pending I/O
+    /// events.
     fn give_way(cx: &mut Context<'_>);
 
-    /// Takes a listening socket that does not block.
+    /// Registers a non-blocking listener with the runtime.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error.
     fn listen(listener: TcpListener) -> io::Result<Self::Listener>;
 
-    /// The next connection of a listening socket.
+    /// Accepts the next connection.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error.
     fn accept(
         listener: &Self::Listener,
     ) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// Makes a connection.
+    /// Opens a TCP connection.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error.
     fn connect(address: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
-/// A TCP connection that does not block.
+/// A non-blocking TCP connection.
 pub trait Stream: fmt::Debug + Send + Unpin + 'static {
-    /// Reads once: how many bytes, 0 at the end of the stream.
+    /// Reads once and returns the number of bytes read, or 0 at EOF.
     fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>>;
 
-    /// Writes once, by way of a [`Writer`](crate::socket::Writer), which is told whether more follows: how many bytes.
+    /// Writes once through a [`Writer`](crate::socket::Writer) and returns the number of bytes written.
+    /// `is_followed` indicates that another write follows immediately.
     fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -71,40 +75,40 @@ pub trait Stream: fmt::Debug + Send + Unpin + 'static {
         is_followed: bool,
     ) -> Poll<io::Result<usize>>;
 
-    /// The same, whatever the runtime knows of the connection.
+    /// Like [`poll_write`](Self::poll_write), but ignores the runtime's cached readiness.
     ///
     /// # Errors
-    /// The system's; `WouldBlock` when it is full.
+    /// Returns `WouldBlock` if the send buffer is full, or another OS error.
     fn write_now(&mut self, bytes: &[u8], is_followed: bool) -> io::Result<usize>;
 
-    /// Nothing follows what was written last, though it was said to be followed.
+    /// Sends any bytes held back by a write with `is_followed` set.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error.
     fn flush(&mut self) -> io::Result<()>;
 
-    /// Writes once, with `WouldBlock` when it is full.
+    /// Writes once without blocking and returns the number of bytes written.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns `WouldBlock` if the send buffer is full, or another OS error.
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize>;
 
-    /// Ready when it may take bytes again, or has failed.
+    /// Polls until the socket is writable or has failed.
     fn poll_write_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// The system's socket.
+    /// Returns the underlying socket.
     fn socket(&self) -> SockRef<'_>;
 }
 
-/// What wakes at a time.
+/// A resettable one-shot timer.
 pub trait Timer: fmt::Debug + Send + Unpin + 'static {
-    /// One for this time.
+    /// Creates a timer that fires at `at`.
     fn at(at: Instant) -> Self;
 
-    /// From now on it is for this time.
+    /// Reschedules the timer to fire at `at`.
     fn reset(&mut self, at: Instant);
 
-    /// Ready, once, when the time has come.
+    /// Polls for the deadline. The timer only needs to return `Ready` once per deadline.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 }
 

@@ -1,4 +1,12 @@
-//! What a server of any adapter starts with, and what it tells of its peers.
+//! The async server, and the configuration, persistence and logging shared by all adapters.
+//!
+//! Each connection has a task that owns its socket. One mutex guards the core's hub. A task locks it once per
+//! read, not per frame, and never while waiting. TLS input is processed before locking, so handshakes do not
+//! block other connections. Tasks yield after a few reads, and I/O buffers are thread-local, so idle
+//! connections hold none.
+//!
+//! One further task expires leases and waits. Another persists state through a [`Record`] and reserves
+//! fencing tokens before they run out.
 
 mod addresses;
 mod handle;
@@ -37,18 +45,18 @@ pub use oversight::{Overseen, Overview};
 pub use record::{Entry, Record, Recorded, Recorder};
 pub use serve::Server;
 
-/// The holds that a server's earlier life has left (`FI-8`).
+/// What is known about holds granted before a restart (`FI-8`).
 #[derive(Debug)]
 pub enum Earlier {
-    /// They may last for so long, and for so long nobody is granted anything. Clients are told `Enot_active`, and try again within
-    /// their waits.
+    /// The holds are unknown and may last for this duration. The server grants nothing until it has passed
+    /// (the quarantine). Clients receive `Enot_active` and retry within their wait time.
     Unknown(Duration),
-    /// All that there are: the server goes on with them, and their leases are timed from its start on. They are those that a server
-    /// has [left](ServerHandle::left) when it had ended. Whoever keeps them must never use them again once a server has served with them.
+    /// The complete set of holds, from [`ServerHandle::left`]. The server restores them and counts their
+    /// leases from its start. Never reuse a saved set after a server has served with it.
     Known {
-        /// For how long they may last, as it is on record.
+        /// The persisted maximum lease duration.
         longest: Duration,
-        /// They.
+        /// The holds to restore.
         holds: Holds,
     },
 }
@@ -59,33 +67,33 @@ impl From<Duration> for Earlier {
     }
 }
 
-/// What a server starts with.
+/// Server configuration.
 #[non_exhaustive]
 pub struct ServerConfig {
-    /// What clients must know. The empty secret lets everybody in (`AU-5`).
+    /// The shared secret that clients authenticate with. An empty secret admits every client (`AU-5`).
     pub secret: Secret,
-    /// What is admitted.
+    /// Admission limits.
     pub limits: Limits,
-    /// With it every connection is inside TLS (`TR-2`).
+    /// If set, all client connections require TLS (`TR-2`).
     pub tls: Option<ServerTls>,
-    /// Where it listens besides the addresses that it is bound to, for clients that speak other wires. All serve the same
-    /// locks: a token that was granted over one is good for each other.
+    /// Additional listen addresses, each with its protocol. All protocols share the same locks and fencing
+    /// tokens.
     pub listen: Vec<(Wire, SocketAddr)>,
-    /// How it speaks over those.
+    /// Settings for the additional protocols.
     pub wires: Wires,
-    /// Whether it knows of each lock which connection acquired it, and from where that came: for [`Overseen`]. It costs
-    /// some memory, and hardly any time.
+    /// Whether to track each hold's connection and client address for [`Overseen`]. Uses extra memory.
     pub is_overseen: bool,
     tokens: TokenRange,
     recorder: Option<Recorder>,
 }
 
 impl ServerConfig {
-    /// With fewer tokens left than this, more are [reserved](Self::with_reserve). A server may grant a million in
-    /// a second, so a block should be some times as many.
+    /// The server [reserves](Self::with_reserve) more tokens when fewer than this remain. Reserve several
+    /// million at a time to keep up with a busy server.
     pub const LOW_TOKENS: u64 = 1 << 18;
 
-    /// A server with the default limits and without TLS that grants `tokens`, see [`fresh_tokens`].
+    /// Creates a configuration with default limits and no TLS. The server issues fencing tokens from
+    /// `tokens`; see [`fresh_tokens`].
     #[must_use]
     pub fn new(secret: Secret, tokens: TokenRange) -> Self {
         Self {
@@ -100,12 +108,12 @@ impl ServerConfig {
         }
     }
 
-    /// Gets more tokens from `reserve` when few are left.
+    /// Sets a callback that reserves more fencing tokens when few remain.
     ///
-    /// It reserves, durably, a block of tokens right above the last one that it gave, and gives the last one of
-    /// the block (`FI-8`). It may block: it is called where blocking is allowed, one call at a time, first when
-    /// the server starts if the tokens of the start are few. While it fails, the server says so in a log event
-    /// and calls it again each second; it grants the tokens that are left, and then fails closed (`FI-6`).
+    /// `reserve` must durably reserve the block directly above the previous one and return its last token
+    /// (`FI-8`). It may block and is never called concurrently. It is called at startup if the initial range
+    /// is small. On failure, the server logs the error and retries every second. It issues the remaining
+    /// tokens and then fails closed (`FI-6`).
     #[must_use]
     pub fn with_reserve(mut self, reserve: impl FnMut() -> io::Result<Token> + Send + 'static) -> Self {
         let record = Arc::new(Mutex::new(record::Tokens(reserve)));
@@ -113,8 +121,9 @@ impl ServerConfig {
         self
     }
 
-    /// Keeps on record what the next life of the server must know: its tokens, and how long its holds may last (`FI-8`). Of the
-    /// `earlier` life's holds it is to be told how long they may last, or which they are. See also
+    /// Persists token reservations and the maximum lease duration in `record`, for safe restarts (`FI-8`).
+    ///
+    /// `earlier` gives the previous run's holds, or how long they may last. See also
     /// [`without_quarantine`](Self::without_quarantine).
     #[must_use]
     pub fn with_record(
@@ -133,17 +142,18 @@ impl ServerConfig {
         self
     }
 
-    /// Grants locks at once, though holders of the server's earlier life may still use them.
+    /// Grants locks immediately after a restart, although earlier holders may still be using them. Call this
+    /// after [`with_record`](Self::with_record).
     #[must_use]
     pub fn without_quarantine(mut self) -> Self {
         self.recorder = self.recorder.map(|recorder| Recorder { is_quarantined: false, ..recorder });
         self
     }
 
-    /// For adapters: what is in it for whom, with a fresh seed for the hashes of keys.
+    /// Splits the configuration for use by an adapter and generates a random seed for key hashing.
     ///
     /// # Errors
-    /// If the system has no randomness.
+    /// Fails if the OS random source is unavailable.
     pub fn into_parts(self) -> io::Result<Parts> {
         let Self { secret, limits, tls, listen, wires, is_overseen, tokens, recorder } = self;
         let hash_seed = hash_seed()?;
@@ -157,7 +167,7 @@ fn hash_seed() -> io::Result<[u64; 2]> {
     Ok([getrandom::u64()?, getrandom::u64()?])
 }
 
-/// For adapters: what is in a [`ServerConfig`].
+/// The contents of a [`ServerConfig`], for adapters.
 #[expect(missing_docs, reason = "they are those of the configuration")]
 #[derive(Debug)]
 pub struct Parts {
@@ -181,22 +191,24 @@ impl fmt::Debug for ServerConfig {
     }
 }
 
-/// The tokens of a server that does not know what an earlier life of it granted: from a point made of the time and
-/// randomness (`FI-8`), practically never the same token twice, and no promise of order (`FI-7`).
+/// Returns a token range for a server without persistent state.
+///
+/// The start is derived from the time and a random number (`FI-8`). Tokens are very unlikely to repeat across
+/// restarts, but are not guaranteed to increase (`FI-7`).
 ///
 /// # Errors
-/// If the host's clock shows a time before 1970, or the system has no randomness.
+/// Fails if the system clock is before 1970 or the OS random source is unavailable.
 pub fn fresh_tokens() -> io::Result<TokenRange> {
     let since_1970 = SystemTime::now()
         .duration_since(UNIX_EPOCH)
-        .map_err(|_| io::Error::other("the host's clock shows a time before 1970"))?;
+        .map_err(|_| io::Error::other("the system clock is before 1970; set the correct time"))?;
     Ok(TokenRange::fresh(since_1970, getrandom::u64()?))
 }
 
-/// For adapters: what a connection's challenge is made of (`AU-6`).
+/// Generates the nonce for a connection's authentication challenge (`AU-6`).
 ///
 /// # Errors
-/// If the system has no randomness.
+/// Fails if the OS random source is unavailable.
 pub fn fresh_nonce() -> io::Result<[u8; NONCE_LEN]> {
     let mut nonce = [0; NONCE_LEN];
     getrandom::fill(&mut nonce)?;

@@ -1,4 +1,4 @@
-//! What both ends ask of their sockets.
+//! Socket options and non-blocking I/O for clients and servers.
 
 use std::io::{self, Read as _};
 use std::net::{SocketAddr, TcpListener};
@@ -24,17 +24,17 @@ const UNSENT_LOW: usize = 4096;
 /// An `A` with a key of 128 bytes (`FR-5`), and more than what TLS adds.
 const LONGEST_REPLY: usize = 146 + 29;
 const _: () = assert!(UNSENT_LOW + MAX_BATCH * LONGEST_REPLY <= MAX_UNSENT);
-/// How often a connection is read, at the most, before its peer is judged by a clock.
+/// The maximum number of reads from a connection before its timeout is handled.
 pub const READS_OF_OVERDUE: usize = MAX_OWED / READ_BUFFER_LEN;
-/// How many connections are accepted in a row before others have their turn.
+/// The maximum number of connections accepted before yielding.
 pub const ACCEPTS_PER_TURN: usize = 64;
-/// Before accept is tried again when the system has no descriptors or no memory left.
+/// The delay before retrying a failed accept, such as when file descriptors or memory are exhausted.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// `TR-1`, `TR-11`: small frames go out at once, and dead peers are found.
+/// Enables `TCP_NODELAY` and dead-peer detection with TCP keepalive (`TR-1`, `TR-11`).
 ///
 /// # Errors
-/// The system's.
+/// Returns the OS error.
 pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     socket.set_tcp_nodelay(true)?;
@@ -49,12 +49,14 @@ pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     Ok(())
 }
 
-/// What a server asks of a connection that it has accepted: all of [`configure`], and that what the peer does not
-/// read stays with the server, which counts it (`AD-5`), and can take it back (`AD-6`). The system would take megabytes
-/// of it, little by little.
+/// Applies [`configure`] to an accepted connection and, on Linux and Android, limits unsent data in the
+/// kernel.
+///
+/// Without the limit, the kernel would buffer megabytes for a client that does not read. With it, replies
+/// stay in the server, which can count them (`AD-5`) and revoke undelivered grants (`AD-6`).
 ///
 /// # Errors
-/// The system's.
+/// Returns the OS error.
 pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -62,11 +64,11 @@ pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> 
     configure(socket)
 }
 
-/// Has the close of a connection reset it: what the system has kept for a peer that does not read
-/// (`AD-6`) would stay there for as long as it waits for a dead one.
+/// Makes closing the socket reset the connection, so that the kernel discards unsent data immediately
+/// (`AD-6`).
 ///
 /// # Errors
-/// The system's.
+/// Returns the OS error.
 pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     stream.into().set_linger(Some(Duration::ZERO))
 }
@@ -75,11 +77,11 @@ pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNCHECKED: usize = MAX_UNSENT - UNSENT_LOW;
 
-/// Writes what is owed to a peer, so that the system keeps little of it unsent (`AD-6`). Linux adds to the packet that
-/// is to be sent next without asking how much is unsent, so it is asked here, now and then.
+/// Writes replies while keeping the kernel's unsent data small (`AD-6`).
 ///
-/// Replies are written a batch at a time (`FR-11`). A packet for each would cost the system, and the peer's, more than all
-/// else that is done for them: so a batch that another one follows waits for that.
+/// Linux appends to the pending segment without checking `TCP_NOTSENT_LOWAT`, so the writer periodically
+/// polls for writability. It also coalesces consecutive reply batches (`FR-11`) with `MSG_MORE`, because a
+/// packet per batch is expensive for both hosts. Platforms other than Linux and Android use plain writes.
 #[derive(Default, Debug)]
 pub struct Writer {
     /// What was written since the system was last asked whether it wants more.
@@ -91,12 +93,14 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes to a socket that does not block, whatever a runtime knows of it. No signal comes of a peer that is gone.
-    /// `is_followed` says that more is written right behind these bytes, if the system takes all of them, or that they are
-    /// [flushed](Self::flush).
+    /// Writes to a non-blocking socket, ignoring the runtime's cached readiness. On Linux, never raises
+    /// `SIGPIPE`.
+    ///
+    /// If `is_followed` is set and all bytes are accepted, the caller must immediately write again or
+    /// [`flush`](Self::flush).
     ///
     /// # Errors
-    /// The system's; `WouldBlock` when it is to be written to when the system says so, and not before.
+    /// Returns the OS error. After `WouldBlock`, wait for a writable event before retrying.
     pub fn write_now<'a>(
         &mut self,
         stream: impl Into<SockRef<'a>>,
@@ -133,10 +137,10 @@ impl Writer {
         }
     }
 
-    /// Nothing follows for now: what waits for more is sent without it.
+    /// Sends any bytes held back for coalescing.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error.
     pub fn flush<'a>(&mut self, stream: impl Into<SockRef<'a>>) -> io::Result<()> {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if core::mem::take(&mut self.is_waiting) {
@@ -149,10 +153,11 @@ impl Writer {
     }
 }
 
-/// Reads from a socket that does not block, whatever a runtime knows of it. `None`: nothing has come.
+/// Reads from a non-blocking socket, ignoring the runtime's cached readiness. Returns `None` if the read
+/// would block.
 ///
 /// # Errors
-/// The system's.
+/// Returns the OS error.
 pub fn read_now<'a>(stream: impl Into<SockRef<'a>>, space: &mut [u8]) -> io::Result<Option<usize>> {
     let socket = stream.into();
     loop {
@@ -165,8 +170,8 @@ pub fn read_now<'a>(stream: impl Into<SockRef<'a>>, space: &mut [u8]) -> io::Res
     }
 }
 
-/// How many of the bytes that were written the other side has not acknowledged (`AD-6`); `None` where the system does
-/// not tell.
+/// Returns the number of written bytes that the peer has not acknowledged (`AD-6`), or `None` if the OS does
+/// not report it.
 #[must_use]
 pub fn unacknowledged<'a>(stream: impl Into<SockRef<'a>>) -> Option<usize> {
     let socket = stream.into();
@@ -187,13 +192,13 @@ pub fn unacknowledged<'a>(stream: impl Into<SockRef<'a>>) -> Option<usize> {
     }
 }
 
-/// A socket that listens on `address` and does not block.
+/// Creates a non-blocking listener on `address`.
 ///
-/// An IPv6 address takes IPv6 connections only. On Unix a port with nothing but old connections is free
-/// (`SO_REUSEADDR`); nowhere do two servers share one.
+/// An IPv6 address accepts only IPv6 connections. On Unix, `SO_REUSEADDR` allows binding while old
+/// connections linger. Two servers can never share a port.
 ///
 /// # Errors
-/// The system's, with the address.
+/// Returns the OS error, with the address added to its message.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let listen = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;

@@ -1,5 +1,7 @@
-//! What TLS needs of the host: files with certificates and keys, the authorities that the system trusts, and the time
-//! of day. With the feature `tls`.
+//! Loads TLS certificates, private keys and trusted CAs. Requires the `tls` feature.
+//!
+//! TLS itself runs inside the sans-IO core, so adapters move the same opaque bytes with or without it. This
+//! module supplies the parts that need the OS: files, the system trust store and wall-clock time.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -22,13 +24,13 @@ use crate::calendar::Second;
 /// The greatest length in bytes of a file: more is surely neither a key nor certificates.
 const MAX_FILE: u64 = 4 << 20;
 
-/// The time by which certificates are judged: the system's.
+/// Returns the system clock as a time source for certificate validation.
 #[must_use]
 pub fn system_time() -> Arc<dyn TimeProvider> {
     Arc::new(DefaultTimeProvider)
 }
 
-/// Where a server's certificate and key are, to be read at the start and again whenever they have changed.
+/// The paths of a server's certificate chain and private key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerFiles {
     certificate: PathBuf,
@@ -36,32 +38,38 @@ pub struct ServerFiles {
 }
 
 impl ServerFiles {
-    /// The file with the server's certificate and those between it and its authority's, its own first, and the file
-    /// with its key; both are PEM, and both may be one.
+    /// Stores the paths of two PEM files, which may be the same file.
+    ///
+    /// `certificate` holds the server certificate followed by any intermediate certificates.
     #[must_use]
     pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { certificate: certificate.into(), key: key.into() }
     }
 
-    /// The certificate's file.
+    /// Returns the path of the certificate file.
     #[must_use]
     pub fn certificate(&self) -> &Path {
         &self.certificate
     }
 
-    /// Reads both. It blocks. That clients refuse the certificate, as one that has expired, is no error here; see
-    /// [`read_and_judge`](Self::read_and_judge).
+    /// Loads the certificate chain and key, using blocking I/O.
+    ///
+    /// Succeeds even if clients would reject the certificate, for example because it has expired. Use
+    /// [`read_and_judge`](Self::read_and_judge) to detect that.
     ///
     /// # Errors
-    /// [`TlsFileError`]
+    /// Fails if a file is unreadable or invalid, or the key does not match the certificate.
     pub fn read(&self) -> Result<ServerTls, TlsFileError> {
         self.read_texts().map(|(tls, _)| tls)
     }
 
-    /// Reads both, and looks at the certificates as a client of today does. It blocks.
+    /// Loads the certificate chain and key, and reports problems that clients would find.
+    ///
+    /// Runs rustls's client-side validation with an empty trust store and ignores the unknown issuer. Any
+    /// other finding applies whichever CAs a client trusts.
     ///
     /// # Errors
-    /// [`TlsFileError`]
+    /// Fails like [`read`](Self::read).
     pub fn read_and_judge(&self) -> Result<Judged, TlsFileError> {
         let (tls, text) = self.read_texts()?;
         let now = UnixTime::now();
@@ -93,44 +101,44 @@ impl ServerFiles {
     }
 }
 
-/// A server's TLS out of files, and what is wrong with the certificates now.
+/// A server's TLS configuration and the result of validating its certificates.
 #[derive(Debug)]
 pub struct Judged {
-    /// It can be served with.
+    /// The loaded configuration.
     pub tls: ServerTls,
-    /// Until when the server's own certificate is valid, in seconds since 1970; `None` for ever.
+    /// The server certificate's expiry in Unix seconds, or `None` if none could be determined.
     pub end: Option<u64>,
-    /// Why clients refuse the server's own certificate.
+    /// The reason why clients would reject the server certificate, if any.
     pub fault: Option<CertificateFault>,
-    /// What is wrong with others of the chain, by their number in the file, from 2. Clients that can do without those
-    /// do not mind.
+    /// Problems with intermediate certificates, by position in the file (the first intermediate is 2). They
+    /// affect only clients that need those certificates.
     pub chain_faults: Vec<(usize, CertificateFault)>,
 }
 
-/// Why clients refuse a certificate, whomever they trust.
+/// A reason why clients reject a certificate, whichever CAs they trust.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateFault {
-    /// It is not valid any more.
-    #[error("the certificate has expired on {}Z", Second(*.not_after))]
+    /// The certificate has expired.
+    #[error("the certificate expired on {}Z; renew it", Second(*.not_after))]
     Expired {
-        /// Until when it was, in seconds since 1970.
+        /// The end of the validity period, in Unix seconds.
         not_after: u64,
     },
-    /// It is not valid yet.
-    #[error("the certificate is not valid before {}Z", Second(*.not_before))]
+    /// The certificate is not valid yet.
+    #[error("the certificate is not valid before {}Z; check the system clock", Second(*.not_before))]
     NotValidYet {
-        /// From when on it is, in seconds since 1970.
+        /// The start of the validity period, in Unix seconds.
         not_before: u64,
     },
-    /// It is an authority's, with the basic constraint `CA:TRUE`.
-    #[error("the certificate is an authority's (CA:TRUE), not a server's")]
+    /// The certificate is a CA certificate (basic constraint `CA:TRUE`).
+    #[error("the certificate is a CA certificate (CA:TRUE); use a server certificate")]
     Authority,
-    /// It is valid, but not for a server.
-    #[error("the certificate is not meant for a server: its extended key usage lacks serverAuth")]
+    /// The certificate's extended key usage lacks `serverAuth`.
+    #[error("the certificate's extended key usage lacks serverAuth; reissue it for server use")]
     WrongPurpose,
-    /// Anything else that is wrong with it.
-    #[error("the certificate can't be accepted by clients")]
+    /// Validation failed for another reason.
+    #[error("the certificate is malformed or unsupported; reissue it as an X.509 v3 server certificate")]
     Unacceptable,
 }
 
@@ -170,21 +178,22 @@ fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
     }
 }
 
-/// A client that trusts the authorities in this file of PEM, and no others. It blocks.
+/// Creates a client configuration that trusts only the CAs in a PEM file. Uses blocking I/O.
 ///
 /// # Errors
-/// [`TlsFileError`]
+/// Fails if the file is unreadable or invalid.
 pub fn client_with_authorities(file: &Path) -> Result<ClientTls, TlsFileError> {
     let text = read(file)?;
     ClientTls::with_roots(Roots::Pem(&text), system_time())
         .map_err(|error| TlsFileError::Unusable { path: file.to_owned(), error })
 }
 
-/// A client that trusts the authorities that the system trusts, or those that the variables `SSL_CERT_FILE` and
-/// `SSL_CERT_DIR` name. It blocks.
+/// Creates a client configuration that trusts the system's CAs. Uses blocking I/O.
+///
+/// `SSL_CERT_FILE` and `SSL_CERT_DIR` override the system trust store. Unusable certificates are skipped.
 ///
 /// # Errors
-/// [`TlsFileError::NoSystemAuthorities`]. Some that can't be used are passed over while others can.
+/// Returns [`TlsFileError::NoSystemAuthorities`] if no usable certificate is found.
 pub fn client_with_system_authorities() -> Result<ClientTls, TlsFileError> {
     let loaded = load_native_certs();
     ClientTls::with_roots(Roots::Certificates(loaded.certs), system_time()).map_err(|error| {
@@ -194,30 +203,30 @@ pub fn client_with_system_authorities() -> Result<ClientTls, TlsFileError> {
     })
 }
 
-/// Why files make no configuration of TLS.
+/// An error from loading a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsFileError {
-    /// A file can't be read.
+    /// A file could not be read.
     #[error("{} cannot be read: {error}", path.display())]
     Unreadable {
-        /// Which one.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         error: io::Error,
     },
-    /// What is in a file can't be used.
+    /// A file's contents are invalid.
     #[error("{}: {error}", path.display())]
     Unusable {
-        /// Which one.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The problem with its contents.
         error: TlsConfigError,
     },
-    /// The system has no authorities, or does not give them.
-    #[error("the system's trusted authorities cannot be used: {why}")]
+    /// The system trust store is empty or could not be loaded.
+    #[error("cannot load the system's CA certificates: {why}; install them or specify a CA file")]
     NoSystemAuthorities {
-        /// What it said.
+        /// The underlying errors.
         why: String,
     },
 }
@@ -227,7 +236,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     let mut text = Vec::new();
     File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut text)).map_err(unreadable)?;
     if text.len() as u64 > MAX_FILE {
-        let why = format!("it has more than {MAX_FILE} bytes");
+        let why = format!("the file has more than {MAX_FILE} bytes; expected a PEM certificate or key");
         return Err(unreadable(io::Error::new(io::ErrorKind::InvalidData, why)));
     }
     Ok(text)
@@ -321,13 +330,13 @@ mod tests {
             Some(4_107_542_400)
         );
         for (change, words) in [
-            (&expired as &dyn Fn(&mut CertificateParams), "has expired on 2000-01-01T00:00:00Z"),
+            (&expired as &dyn Fn(&mut CertificateParams), "expired on 2000-01-01T00:00:00Z"),
             (
                 &|params| params.not_before = date_time_ymd(3000, 1, 1),
                 "not valid before 3000-01-01T00:00:00Z",
             ),
-            (&authority, "is an authority's"),
-            (&|params| params.extended_key_usages = vec![ClientAuth], "not meant for a server"),
+            (&authority, "is a CA certificate"),
+            (&|params| params.extended_key_usages = vec![ClientAuth], "lacks serverAuth"),
         ] {
             let fault = judged(change, "").fault.expect(words).to_string();
             assert!(fault.contains(words), "{fault}");

@@ -16,9 +16,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
     let client = ClientBuilder::new().address(address).secret(secret).build()?;
 
-    // The work needs 1 s of the lease at least; the lease covers a wait that is used up.
+    // Require 1 s of remaining lease for the work. The default lease also covers the full wait.
     let options = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(10));
-    let workers = ["one", "the other"].map(|name| {
+    let workers = ["first", "second"].map(|name| {
         let client = client.clone();
         thread::spawn(move || {
             for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! A server and a client in one loop, on one thread, next to whatever else that loop would serve.
+//! Embeds a server and a client in an application's single-threaded event loop.
 //!
 //! ```console
 //! $ cargo run -p ticketing-mio --example embed
@@ -14,7 +14,7 @@ use ticketing_mio::{
     AcquireOptions, Acquiring, ClientBuilder, Releasing, Secret, Server, ServerConfig, fresh_tokens,
 };
 
-/// The waker's; mio allows one waker for a `Poll`.
+/// The waker's token. mio allows one waker per `Poll`.
 const WAKER: Token = Token(0);
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -29,14 +29,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (client, mut connections) =
         ClientBuilder::new().address(address).embed(poll.registry(), 100..200, waker)?;
 
-    // Nothing here may block: what begins is claimed when the loop has brought it.
+    // The loop must not block: start each request, then check for its result after every turn.
     let mut acquiring = Some(client.begin("an-example", AcquireOptions::new(Duration::from_secs(1))));
     let mut releasing = None;
     let mut events = Events::with_capacity(256);
     while !server.is_over() {
         let timeout = [server.next_timeout(), connections.next_timeout()].into_iter().flatten().min();
         match poll.poll(&mut events, timeout) {
-            // By a signal, a stop and its end included. There are no events then.
+            // A signal interrupted the poll, so there are no events.
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             polled => polled?,
         }

@@ -1,11 +1,10 @@
-//! A lock server on 127.0.0.1:5225, or on the addresses given, without an async runtime; ends when it is killed.
+//! Runs a lock server on the given addresses (default 127.0.0.1:5225) until it is killed.
 //!
 //! ```console
 //! $ TICKETING_SECRET=... cargo run -p ticketing-mio --example server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without the variable anybody who reaches the addresses may use the locks. The program `ticketing-mio` is the same
-//! with everything that a service needs.
+//! Without `TICKETING_SECRET`, the server accepts any client. For production, use the `ticketing-mio` binary.
 
 use std::env;
 use std::io;

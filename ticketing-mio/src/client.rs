@@ -31,130 +31,139 @@ pub use ticketing_host::clock::now;
 /// How many events one poll takes.
 const EVENTS: usize = 64;
 
-/// A client of a Ticketing service, whose calls block. It is cheap to clone: all clones are one client, with the same
-/// connections.
+/// A blocking Ticketing client. Clones are cheap and share the same connections.
 ///
-/// Its connections belong to a thread of its own, or to [somebody else's loop](ClientBuilder::embed); acquires,
-/// releases and tickets can be used from any thread. The thread ends after [`close`](Self::close), or when the last
-/// handle is gone: every client, ticket, acquire and release of it. Then what is left to release has 5 s to go out
-/// (`CC-6`).
+/// A background thread owns the connections, unless the client is [embedded](ClientBuilder::embed) in your
+/// event loop. The client and its tickets can be used from any thread. Calling a blocking method on the
+/// thread that drives an embedded client deadlocks.
 ///
-/// A program that ends has [`close`](Self::close) as its last act: the thread ends with the process, and locks that were
-/// given back just before may stay held for their leases.
+/// # Shutdown
 ///
-/// What blocks here must not be called on the thread of a loop that the client is embedded in: it would wait for
-/// itself.
+/// Call [`close`](Self::close) before the process exits. Otherwise pending releases may be lost, leaving
+/// those locks held until their leases expire. Dropping every clone, ticket and pending request also closes
+/// the client. Pending releases then have 5 s to complete (`CC-6`).
 ///
-/// It does not survive a `fork`, and neither do its tickets: make one for each process.
+/// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone, Debug)]
 pub struct Client(host::Client);
 
 impl Client {
-    /// Acquires a lock, and blocks until it is granted or that is over: its wait runs from this call on (`CA-1`).
+    /// Acquires the lock on `key`, blocking until the acquire completes. The wait time starts with this call
+    /// (`CA-1`).
     ///
     /// # Errors
-    /// [`AcquireError`], which says whether it is certain that nothing is held.
+    /// The [`AcquireError`] reports whether the lock is certainly not held.
     pub fn acquire(&self, key: &str, options: AcquireOptions) -> Result<Ticket, AcquireError> {
         self.begin(key, options).wait()
     }
 
-    /// The same, but it fails with `ClientCapacity` at once where as many acquires are in flight as this client allows,
-    /// instead of waiting its turn (`CC-5`). Whether the lock is free is another question: for one immediate attempt at
-    /// that leave [`AcquireOptions::wait`] at 0.
+    /// Like [`acquire`](Self::acquire), but fails immediately if the client is at its in-flight limit
+    /// (`CC-5`).
+    ///
+    /// This method still waits for a held lock. To try a lock once, leave [`AcquireOptions::wait`] at zero.
     ///
     /// # Errors
-    /// [`AcquireError`]
+    /// Fails with `ClientCapacity` at the limit, and otherwise like `acquire`.
     pub fn acquire_unless_full(&self, key: &str, options: AcquireOptions) -> Result<Ticket, AcquireError> {
         Acquiring(self.0.acquire_unless_full(key, options)).wait()
     }
 
-    /// Begins to acquire a lock, and does not block. Dropping what it gives cancels (`CA-11`).
+    /// Starts an acquire without blocking. Dropping the returned value cancels it (`CA-11`).
     pub fn begin(&self, key: &str, options: AcquireOptions) -> Acquiring {
         Acquiring(self.0.acquire(key, options))
     }
 
-    /// Begins to give back a lock that somebody else was granted, by its key and token: a process that is gone, say. It
-    /// does not block.
+    /// Starts releasing a lock by key and fencing token, for example on behalf of a process that has exited.
+    /// Does not block.
     ///
     /// # Errors
-    /// If the key is none.
+    /// Returns [`InvalidKey`] if `key` is not a valid key.
     pub fn begin_release(&self, key: &str, token: id::Token) -> Result<Releasing, InvalidKey> {
         self.0.release(key, token).map(Releasing)
     }
 
-    /// Blocks until some connection can carry requests. Acquires need not wait for this: they do so themselves,
-    /// within their deadlines. For as long as nothing can be reached, or every connection is refused, it goes on
-    /// waiting; [`last_failure`](Self::last_failure) and [`connect_error`](Self::connect_error) say
-    /// what is wrong meanwhile. As success is silent (`AU-3`), the server may still refuse the secret afterwards.
+    /// Waits until a connection is ready for requests.
+    ///
+    /// Calling this is optional: acquires wait for a connection within their own deadlines. There is no
+    /// timeout. Use [`last_failure`](Self::last_failure) and [`connect_error`](Self::connect_error) to
+    /// diagnose a long wait. The server does not acknowledge successful authentication (`AU-3`), so it may
+    /// still reject the secret afterwards.
     ///
     /// # Errors
-    /// When the client was closed.
+    /// Returns [`ClientClosed`] if the client was closed or its driver has stopped.
     pub fn wait_ready(&self) -> Result<(), ClientClosed> {
         block_on(self.0.wait_ready())
     }
 
-    /// Whether some connection can carry requests.
+    /// Returns whether any connection is ready for requests.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.0.is_ready()
     }
 
-    /// Why the connections are not usable: the latest failure among those that ended without a later success.
+    /// Returns the latest failure among the connections that have not recovered.
     #[must_use]
     pub fn last_failure(&self) -> Option<Failure> {
         self.0.last_failure()
     }
 
-    /// Each connection's address, and why it is not usable: what its latest session ended by. `None` for one whose first
-    /// session has not ended, and for one that is usable.
+    /// Returns each connection's address and the failure that closed its last session.
+    ///
+    /// The failure is `None` if the connection is usable or still on its first attempt.
     #[must_use]
     pub fn failures(&self) -> Vec<(Box<str>, Option<Failure>)> {
         self.0.failures()
     }
 
-    /// What the system said when a connection could not be made, with its address; `None` once one could.
+    /// Returns the address and error of the last failed connection attempt, or `None` once an attempt
+    /// succeeds.
     #[must_use]
     pub fn connect_error(&self) -> Option<Arc<str>> {
         self.0.connect_error()
     }
 
-    /// What the client went through.
+    /// Returns the client's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.0.stats()
     }
 
-    /// Begins to end the client, all its clones included (`CC-6`): from this call on acquires are refused, and those
-    /// under way end as `Closed` or `Indeterminate`. Releases, also of tickets that are dropped meanwhile, are sent
-    /// for 5 s.
+    /// Starts closing the client and all its clones, without blocking (`CC-6`).
+    ///
+    /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
+    /// client waits for outstanding tickets and keeps sending releases.
     pub fn begin_close(&self) {
         // It has begun; who drops this does not wait for it.
         drop(self.0.close());
     }
 
-    /// [Begins to end](Self::begin_close) the client, and blocks until its sockets are closed; while tickets are
-    /// held it waits for them, 5 s at most.
+    /// Like [`begin_close`](Self::begin_close), but blocks until the sockets are closed.
     pub fn close(&self) {
         block_on(self.0.close());
     }
 }
 
-/// What a [`Client`] is made with.
-#[must_use = "a builder does nothing until it builds"]
+/// Builds a [`Client`].
+#[must_use = "call `build` to create the client"]
 pub struct ClientBuilder {
     config: BrokerConfig,
     resolver: Option<Resolver>,
 }
 
 impl ClientBuilder {
-    /// A client without an address, which is the least that it needs.
+    /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
         let nowhere: [&str; 0] = [];
         Self { config: BrokerConfig::new(nowhere, 0), resolver: None }
     }
 
-    /// Adds an address, `host:port`. A single one gets two connections; several are the nodes of a cluster, with one
-    /// connection each (`CC-1`). The addresses of future nodes belong here too.
+    /// Adds a server address as `host:port`.
+    ///
+    /// The client opens two connections to a single address. It treats several addresses as nodes of one
+    /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
+    ///
+    /// A single DNS name can stand for all nodes, but failover is slower: the client only detects that a
+    /// connected node has frozen when a request misses its deadline.
     pub fn address(mut self, address: impl Into<Box<str>>) -> Self {
         self.config.addresses.push(address.into());
         self
@@ -166,36 +175,43 @@ impl ClientBuilder {
         self
     }
 
-    /// The secret that authenticates the client; none by default (`AU-2`).
+    /// Sets the shared secret for authentication. The default is empty (`AU-2`).
     pub fn secret(mut self, secret: Secret) -> Self {
         self.config.secret = secret;
         self
     }
 
-    /// Every connection is inside TLS (`TR-2`); without this none is. Values of [`ClientTls`] exist with the feature
-    /// `tls` alone.
+    /// Enables TLS on all connections (`TR-2`). Creating a [`ClientTls`] requires the `tls` feature.
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.config.tls = Some(tls);
         self
     }
 
-    /// How many acquires may be in flight at once, over all connections (`CC-5`): at least 1, by default
-    /// [`DEFAULT_MAX_IN_FLIGHT`](crate::DEFAULT_MAX_IN_FLIGHT). Others wait their turn within their deadlines.
+    /// Limits the acquires in flight across all connections (`CC-5`). Further acquires queue until their
+    /// deadlines.
+    ///
+    /// Must be at least 1. Defaults to [`DEFAULT_MAX_IN_FLIGHT`](crate::DEFAULT_MAX_IN_FLIGHT).
     pub const fn max_in_flight(mut self, max_in_flight: usize) -> Self {
         self.config.max_in_flight = max_in_flight;
         self
     }
 
-    /// The owner of the first acquire; the others follow it, and behind the greatest one acquires end as
-    /// `OwnersExhausted` (`CO-1`). By default 1, so that no process comes to the end; this is for seeing what happens there.
+    /// Sets the owner ID of the first acquire. Defaults to 1.
+    ///
+    /// Owner IDs count up, and acquires fail with `OwnersExhausted` after the largest one (`CO-1`). This
+    /// setting exists to test that case.
     pub const fn first_owner(mut self, first_owner: Owner) -> Self {
         self.config.first_owner = first_owner;
         self
     }
 
-    /// Looks names up in another way than the system's. It is given an address, `host:port`, at each try to connect,
-    /// on a thread where it may block; the addresses it gives are tried in turn, 3 s each, within the 10 s that
-    /// connecting has in all (`CC-4`). What comes later is not looked at; two lookups at most are under way at once.
+    /// Replaces the system's DNS resolver.
+    ///
+    /// The client calls `resolver` with `host:port` for every connection attempt and tries the results in
+    /// turn. Each address has 3 s to connect. The whole attempt, including the lookup, is abandoned after 10
+    /// s (`CC-4`).
+    ///
+    /// The resolver runs on a separate thread and may block. At most two lookups per name run concurrently.
     pub fn resolver(
         mut self,
         resolver: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static,
@@ -204,10 +220,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Makes the client, on a thread of its own, and begins to connect at once.
+    /// Builds the client and starts connecting on a background thread.
     ///
     /// # Errors
-    /// [`ConfigError`], as `InvalidInput`; the system's, if there is no thread or no poll.
+    /// Returns `InvalidInput` wrapping a [`ConfigError`], or the OS error if the thread or `Poll` cannot be
+    /// created.
     pub fn build(self) -> io::Result<Client> {
         let mut poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
@@ -228,13 +245,14 @@ impl ClientBuilder {
         Ok(client)
     }
 
-    /// Makes a client whose connections belong to a loop that somebody else owns: it registers its sockets with
-    /// `registry`, under tokens of the range `tokens`, which are its alone. That takes one for each address, and two
-    /// for a single one. `waker` is the one of that `Poll`, of which mio allows only one; its token lies outside of
-    /// the range.
+    /// Builds a client that your event loop drives.
+    ///
+    /// The client registers its sockets with `registry` and needs exclusive use of `tokens`: one token per
+    /// address, and at least two. `waker` must be the waker of the same `Poll`, with a token outside the
+    /// range.
     ///
     /// # Errors
-    /// [`ConfigError`], as `InvalidInput`; the same if the range is too small; the system's.
+    /// Returns `InvalidInput` for a [`ConfigError`] or too few tokens, or an OS error.
     pub fn embed(
         self,
         registry: &Registry,

@@ -1,8 +1,21 @@
-//! Ticketing on mio: a lock server and its client, without an async runtime.
+//! Ticketing lock server and client on mio, without an async runtime.
 //!
-//! Calls of a [`Client`] block, a [`Server`] serves on the thread that runs it. Both can also be put into a loop that
-//! somebody else owns, on one thread with whatever else it serves: [`EmbeddedServer`], [`EmbeddedClient`].
-//! With the feature `tls` both can be inside TLS: see the module `tls`.
+//! [`Client`] has a blocking API, and [`Server`] runs on the calling thread. To drive them from your own
+//! event loop, use [`EmbeddedClient`] and [`EmbeddedServer`]. The `tls` feature adds TLS; see the `tls`
+//! module.
+//!
+//! # Design
+//!
+//! The blocking types are loops around the embedded ones. This crate has its own I/O code because an executor
+//! for the async server and client could not be embedded in another loop.
+//!
+//! Events only record readiness. A *turn* then accepts, reads, handles timeouts and writes, each with a
+//! bound, so the replies to one read go out in one write. Readiness is edge-triggered: a socket counts as
+//! ready until an operation would block or, on Linux, is short. A hang-up also marks a socket writable, so
+//! the server detects it while backpressure has paused reading. DNS lookups and state persistence run on
+//! separate threads.
+//!
+//! # Example
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -11,7 +24,7 @@
 //! let client = ClientBuilder::new().address("127.0.0.1:5225").build()?;
 //! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20)).lease(Duration::from_secs(30));
 //! let ticket = client.acquire("nightly-report", options)?;
-//! // The work; what it writes to should refuse tokens lower than ticket.token().
+//! // Do the work here. The protected resource should reject tokens lower than ticket.token().
 //! ticket.release()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

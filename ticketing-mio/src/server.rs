@@ -26,10 +26,10 @@ pub use ticketing_host::server::{Earlier, Record, ServerConfig, fresh_tokens};
 /// How many events one poll takes.
 const EVENTS: usize = 1024;
 
-/// A lock server, bound to its addresses.
+/// A single-threaded lock server with bound listeners.
 ///
-/// It works on one thread: that which calls [`run`](Self::run), or the one whose loop it is [put
-/// into](Self::embed).
+/// Call [`run`](Self::run) to serve on the current thread, or [`embed`](Self::embed) to use your own event
+/// loop.
 pub struct Server {
     listeners: Vec<(Wire, TcpListener)>,
     addresses: Vec<SocketAddr>,
@@ -41,16 +41,15 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on all of `addresses`, and where [`ServerConfig::listen`] says. Connections wait there until [`run`](Self::run).
+    /// Binds `addresses` and [`ServerConfig::listen`]. Connections wait in the backlog until the server runs.
     ///
-    /// A port of 0 takes a free one, for each address another. An IPv6 address never stands for an IPv4 one:
-    /// `[::]` takes IPv6 connections only, so that `[::]` and `0.0.0.0` can be listened on at the same port
-    /// together, and one alone means what it says, on each system. A name stands for all of its addresses. On Unix
-    /// a port is free as soon as nobody listens on it (`SO_REUSEADDR`); nowhere do two servers share one.
+    /// Port 0 picks a free port for each address. A hostname is resolved with a blocking lookup, and all its
+    /// addresses are bound. IPv6 listeners accept only IPv6, so bind both `[::]` and `0.0.0.0` for dual-stack
+    /// service. On Unix, `SO_REUSEADDR` allows an immediate restart. Two servers can never share a port.
     ///
     /// # Errors
-    /// If there is no address, if one of them can't be listened on, if a limit is 0, or if the system has no
-    /// randomness.
+    /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
+    /// unavailable.
     pub fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
         let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
@@ -72,29 +71,28 @@ impl Server {
         Ok(Self { listeners: listeners.collect(), addresses, others, clock, connections, recorder, shared })
     }
 
-    /// The addresses that it listens on, in the order they were given.
+    /// Returns the bound addresses of the text protocol, in configuration order.
     #[must_use]
     pub fn local_addrs(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Where it listens for clients of other wires, as in [`ServerConfig::listen`].
+    /// Returns the bound addresses of the other protocols in [`ServerConfig::listen`].
     #[must_use]
     pub fn other_addrs(&self) -> &[(Wire, SocketAddr)] {
         &self.others
     }
 
-    /// What ends it, changes it and looks at it while it runs, from any thread.
+    /// Returns a handle to shut down, reload and inspect the server from any thread.
     #[must_use]
     pub fn handle(&self) -> ServerHandle {
         ServerHandle::new(Arc::clone(&self.shared))
     }
 
-    /// Serves until [`ServerHandle::shut_down`], and then until the last connection has ended, which takes 6 s
-    /// at most (`TR-8`).
+    /// Serves until [`ServerHandle::shut_down`] is called, then drains connections for at most 6 s (`TR-8`).
     ///
     /// # Errors
-    /// The system's, if it can't poll.
+    /// Returns the OS error if setting up or polling the event loop fails.
     pub fn run(self) -> io::Result<()> {
         let mut poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
@@ -112,13 +110,14 @@ impl Server {
         }
     }
 
-    /// Puts the server into a loop that somebody else owns: it registers its sockets with `registry`, under tokens
-    /// of the range `tokens`, which are its alone. That takes one for each address and one for each connection
-    /// that the limits allow. `waker` is the one of that `Poll`, of which mio allows only one; its token lies
-    /// outside of the range.
+    /// Attaches the server to your event loop.
+    ///
+    /// The server registers its sockets with `registry` and needs exclusive use of `tokens`: one token per
+    /// listener, plus the connection limit. `waker` must be the waker of the same `Poll`, with a token
+    /// outside the range.
     ///
     /// # Errors
-    /// If the range is too small; the system's.
+    /// Returns `InvalidInput` for too few tokens, or an OS error.
     pub fn embed(
         self,
         registry: &Registry,

@@ -1,4 +1,4 @@
-//! Takes a lock, works under it, and gives it back.
+//! Acquires a lock, does some work and releases the lock.
 //!
 //! ```console
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example client -- 127.0.0.1:5225 nightly-report
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ticketing_tokio::{AcquireOptions, ClientBuilder, Released, Secret};
 
-/// What must be left of the lease to begin a step of the work.
+/// The remaining lease required to start a step.
 const STEP: Duration = Duration::from_secs(2);
 
 #[tokio::main]
@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
 
     let client = ClientBuilder::new().address(address).secret(secret).build()?;
-    // A waiter's lease may have begun at the start of its wait: it has to last for both, and a little longer.
+    // The client counts the lease from when it sends the request, so cover the wait, the work and a margin.
     let (wait, work) = (Duration::from_secs(20), Duration::from_secs(10));
     let options = AcquireOptions::new(work).wait(wait).lease(wait + work + Duration::from_secs(1));
     let ticket = match client.acquire(&key, options).await {
@@ -38,10 +38,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("`{key}` is held with token {} for {:?}", ticket.token(), ticket.remaining());
 
     for step in 1..=3 {
-        // Whatever is changed under the lock should be told the token too, and refuse lower ones: this process may
-        // be paused right here.
+        // The process can be paused right after this check. Also pass the fencing token to the protected
+        // resource, and have it reject lower tokens.
         if ticket.remaining() < STEP {
-            return Err("too little of the lease is left for another step".into());
+            return Err("not enough lease remaining for another step".into());
         }
         println!("step {step}, {:?} left", ticket.remaining());
         tokio::time::sleep(STEP / 4).await;
@@ -49,8 +49,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     match ticket.release().await? {
         Released::Released => println!("released"),
-        Released::NotHeld => println!("the lease was over before the work was"),
-        Released::Over => println!("released, most likely: an earlier try was not answered"),
+        Released::NotHeld => println!("the lease expired before the work finished"),
+        Released::Over => println!("no longer held: probably released by an earlier, unanswered attempt"),
     }
     client.close().await;
     Ok(())

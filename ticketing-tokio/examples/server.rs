@@ -1,10 +1,10 @@
-//! A lock server on 127.0.0.1:5225, or on the addresses given; ends on Ctrl-C.
+//! Runs a lock server on the given addresses (default 127.0.0.1:5225) until Ctrl-C.
 //!
 //! ```console
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without the variable anybody who reaches the addresses may use the locks.
+//! Without `TICKETING_SECRET`, the server accepts any client.
 
 use std::env;
 use std::io;
@@ -29,7 +29,7 @@ async fn main() -> io::Result<()> {
     let server = Server::bind(addresses.as_slice(), ServerConfig::new(secret, fresh_tokens()?)).await?;
     let shutdown = server.handle();
     tokio::spawn(async move {
-        // The first Ctrl-C ends it gracefully, the second one at once.
+        // The first Ctrl-C shuts down gracefully. The second closes all connections immediately.
         while tokio::signal::ctrl_c().await.is_ok() {
             shutdown.shut_down();
         }

@@ -1,4 +1,4 @@
-//! Ticketing for tokio: a lock server and its client.
+//! Ticketing lock server and client for tokio.
 //!
 //! ```
 //! use std::time::Duration;
@@ -12,16 +12,16 @@
 //! tokio::spawn(server.serve());
 //!
 //! let client = ClientBuilder::new().address(address).secret(secret).build()?;
-//! // 5 s of the lease must be left for the work when the ticket is handed over; the acquire may take 20 s.
+//! // Wait up to 20 s for the lock, and require 5 s of remaining lease for the work.
 //! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20));
 //! let ticket = client.acquire("nightly-report", options).await?;
-//! // The work; what it writes to should refuse tokens lower than ticket.token().
+//! // Do the work here. The protected resource should reject tokens lower than ticket.token().
 //! ticket.release().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! With the feature `tls` both can be inside TLS: see the module `tls`.
+//! The `tls` feature adds TLS to the client and the server; see the `tls` module.
 #![forbid(unsafe_code)]
 
 pub mod runtime;
@@ -45,11 +45,11 @@ pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, 
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
 
-/// What a [`Client`] is made with. Its connections belong to a task on the tokio runtime that it is built in.
+/// Builds a [`Client`] whose background task runs on the current tokio runtime.
 pub type ClientBuilder = ticketing_host::client::ClientBuilder<Tokio>;
 /// A lock server on tokio.
 pub type Server = ticketing_host::server::Server<Tokio>;
-/// A lock server on tokio, of a node in a cluster: the crate `ticketing-cluster` has the rest of it.
+/// The lock server of a cluster node. The `ticketing-cluster` crate provides Raft replication.
 pub type ClusterServer = ticketing_host::server::Server<Tokio, ticketing_proto::lock::Leader>;
 
 /// The README's example compiles.

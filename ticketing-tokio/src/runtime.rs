@@ -1,4 +1,4 @@
-//! What tokio brings.
+//! The [`Runtime`] implementation for tokio.
 
 use std::future::Future as _;
 use std::io;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead as _, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
 
-/// The tokio runtime that one is in, with its I/O and time enabled.
+/// The current tokio runtime. Its I/O and time drivers must be enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tokio;
 
@@ -27,7 +27,7 @@ impl Runtime for Tokio {
         tokio::spawn(task);
     }
 
-    /// A task that just woke itself would have the runtime ask the system in every 61st turn only.
+    /// Uses `yield_now`, because with a self-waking task tokio polls for I/O only every 61 ticks.
     fn give_way(cx: &mut Context<'_>) {
         let _ = pin!(tokio::task::yield_now()).poll(cx);
     }
@@ -46,7 +46,7 @@ impl Runtime for Tokio {
     }
 }
 
-/// A connection on tokio.
+/// A tokio TCP connection.
 #[derive(Debug)]
 pub struct Stream {
     stream: TcpStream,
@@ -105,7 +105,7 @@ impl runtime::Stream for Stream {
     }
 }
 
-/// A timer of tokio's.
+/// A tokio timer.
 #[derive(Debug)]
 pub struct Timer(Pin<Box<Sleep>>);
 

@@ -1,4 +1,4 @@
-//! TLS for server and client (`TR-2`): `ServerConfig::tls` and `ClientBuilder::tls`.
+//! TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 //!
 //! ```no_run
 //! use std::path::Path;
@@ -9,7 +9,7 @@
 //! let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
 //! config.tls = Some(files.read()?);
 //! let server = Server::bind("[::]:5225", config).await?;
-//! // After the files have changed: connections that come from now on see the new certificate.
+//! // Reload after renewing the files. New connections use the new certificate.
 //! server.handle().reload(Some(files.read()?), Secret::default());
 //!
 //! let trust = tls::client_with_authorities(Path::new("ca.pem"))?;

@@ -5,7 +5,7 @@ use std::fmt;
 use super::shared::Shared;
 use crate::names::Turns;
 
-/// The addresses of a client, for its driver.
+/// A client's configured addresses and their connection history.
 #[derive(Debug)]
 pub struct Addresses(Vec<Address>);
 
@@ -16,34 +16,34 @@ struct Address {
 }
 
 impl Addresses {
-    /// With nothing known of any.
+    /// Creates the list with no history.
     #[must_use]
     pub fn new(texts: Vec<Box<str>>) -> Self {
         Self(texts.into_iter().map(|text| Address { text, turns: Turns::default() }).collect())
     }
 
-    /// One of them, by its place.
+    /// Returns the `host:port` at index `address`.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
     #[must_use]
     pub fn text(&self, address: usize) -> &str {
         &self.0[address].text
     }
 
-    /// The order in which to try those that it stands for.
+    /// Returns the rotation of the socket addresses that this name resolves to.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
     #[must_use]
     pub fn turns(&self, address: usize) -> &Turns {
         &self.0[address].turns
     }
 
-    /// A connection to it could not be made.
+    /// Records a failed connection attempt.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
     pub fn failed(&self, address: usize, error: &dyn fmt::Display, shared: &Shared) {
         shared.note_connect_error(Some(format!("{}: {error}", self.0[address].text).into()));
     }

@@ -249,9 +249,9 @@ impl<R: Runtime> Driver<R> {
                     let address = self.addresses.text(peer.address);
                     match failure {
                         Failure::Auth | Failure::Protocol(_) | Failure::Tls(_) => {
-                            warn!(address, %failure, "connection ended");
+                            warn!(address, %failure, "connection closed");
                         }
-                        _ => debug!(address, %failure, "connection ended"),
+                        _ => debug!(address, %failure, "connection closed"),
                     }
                     if let Some(turn) = peer.turn {
                         turn.end(was_useful);

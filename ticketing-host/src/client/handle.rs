@@ -22,17 +22,22 @@ use super::watch::{ClientClosed, ended, ready};
 use crate::names::look_up;
 use crate::runtime::Runtime;
 
-/// A client of a Ticketing service: cheap to clone, and all clones are one client, with the same connections.
+/// An async Ticketing client. Clones are cheap and share the same connections.
 ///
-/// Its connections belong to a task on the runtime that it was built in; acquires, releases and tickets can be used
-/// from anywhere. The task ends after [`close`](Self::close), or when the last handle is gone: every client, ticket
-/// and future of it. Then what is left to release has 5 s to go out (`CC-6`). When the runtime ends first, acquires
-/// under way end as `Closed` or `Indeterminate`, and releases as `Unconfirmed`: they are sent, if that takes no waiting.
+/// A background task owns the connections, on the runtime where the client was built. The client, its futures
+/// and its tickets can be used from any thread or executor.
 ///
-/// A program that ends has [`close`](Self::close) as its last act. Without it locks that were given back just before may
-/// stay held for their leases, above all on async-std and smol, whose tasks are not told of a program's end.
+/// # Shutdown
 ///
-/// It does not survive a `fork`, and neither do its tickets: make one for each process.
+/// Await [`close`](Self::close) before the process exits. Otherwise pending releases may be lost, leaving
+/// those locks held until their leases expire. This matters most on async-std and smol, which do not drop
+/// tasks at exit.
+///
+/// Dropping every clone, ticket and future also closes the client. Pending releases then have 5 s to complete
+/// (`CC-6`). If the runtime shuts down first, pending acquires fail with `Closed` or `Indeterminate`. Pending
+/// releases are sent if that is possible without blocking, and fail with `Unconfirmed`.
+///
+/// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -43,82 +48,91 @@ impl Client {
         Self { handle: Arc::new(Handle::new(shared)) }
     }
 
-    /// Asks for a lock. The acquire is under way, and its wait runs (`CA-1`), from this call on; dropping the future
-    /// cancels it (`CA-11`), and a grant that comes all the same is released at once.
+    /// Acquires the lock on `key`.
+    ///
+    /// The request and its wait time start with this call, not with the first poll (`CA-1`). Dropping the
+    /// future cancels the acquire, and a late grant is released immediately (`CA-11`).
     ///
     /// # Errors
-    /// [`AcquireError`](ticketing_proto::client::AcquireError), which says whether it is certain that nothing is held,
-    /// and whether any server was reached.
+    /// The [`AcquireError`](ticketing_proto::client::AcquireError) reports whether the lock is certainly not
+    /// held and whether any server was reached.
     pub fn acquire(&self, key: &str, options: AcquireOptions) -> Acquiring {
         Acquiring::begin(&self.handle, key, options, Broker::acquire)
     }
 
-    /// The same, but it fails with `ClientCapacity` at once where as many acquires are in flight as this client allows,
-    /// instead of waiting its turn (`CC-5`). Whether the lock is free is another question: for one immediate attempt at
-    /// that leave [`AcquireOptions::wait`] at 0.
+    /// Like [`acquire`](Self::acquire), but fails immediately if the client is at its in-flight limit
+    /// (`CC-5`).
+    ///
+    /// This method still waits for a held lock. To try a lock once, leave [`AcquireOptions::wait`] at zero.
     ///
     /// # Errors
-    /// [`AcquireError`](ticketing_proto::client::AcquireError)
+    /// Fails with `ClientCapacity` at the limit, and otherwise like `acquire`.
     pub fn acquire_unless_full(&self, key: &str, options: AcquireOptions) -> Acquiring {
         Acquiring::begin(&self.handle, key, options, Broker::acquire_unless_full)
     }
 
-    /// Gives back a lock that somebody else was granted, by its key and token: a process that is gone, say. As
-    /// [`Ticket::release`](super::Ticket::release) it is under way from this call on.
+    /// Releases a lock by key and fencing token, for example on behalf of a process that has exited.
+    ///
+    /// The release starts with this call and completes like [`Ticket::release`](super::Ticket::release).
     ///
     /// # Errors
-    /// If the key is none. The future ends as that of [`Ticket::release`](super::Ticket::release).
+    /// Returns [`InvalidKey`] if `key` is not a valid key.
     pub fn release(&self, key: &str, token: Token) -> Result<Releasing, InvalidKey> {
         Ok(Releasing::begin(&self.handle, &KeyRef::for_client(key)?.to_key(), token))
     }
 
-    /// Waits until some connection can carry requests. Acquires need not wait for this: they do so themselves, within
-    /// their deadlines. For as long as nothing can be reached, or every connection is refused, it goes on waiting;
-    /// [`last_failure`](Self::last_failure) and [`connect_error`](Self::connect_error) say what is wrong meanwhile.
-    /// As success is silent (`AU-3`), the server may still refuse the secret afterwards.
+    /// Waits until a connection is ready for requests.
+    ///
+    /// Calling this is optional: acquires wait for a connection within their own deadlines. There is no
+    /// timeout. Use [`last_failure`](Self::last_failure) and [`connect_error`](Self::connect_error) to
+    /// diagnose a long wait. The server does not acknowledge successful authentication (`AU-3`), so it may
+    /// still reject the secret afterwards.
     ///
     /// # Errors
-    /// When the client was closed, or its runtime is gone.
+    /// Returns [`ClientClosed`] if the client was closed or its driver has stopped.
     pub async fn wait_ready(&self) -> Result<(), ClientClosed> {
         ready(Arc::clone(&self.handle)).await
     }
 
-    /// Whether some connection can carry requests.
+    /// Returns whether any connection is ready for requests.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.handle.is_ready()
     }
 
-    /// Why the connections are not usable: the latest failure among those that ended without a later success.
+    /// Returns the latest failure among the connections that have not recovered.
     #[must_use]
     pub fn last_failure(&self) -> Option<Failure> {
         self.handle.look(Broker::last_failure)
     }
 
-    /// Each connection's address, and why it is not usable: what its latest session ended by. `None` for one whose first
-    /// session has not ended, and for one that is usable.
+    /// Returns each connection's address and the failure that closed its last session.
+    ///
+    /// The failure is `None` if the connection is usable or still on its first attempt.
     #[must_use]
     pub fn failures(&self) -> Vec<(Box<str>, Option<Failure>)> {
         self.handle
             .look(|broker| broker.failures().map(|(address, failure)| (address.into(), failure)).collect())
     }
 
-    /// What the system said when a connection could not be made, with its address; `None` once one could.
+    /// Returns the address and error of the last failed connection attempt, or `None` once an attempt
+    /// succeeds.
     #[must_use]
     pub fn connect_error(&self) -> Option<Arc<str>> {
         self.handle.connect_error()
     }
 
-    /// What the client went through.
+    /// Returns the client's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.handle.look(Broker::stats)
     }
 
-    /// Ends the client, all its clones included (`CC-6`): from this call on acquires are refused, and those under
-    /// way end as `Closed` or `Indeterminate`. Releases, also of tickets that are dropped meanwhile, are sent for
-    /// 5 s; while tickets are held it waits for them that long. When the future is ready the sockets are closed;
-    /// dropping it stops nothing.
+    /// Closes the client and all its clones (`CC-6`).
+    ///
+    /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
+    /// client waits for outstanding tickets and keeps sending releases. The future completes when the sockets
+    /// are closed. Dropping it does not cancel the shutdown.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         self.handle.close();
         ended(Arc::clone(&self.handle))
@@ -131,8 +145,8 @@ impl fmt::Debug for Client {
     }
 }
 
-/// What a [`Client`] is made with. It names the runtime that the client's connections belong to; the client does not.
-#[must_use = "a builder does nothing until it builds"]
+/// Builds a [`Client`] whose background task runs on the runtime `R`.
+#[must_use = "call `build` to create the client"]
 pub struct ClientBuilder<R> {
     addresses: Vec<Box<str>>,
     secret: Secret,
@@ -144,7 +158,7 @@ pub struct ClientBuilder<R> {
 }
 
 impl<R: Runtime> ClientBuilder<R> {
-    /// A client without an address, which is the least that it needs.
+    /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
         Self {
             addresses: Vec::new(),
@@ -157,8 +171,13 @@ impl<R: Runtime> ClientBuilder<R> {
         }
     }
 
-    /// Adds an address, `host:port`. A single one gets two connections; several are the nodes of a cluster, with one
-    /// connection each (`CC-1`). The addresses of future nodes belong here too.
+    /// Adds a server address as `host:port`.
+    ///
+    /// The client opens two connections to a single address. It treats several addresses as nodes of one
+    /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
+    ///
+    /// A single DNS name can stand for all nodes, but failover is slower: the client only detects that a
+    /// connected node has frozen when a request misses its deadline.
     pub fn address(mut self, address: impl Into<Box<str>>) -> Self {
         self.addresses.push(address.into());
         self
@@ -170,36 +189,41 @@ impl<R: Runtime> ClientBuilder<R> {
         self
     }
 
-    /// The secret that authenticates the client; none by default (`AU-2`).
+    /// Sets the shared secret for authentication. The default is empty (`AU-2`).
     pub fn secret(mut self, secret: Secret) -> Self {
         self.secret = secret;
         self
     }
 
-    /// Every connection is inside TLS (`TR-2`); without this none is. Values of [`ClientTls`] exist with the feature
-    /// `tls` alone.
+    /// Enables TLS on all connections (`TR-2`). Creating a [`ClientTls`] requires the `tls` feature.
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// How many acquires may be in flight at once, over all connections (`CC-5`): at least 1, by default
-    /// [`DEFAULT_MAX_IN_FLIGHT`]. Others wait their turn within their deadlines.
+    /// Limits the acquires in flight across all connections (`CC-5`). Further acquires queue until their
+    /// deadlines.
+    ///
+    /// Must be at least 1. Defaults to [`DEFAULT_MAX_IN_FLIGHT`].
     pub const fn max_in_flight(mut self, max_in_flight: usize) -> Self {
         self.max_in_flight = max_in_flight;
         self
     }
 
-    /// The owner of the first acquire; the others follow it, and behind the greatest one acquires end as
-    /// `OwnersExhausted` (`CO-1`). By default 1, so that no process comes to the end; this is for seeing what happens there.
+    /// Sets the owner ID of the first acquire. Defaults to 1.
+    ///
+    /// Owner IDs count up, and acquires fail with `OwnersExhausted` after the largest one (`CO-1`). This
+    /// setting exists to test that case.
     pub const fn first_owner(mut self, first_owner: Owner) -> Self {
         self.first_owner = first_owner;
         self
     }
 
-    /// Looks names up in another way than the system's. It is given an address, `host:port`, at each try to connect;
-    /// the addresses it gives are tried in turn, 3 s each, within the 10 s that connecting has in all (`CC-4`). A
-    /// lookup that takes longer is dropped.
+    /// Replaces the system's DNS resolver.
+    ///
+    /// The client calls `resolver` with `host:port` for every connection attempt and tries the results in
+    /// turn. Each address has 3 s to connect. The whole attempt, including the lookup, is abandoned after 10
+    /// s (`CC-4`).
     pub fn resolver<L>(mut self, resolver: impl Fn(&str) -> L + Send + Sync + 'static) -> Self
     where
         L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -208,14 +232,13 @@ impl<R: Runtime> ClientBuilder<R> {
         self
     }
 
-    /// Makes the client, which begins to connect at once.
+    /// Builds the client and starts connecting in the background.
     ///
     /// # Errors
-    /// [`ConfigError`]
+    /// Returns [`ConfigError`] if the configuration is invalid.
     ///
     /// # Panics
-    /// Where the runtime needs to be entered and is not: outside of a tokio runtime, or in one without its I/O or
-    /// time enabled.
+    /// With tokio, panics outside a runtime or if the runtime's I/O or time driver is disabled.
     pub fn build(self) -> Result<Client, ConfigError> {
         let config = BrokerConfig {
             secret: self.secret,

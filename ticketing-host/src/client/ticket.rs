@@ -16,13 +16,14 @@ use ticketing_proto::time::Instant;
 use super::shared::{Handle, Wait};
 use crate::clock;
 
-/// A lock that is held, at least until [`valid_until`](Self::valid_until).
+/// A granted lock, held at least until [`valid_until`](Self::valid_until).
 ///
-/// Give it back with [`release`](Self::release), which tells what became of it. A ticket that is dropped is
-/// released too, in the background and without a word (`CR-3`): dropping it never blocks and never panics, on
-/// whatever thread, inside or outside of a runtime, and also after the runtime is gone; if then nobody is left to
-/// send the release, the lease is the net. A ticket keeps its client's connections open.
-#[must_use = "a ticket that is dropped is released"]
+/// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
+/// in the background (`CR-3`). Dropping never blocks or panics, on any thread. If the client's driver has
+/// already stopped, the lock stays held until its lease expires.
+///
+/// A ticket keeps its client's connections open.
+#[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
     handle: Arc<Handle>,
     grant: Grant,
@@ -30,48 +31,53 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Which lock.
+    /// Returns the lock's key.
     #[must_use]
     pub fn key(&self) -> &str {
         self.grant.key.as_str()
     }
 
-    /// The fencing token (`FI-6`): hand it to whatever the lock protects, and let that refuse lower ones.
+    /// Returns the fencing token (`FI-6`).
+    ///
+    /// Pass it to the protected resource, which should reject tokens lower than the highest it has seen.
     #[must_use]
     pub const fn token(&self) -> Token {
         self.grant.token
     }
 
-    /// Until when the client can vouch for the hold (`CD-3`), by the clock that [`now`](clock::now) shows.
+    /// Returns the instant until which the hold is guaranteed (`CD-3`), on the clock of [`now`](clock::now).
     ///
-    /// It is counted from just before the request was sent, less 0.1 % of the lease. It is exact for as long as
-    /// the server's clock is not faster than this host's by more than 1000 ppm. Where that clock is one of the
-    /// whole host (see [`now`](clock::now)), other processes of the host may be told this instant.
+    /// The client counts the lease from just before it sent the request and subtracts 0.1%. The guarantee
+    /// holds if the server's clock runs at most 1000 ppm faster than this host's. Where the clock is
+    /// host-wide, the instant is also valid in other processes on this host.
     #[must_use]
     pub const fn valid_until(&self) -> Instant {
         self.grant.valid_until
     }
 
-    /// The same as a date: an estimate for people and logs. It goes wrong whenever the system's date is set, so
-    /// nothing should be decided by it.
+    /// Returns [`valid_until`](Self::valid_until) as wall-clock time, for display and logs.
+    ///
+    /// Do not base decisions on it: it becomes wrong when the system time is changed.
     #[must_use]
     pub fn valid_until_estimate(&self) -> SystemTime {
         let (now, date) = (clock::now(), SystemTime::now());
         date + self.grant.valid_until.saturating_since(now) - now.saturating_since(self.grant.valid_until)
     }
 
-    /// How much of the lease the client can still vouch for, by the clock that goes on while the host sleeps
-    /// (`CD-5`); zero when it is over. It is what to look at before each step that needs the lock. That a process
-    /// can be paused right after it looked is what the fencing [`token`](Self::token) is for.
+    /// Returns the guaranteed remaining lease, or zero if it has expired (`CD-5`).
+    ///
+    /// Check it before each step that needs the lock. The process can still be paused right after the check,
+    /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.grant.valid_until.saturating_since(clock::now())
     }
 
-    /// Gives the lock back. The release is under way from this call on, also if the future is never polled.
+    /// Releases the lock. The release starts with this call, even if the future is never polled.
     ///
     /// # Errors
-    /// [`ReleaseError::Unconfirmed`] when 5 s brought no answer (`CR-1`): the lease bounds the hold.
+    /// Fails with [`ReleaseError::Unconfirmed`] after 5 s without a response (`CR-1`). The lock may then stay
+    /// held until its lease expires.
     pub fn release(mut self) -> Releasing {
         self.is_released = true;
         let Grant { key, token, .. } = &self.grant;
@@ -98,8 +104,7 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// An acquire under way: what `Client::acquire` gives. Dropping it cancels (`CA-11`): a grant that comes
-/// all the same is released at once.
+/// A pending acquire. Dropping it cancels the acquire, and a late grant is released immediately (`CA-11`).
 #[must_use = "an acquire is cancelled when its future is dropped"]
 pub struct Acquiring {
     handle: Arc<Handle>,
@@ -131,7 +136,7 @@ impl Future for Acquiring {
     type Output = Result<Ticket, AcquireError>;
 
     /// # Panics
-    /// When it is polled after it was ready.
+    /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = match std::mem::replace(&mut self.state, State::Over) {
             State::Refused(error) => Err(error),
@@ -142,7 +147,7 @@ impl Future for Acquiring {
                     return Poll::Pending;
                 }
             },
-            State::Over => panic!("the acquire was polled after it was ready"),
+            State::Over => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
         Poll::Ready(outcome.map(|grant| Ticket { handle, grant, is_released: false }))
@@ -163,9 +168,8 @@ impl fmt::Debug for Acquiring {
     }
 }
 
-/// A release under way: what [`Ticket::release`] gives. Dropping it does not stop the release: it goes on without
-/// anybody waiting for it.
-#[must_use = "only the outcome tells whether the release was confirmed"]
+/// A pending release. If it is dropped, the release continues in the background.
+#[must_use = "check the result to know whether the release was confirmed"]
 pub struct Releasing {
     handle: Arc<Handle>,
     id: Option<ReleaseId>,
@@ -182,9 +186,9 @@ impl Future for Releasing {
     type Output = Result<Released, ReleaseError>;
 
     /// # Panics
-    /// When it is polled after it was ready.
+    /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let id = self.id.expect("a future is not polled after it was ready");
+        let id = self.id.expect("release polled after completion");
         let outcome = self.handle.poll_release(cx, id);
         if outcome.is_ready() {
             self.id = None;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use super::shared::{Handle, Shared, Wait};
 
-/// The client was closed, or what it ran in is gone.
+/// The client was closed, or its runtime or event loop has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the client is closed")]
 pub struct ClientClosed;

@@ -6,31 +6,31 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ticketing_proto::id::ConnectionId;
 
-/// Where each connection comes from. It has a lock of its own, so that whoever reads here keeps no request waiting.
+/// The remote address of each connection. It has its own mutex, so admin queries do not delay requests.
 #[derive(Default, Debug)]
 pub struct Addresses(Mutex<Option<BTreeMap<ConnectionId, SocketAddr>>>);
 
 impl Addresses {
-    /// Remembers what it hears from now on.
+    /// Enables tracking for connections accepted from now on.
     pub fn remember(&self) {
         self.lock().get_or_insert_default();
     }
 
-    /// A connection has come from there.
+    /// Records a connection's remote address if tracking is enabled.
     pub fn note(&self, id: ConnectionId, address: SocketAddr) {
         if let Some(addresses) = &mut *self.lock() {
             addresses.insert(id, address);
         }
     }
 
-    /// A connection is no more.
+    /// Removes a closed connection.
     pub fn forget(&self, id: ConnectionId) {
         if let Some(addresses) = &mut *self.lock() {
             addresses.remove(&id);
         }
     }
 
-    /// Where a connection comes from, as long as it lasts.
+    /// Returns the remote address of an open connection.
     #[must_use]
     pub fn of(&self, id: ConnectionId) -> Option<SocketAddr> {
         self.lock().as_ref()?.get(&id).copied()

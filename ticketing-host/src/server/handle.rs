@@ -11,10 +11,10 @@ use ticketing_proto::wire::auth::Secret;
 use super::oversight::Overseen;
 use super::shared::Shared;
 
-/// Ends a server, changes it and looks at it, from any thread, inside of a runtime or outside. A clone is one more handle
-/// on the same server, and costs next to nothing; it outlives the server.
+/// A handle to shut down, reload and inspect a server from any thread. It is cheap to clone, needs no runtime
+/// and may outlive the server.
 ///
-/// A call takes the lock that the server's connections share, for less than a microsecond.
+/// Calls take the mutex that the server's connections share.
 #[derive(Clone)]
 pub struct ServerHandle {
     server: Arc<dyn Control>,
@@ -25,54 +25,60 @@ impl ServerHandle {
         Self { server: shared }
     }
 
-    /// Begins to shut down (`TR-8`): no connection is accepted any more, the waiters leave their queues, each
-    /// authenticated connection gets an `Enot_active` as its last frame and 5 s to take what it is owed, and
-    /// [`Server::serve`](super::Server::serve) returns when all have ended. Called again, all end at once.
+    /// Starts a graceful shutdown (`TR-8`). A second call closes all connections immediately.
+    ///
+    /// The server stops accepting connections and removes all waiters. Each authenticated connection receives
+    /// a final `Enot_active` and has 5 s to read its pending replies. The server stops when the last
+    /// connection has closed.
     pub fn shut_down(&self) {
         self.server.shut_down();
     }
 
-    /// Connections that are accepted from now on are inside TLS with this certificate, or without TLS, and must know
-    /// this secret. Those that exist live on, also those that are not authenticated yet. Does nothing once a panic
-    /// has left the server in an undefined state.
+    /// Replaces the TLS configuration and the secret atomically for new connections. `None` disables TLS.
+    ///
+    /// Existing connections keep their settings, even during the handshake. Does nothing if the server has
+    /// panicked.
     pub fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         self.server.reload(tls, secret);
     }
 
-    /// How full the table is.
+    /// Returns the lock table's usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.server.usage()
     }
 
-    /// How many connections there are, those included that are about to end.
+    /// Returns the number of connections, including those that are closing.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.server.connections()
     }
 
-    /// What the server has seen since it was bound.
+    /// Returns the statistics collected since the server was bound.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.server.statistics()
     }
 
-    /// What a server that has ended leaves to its next life ([`ServerConfig::with_record`](super::ServerConfig::with_record)). `None`
-    /// while it serves: there may be others a moment later.
+    /// Returns the holds to restore after a restart with
+    /// [`ServerConfig::with_record`](super::ServerConfig::with_record).
+    ///
+    /// Returns `None` while the server is running, because its holds can still change.
     #[must_use]
     pub fn left(&self) -> Option<Left> {
         self.server.left()
     }
 
-    /// Whether the server would grant a free lock now.
+    /// Checks whether the server would grant a free lock now.
     ///
     /// # Errors
-    /// Why it would not: it does not serve yet, or no longer, it shuts down, locks of its earlier life may be in use, or it has no room or no tokens.
+    /// Returns the reason if it would not, such as a stopped server, a shutdown, a quarantine, or exhausted
+    /// capacity or tokens.
     pub fn readiness(&self) -> Result<(), NotReady> {
         self.server.readiness()
     }
 
-    /// The server as operators see it.
+    /// Returns the server's admin interface.
     #[must_use]
     pub fn overseen(&self) -> Arc<dyn Overseen> {
         Arc::clone(&self.server) as Arc<dyn Overseen>

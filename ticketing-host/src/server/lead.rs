@@ -10,9 +10,9 @@ use ticketing_proto::server::Role;
 
 use super::shared::Shared;
 
-/// Has a server lead, follow, and commit what it does: for whoever keeps the cluster's log. See [`Leader`].
+/// Connects a server to the Raft log: sets its role, takes its proposals and reports commits. See [`Leader`].
 ///
-/// A call takes the lock that the server's connections share.
+/// Calls take the mutex that the server's connections share.
 #[derive(Clone)]
 pub struct LeadHandle {
     shared: Arc<Shared<Leader>>,
@@ -23,36 +23,39 @@ impl LeadHandle {
         Self { shared }
     }
 
-    /// Waits until there may be an entry to [take](Self::take_entry). For one task at a time.
+    /// Waits until [`take_entry`](Self::take_entry) may return an entry. Only one task may wait at a time.
     pub async fn wait_for_entry(&self) {
         self.shared.entry_waits.notified().await;
     }
 
-    /// The next entry to propose, if there is one.
+    /// Takes the next log entry to propose, if any.
     #[must_use]
     pub fn take_entry(&self) -> Option<Vec<u8>> {
         let now = self.shared.clock.now();
         self.shared.call(|hub| hub.with(now, Leader::take_entry))
     }
 
-    /// The first entry that was taken and not committed is committed and applied: its answers go out.
+    /// Reports that the oldest pending entry is committed and applied, which lets the server send its
+    /// replies.
     pub fn handle_committed(&self) {
         let now = self.shared.clock.now();
         self.shared.call(|hub| hub.with(now, |leader| leader.handle_committed(now)));
     }
 
-    /// What the server [leads](Self::lead) with: these holds, of which each was granted so long ago. Looks at all of them, and
-    /// keeps no connection waiting.
+    /// Prepares the state for [`lead`](Self::lead). `age` returns the time since each hold was granted.
+    ///
+    /// Visits every hold, but does not block connections.
     ///
     /// # Panics
-    /// If the system has no randomness.
+    /// Panics if the OS random source is unavailable.
     #[must_use]
     pub fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance {
         let hash_seed = [(); 2].map(|()| getrandom::u64().expect("the system has randomness"));
         Inheritance::new(self.shared.clock.now(), holds, age, hash_seed)
     }
 
-    /// The node leads from now on, with what it has inherited. Gives back what it had, to be dropped where nobody waits.
+    /// Makes the server the leader. Returns its previous state, so that the caller can drop it off the
+    /// request path.
     pub fn lead(&self, mut with: Inheritance) -> Inheritance {
         let now = self.shared.clock.now();
         self.shared.call(|hub| {
@@ -62,15 +65,17 @@ impl LeadHandle {
         with
     }
 
-    /// The node is about to hand its lead over: nothing more is executed, what is under way is still committed and answered,
-    /// and then clients are told of the new role. [`follow`](Self::follow) is to be called behind it.
+    /// Prepares for a leadership transfer. Call [`follow`](Self::follow) afterwards.
+    ///
+    /// The server stops executing requests, answers those in flight as they commit, and then notifies clients
+    /// of the new role.
     pub fn hand_over(&self, role: Role) {
         let now = self.shared.clock.now();
         self.shared.call(|hub| hub.set_role(now, role));
     }
 
-    /// The node does not lead, or does no longer. Whoever waits for an entry that is not committed loses its connection
-    /// without an answer (`CL-10`).
+    /// Steps down to `role`. Connections that wait for an uncommitted entry are closed without a reply
+    /// (`CL-10`).
     pub fn follow(&self, role: Role) {
         let now = self.shared.clock.now();
         self.shared.call(|hub| {

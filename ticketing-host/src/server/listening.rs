@@ -7,22 +7,22 @@ use ticketing_proto::server::Wire;
 
 use crate::socket;
 
-/// For adapters: a server's listening sockets.
+/// A server's listening sockets, for adapters.
 #[derive(Debug)]
 pub struct Listening {
-    /// Each with what is spoken there.
+    /// Each socket and its protocol.
     pub sockets: Vec<(Wire, TcpListener)>,
-    /// Where the text wire is spoken, in the order in which that was given.
+    /// The bound addresses of the text protocol, in configuration order.
     pub addresses: Vec<SocketAddr>,
-    /// Where other wires are.
+    /// The bound addresses of the other protocols.
     pub others: Vec<(Wire, SocketAddr)>,
 }
 
 impl Listening {
-    /// Listens on `addresses` for clients of the text wire, and on `others`.
+    /// Binds `addresses` for the text protocol, and `others` for their given protocols.
     ///
     /// # Errors
-    /// If there is no address at all, or if one of them can't be listened on.
+    /// Fails if no address is given or an address cannot be bound.
     pub fn open(addresses: impl ToSocketAddrs, others: &[(Wire, SocketAddr)]) -> io::Result<Self> {
         let text = addresses.to_socket_addrs()?.map(|address| (Wire::Text, address));
         let sockets = text
@@ -30,7 +30,10 @@ impl Listening {
             .map(|(wire, address)| Ok((wire, socket::listen(address)?)))
             .collect::<io::Result<Vec<_>>>()?;
         if sockets.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no address to listen on"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "no address to listen on; specify at least one",
+            ));
         }
         let (mut addresses, mut others) = (Vec::new(), Vec::new());
         for (wire, socket) in &sockets {

@@ -21,8 +21,9 @@ const LOCK_EVENTS_PER_SECOND: u32 = 100;
 /// How many characters of a key are told.
 const KEY_SHOWN: usize = 64;
 
-/// The events of a server that peers cause. No secret is part of any of them, and a key only of what is told of single locks,
-/// which is for debugging.
+/// Emits a server's `tracing` events and rate-limits those that clients can trigger.
+///
+/// Secrets are never logged. Keys appear only in lock events at debug level.
 #[derive(Debug, Default)]
 pub struct Log {
     accept_failed: Limiter,
@@ -35,13 +36,13 @@ pub struct Log {
 }
 
 impl Log {
-    /// With nothing told yet.
+    /// Creates a logger.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// It serves, on these addresses, and on `others` for clients of other wires.
+    /// Logs the listen addresses of the text protocol and of the other protocols.
     pub fn serving(&self, addresses: &[SocketAddr], others: &[(Wire, SocketAddr)]) {
         if !addresses.is_empty() {
             info!(?addresses, "serving");
@@ -51,51 +52,49 @@ impl Log {
         }
     }
 
-    /// The shutdown has begun.
+    /// Logs the start of a shutdown.
     pub fn shutting_down(&self) {
         info!("shutting down");
     }
 
-    /// More tokens could not be reserved, and so many are left. At most once a second.
+    /// Logs a failed token reservation and the number of tokens left. Call it at most once per second.
     pub fn not_reserved(&self, error: &io::Error, left: u64) {
-        error!(%error, left, "cannot reserve tokens; grants end with those that are left");
+        error!(%error, left, "failed to reserve fencing tokens; grants stop when none are left; check the state storage");
     }
 
-    /// It can be put on record again how long leases are.
+    /// Logs that the maximum lease duration was persisted after an earlier failure.
     pub fn recorded_again(&self) {
-        info!("it is on record again how long leases are; none is refused for that any more");
+        info!("persisted the maximum lease duration; accepting longer leases again");
     }
 
-    /// It could not be put on record that leases may be so long. Said once, until [it can](Self::recorded_again).
+    /// Logs a failure to persist the maximum lease duration. Call it only once until
+    /// [recovery](Self::recorded_again).
     pub fn not_recorded(&self, error: &io::Error, longest: Duration) {
         let longest = longest.as_secs();
-        error!(%error, longest, "cannot put on record how long leases are; acquires with longer ones are refused");
+        error!(%error, longest, "failed to persist the maximum lease duration; rejecting longer leases; check the state storage");
     }
 
-    /// So many holds of the server's earlier life last.
+    /// Logs the number of holds restored from the previous run, if any.
     pub fn goes_on_with(&self, holds: usize) {
         if holds > 0 {
-            info!(holds, "going on with the locks of the server's earlier life");
+            info!(holds, "restored holds from the previous run");
         }
     }
 
-    /// Nothing is granted for so long.
+    /// Logs the start and duration of a quarantine.
     pub fn quarantined(&self, span: Duration) {
         let secs = span.as_secs();
-        warn!(
-            secs,
-            "locks of the server's earlier life may be in use: nothing is granted until they are over"
-        );
+        warn!(secs, "quarantine: granting no locks until the leases of the previous run have expired");
     }
 
-    /// A connection could not be accepted.
+    /// Logs a failed accept.
     pub fn accept_failed(&self, error: &io::Error) {
         if let Some(suppressed) = self.accept_failed.admit(Instant::now()) {
             warn!(%error, suppressed, "cannot accept connections");
         }
     }
 
-    /// A connection was accepted.
+    /// Logs an accepted connection.
     pub fn accepted(&self, peer: SocketAddr, wire: Wire, connection: ConnectionId) {
         if enabled!(Level::DEBUG)
             && let Some(suppressed) = self.begins.admit(Instant::now())
@@ -105,21 +104,21 @@ impl Log {
         }
     }
 
-    /// A client asks for a longer lease than is allowed to it, for the first time over this connection.
+    /// Logs a connection's first request for a lease above its protocol's limit.
     pub fn long_lease(&self, peer: SocketAddr, lease: LeaseSecs) {
         if let Some(suppressed) = self.leases.admit(Instant::now()) {
             let secs = lease.secs();
-            warn!(%peer, secs, suppressed, "a lease is longer than t2-max-lease allows: such acquires time out at once");
+            warn!(%peer, secs, suppressed, "lease exceeds t2-max-lease, so the acquire times out immediately; shorten the lease or raise the limit");
         }
     }
 
-    /// Whether [`locks`](Self::locks) would tell anything.
+    /// Returns whether [lock events](Self::locks) are enabled at the current log level.
     #[must_use]
     pub fn tells_of_locks(&self) -> bool {
         enabled!(Level::DEBUG)
     }
 
-    /// This has become of locks.
+    /// Logs lock events at debug level.
     pub fn locks(&self, notices: Vec<Notice>) {
         for Notice { key, connection, event } in notices {
             let Some(suppressed) = self.locks.admit(Instant::now()) else { continue };
@@ -128,7 +127,7 @@ impl Log {
             match event {
                 Event::Queued { wait } => {
                     let wait = wait.map(|wait| wait.as_secs());
-                    debug!(connection, ?key, wait, suppressed, "acquire waits");
+                    debug!(connection, ?key, wait, suppressed, "acquire queued");
                 }
                 Event::Granted { token, lease, waited } => {
                     let (token, lease, waited) = (token.value(), lease.secs(), waited.as_secs_f64());
@@ -139,14 +138,20 @@ impl Log {
                 }
                 Event::TakenOver { waited } => {
                     let waited = waited.as_secs_f64();
-                    debug!(connection, ?key, waited, suppressed, "acquire sent again, and taken over");
+                    debug!(
+                        connection,
+                        ?key,
+                        waited,
+                        suppressed,
+                        "resent acquire replaced its queued original"
+                    );
                 }
                 Event::Busy => debug!(connection, ?key, suppressed, "acquire refused: busy"),
                 Event::Released { token, held } => {
                     debug!(connection, ?key, token, held = held.as_secs_f64(), suppressed, "released");
                 }
                 Event::NotHeld { token } => {
-                    debug!(connection, ?key, token, suppressed, "not released: there is no such hold");
+                    debug!(connection, ?key, token, suppressed, "release ignored: no matching hold");
                 }
                 Event::Expired { token, held } => {
                     debug!(?key, token = token.value(), held = held.as_secs_f64(), suppressed, "expired");
@@ -156,21 +161,21 @@ impl Log {
         }
     }
 
-    /// A connection was closed right after accept.
+    /// Logs a connection that was rejected immediately after accept.
     pub fn refused(&self, peer: SocketAddr, reason: Refused) {
         if let Some(suppressed) = self.refused.admit(Instant::now()) {
             warn!(%peer, %reason, suppressed, "connection refused");
         }
     }
 
-    /// A connection could not be set up.
+    /// Logs a failure to set up an accepted connection.
     pub fn not_set_up(&self, peer: SocketAddr, error: &io::Error) {
         if let Some(suppressed) = self.faults.admit(Instant::now()) {
-            warn!(%peer, %error, suppressed, "connection not set up");
+            warn!(%peer, %error, suppressed, "failed to set up connection");
         }
     }
 
-    /// A connection has ended. An `error` is the transport's.
+    /// Logs a closed connection, with its transport error if there was one.
     pub fn ended(&self, peer: SocketAddr, reason: Option<CloseReason>, error: Option<&io::Error>) {
         let reason = reason.unwrap_or(CloseReason::Disconnected);
         let (limiter, weight) = match reason {
@@ -209,7 +214,7 @@ fn shown(key: &Key) -> String {
     }
 }
 
-/// Admits a number of events in each second, and counts the others: for what strangers can have a server log.
+/// Limits log events to `PER_SECOND` and counts the rest, so that peers cannot flood the log.
 #[derive(Default)]
 pub struct Limiter<const PER_SECOND: u32 = EVENTS_PER_SECOND>(Mutex<Window>);
 
@@ -226,7 +231,8 @@ struct Window {
 type Cause = (IpAddr, CloseReason);
 
 impl<const PER_SECOND: u32> Limiter<PER_SECOND> {
-    /// Whether an event may be told: with how many were not, since the last one that was.
+    /// Returns `None` if the event must be suppressed, and otherwise the number of events suppressed since
+    /// the last admitted one.
     #[must_use]
     pub fn admit(&self, now: Instant) -> Option<u64> {
         self.admit_unless(now, |_| false)

@@ -11,65 +11,67 @@ use ticketing_proto::time::Instant;
 use super::addresses::Addresses;
 use super::shared::Shared;
 
-/// A server that can be looked into and whose locks can be broken, from any thread. No call takes longer than some tens
-/// of microseconds of the server's time, however many locks there are.
+/// A server's admin interface: inspects its state and breaks locks, from any thread.
 ///
-/// It knows who acquired a lock, and where connections come from, if it was told to
-/// ([`ServerConfig::is_overseen`](super::ServerConfig::is_overseen)).
+/// Each call does a bounded amount of work, regardless of the number of locks. Holder connections and client
+/// addresses are available only with [`ServerConfig::is_overseen`](super::ServerConfig::is_overseen).
 pub trait Overseen: Send + Sync {
-    /// How it is.
+    /// Returns a status snapshot.
     fn overview(&self) -> Overview;
 
-    /// Some of the locks that are held, see [`Oversight::list`].
+    /// Appends one page of holds to `out` and returns the next cursor. See [`Oversight::list`].
     #[must_use]
     fn list(&self, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32>;
 
-    /// The hold on a key, and the first of those who wait for it, see [`Oversight::inspect`].
+    /// Returns the hold on `key` and up to `at_most` of its waiters. See [`Oversight::inspect`].
     #[must_use]
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
-    /// How many wait for a key that nobody holds, see [`Oversight::kept_for`].
+    /// Returns the number of waiters for a key that is not held. See [`Oversight::kept_for`].
     #[must_use]
     fn kept_for(&self, key: KeyRef<'_>) -> u32;
 
-    /// Ends the hold on a key before its time if this is its token, see [`Oversight::break_hold`].
+    /// Revokes the hold on `key` if its token matches, and returns whether it did. See
+    /// [`Oversight::break_hold`].
     ///
     /// # Errors
-    /// [`NotReady::NotServing`]: it would go on in the server's next life, to which all holds [are left](super::ServerHandle::left).
+    /// Returns [`NotReady::NotServing`] if the server is not running. Its holds may already be
+    /// [saved](super::ServerHandle::left), and a restart would restore them.
     fn break_hold(&self, key: KeyRef<'_>, token: Token) -> Result<bool, NotReady>;
 
-    /// The first connections behind this one, in the order of their ids, and whether they are authenticated.
+    /// Returns up to `at_most` connections after `id`, in ID order, and whether each is authenticated.
     #[must_use]
     fn connections_behind(&self, id: Option<ConnectionId>, at_most: usize) -> Vec<(ConnectionId, bool)>;
 
-    /// Where connections come from.
+    /// Returns the connections' remote addresses.
     fn addresses(&self) -> &Addresses;
 }
 
-/// How a server is at one moment.
+/// A snapshot of a server's status.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Overview {
-    /// Whether it would grant a free lock, or why not.
+    /// Whether the server would grant a free lock, and the reason if not.
     pub readiness: Result<(), NotReady>,
-    /// How full its locks are.
+    /// The lock table's usage.
     pub usage: Usage,
-    /// How many connections there are.
+    /// The number of connections.
     pub connections: usize,
-    /// How many of those are not authenticated.
+    /// The number of connections that have not authenticated.
     pub unauthenticated: usize,
-    /// How long the one has waited who has waited longest.
+    /// How long the oldest waiter has been queued.
     pub oldest_wait: Option<Duration>,
-    /// The last token that was given, or the one before the first.
+    /// The last fencing token issued. Before any grant, one less than the first token.
     pub last_token: u64,
-    /// How many may still be given.
+    /// The number of fencing tokens still available.
     pub tokens_left: u64,
-    /// What it has seen.
+    /// Cumulative statistics.
     pub statistics: Statistics,
 }
 
 impl Overview {
-    /// For adapters, which know more of the readiness than the hub does.
+    /// Takes a snapshot of `hub`. The adapter supplies `readiness`, because the hub does not know whether the
+    /// server is running.
     #[must_use]
     pub fn new<L: Locks + Oversight>(now: Instant, hub: &Hub<L>, readiness: Result<(), NotReady>) -> Self {
         Self {

@@ -12,26 +12,34 @@ use ticketing_proto::time::Instant;
 
 use super::{Log, ServerConfig, hash_seed};
 
-/// Keeps on record, durably, what the next life of a server has to know. Its functions may block: they are called where
-/// blocking is allowed, one at a time.
+/// Durable storage for the state that a server needs after a restart.
+///
+/// Methods may block. The server calls them one at a time.
 pub trait Record: Send {
-    /// Reserves a block of tokens right above the last one that it gave, and gives the last one of the block (`FI-8`).
-    /// First called when the server starts, if the tokens of the start are few.
+    /// Durably reserves the block of tokens directly above the previous one and returns its last token
+    /// (`FI-8`).
+    ///
+    /// Called when few tokens remain, including at startup.
     ///
     /// # Errors
-    /// If it is not durable. The server says so in a log event, and calls again each second; it grants the tokens that are
-    /// left, and then fails closed (`FI-6`).
+    /// Must fail if the reservation is not durable. The server logs the error and retries every second. It
+    /// issues the remaining tokens and then fails closed (`FI-6`).
     fn reserve_tokens(&mut self) -> io::Result<Token>;
 
-    /// However the server ends, its holds may last for `longest` from then on, and no longer. In whole seconds. Called when a
-    /// longer lease is asked for than for some time, and when shorter ones have been enough for some minutes.
+    /// Persists the longest time, in whole seconds, that a hold can outlive a shutdown or crash.
+    ///
+    /// Called when a requested lease exceeds the persisted value, and to lower the value after several
+    /// minutes of shorter leases.
     ///
     /// # Errors
-    /// If it is not durable. The server says so in a log event; who has asked for a longer lease gets `B`.
+    /// Must fail if the value is not durable. The server logs the error and rejects acquires with longer
+    /// leases as busy (`B`).
     fn record_leases(&mut self, longest: Duration) -> io::Result<()>;
 
-    /// How long leases may be by what certainly is on record now. Called when [`record_leases`](Self::record_leases) has
-    /// failed: shorter ones are granted all the same. Unless it is implemented, there are none.
+    /// Returns the maximum lease duration that is known to be durable. Defaults to zero.
+    ///
+    /// After [`record_leases`](Self::record_leases) fails, the server still grants leases up to this
+    /// duration.
     fn leases_on_record(&self) -> Duration {
         Duration::ZERO
     }
@@ -50,7 +58,7 @@ impl<F: FnMut() -> io::Result<Token> + Send> Record for Tokens<F> {
     }
 }
 
-/// For adapters: a server's record, and what is to be done with it.
+/// Connects a [`Record`] to a server's hub, for adapters.
 #[derive(Clone)]
 pub struct Recorder {
     pub(super) record: Arc<Mutex<dyn Record>>,
@@ -61,16 +69,16 @@ pub struct Recorder {
     pub(super) holds: Option<Arc<Holds>>,
 }
 
-/// What is to be put on record.
+/// An update to persist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry {
-    /// How long leases may be. Clients wait for it.
+    /// The maximum lease duration. Acquires may be waiting for this update.
     Leases(Duration),
-    /// More tokens, as few are left.
+    /// A new token reservation.
     Tokens,
 }
 
-/// What has become of an [`Entry`].
+/// The result of persisting an [`Entry`].
 #[derive(Debug)]
 pub struct Recorded {
     entry: Entry,
@@ -81,10 +89,11 @@ pub struct Recorded {
 }
 
 impl Recorder {
-    /// Tells a hub without connections what is on record.
+    /// Restores the previous run's holds in `hub`, or starts the quarantine. Call this before accepting
+    /// connections.
     ///
     /// # Errors
-    /// If the system has no randomness.
+    /// Fails if the OS random source is unavailable.
     pub fn recall(&mut self, now: Instant, hub: &mut Hub, log: &Log) -> io::Result<()> {
         let Some(earlier) = self.earlier else { return Ok(()) };
         hub.with(now, |locks| locks.keep_record(now, earlier));
@@ -99,7 +108,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Puts something on record. It blocks.
+    /// Persists `entry`, blocking the current thread.
     #[must_use]
     pub fn put(&self, entry: Entry) -> Recorded {
         let Ok(mut record) = self.record.lock() else {
@@ -122,7 +131,7 @@ impl Recorder {
 }
 
 impl Entry {
-    /// What a hub needs next.
+    /// Returns the next update that `hub` needs persisted, if any.
     #[must_use]
     pub fn wanted(hub: &Hub) -> Option<Self> {
         let tokens = (hub.tokens_left() < ServerConfig::LOW_TOKENS).then_some(Self::Tokens);
@@ -131,14 +140,15 @@ impl Entry {
 }
 
 impl Recorded {
-    /// Whoever keeps the record has panicked: what is on it nobody knows.
+    /// Creates the result to use after the [`Record`] has panicked and its contents are unknown.
     #[must_use]
     pub fn ended(entry: Entry) -> Self {
-        let error = io::Error::other("a panic has ended it for good");
+        let error = io::Error::other("the state writer panicked; restart the server");
         Self { entry, result: Err(error), leases: Duration::ZERO }
     }
 
-    /// Applies the result to the hub. Whether it was a success; a failure is logged, and nothing is to be tried for a second.
+    /// Applies the result to `hub` and returns whether the update succeeded. Failures are logged, and the
+    /// caller should wait 1 s before retrying.
     #[must_use]
     pub fn apply(self, now: Instant, hub: &mut Hub, log: &Log) -> bool {
         let left = hub.tokens_left();
@@ -162,7 +172,7 @@ impl Recorded {
                 if hub.tokens_left() > left {
                     return true;
                 }
-                io::Error::other("the reserved tokens are not above the earlier ones")
+                io::Error::other("the new token reservation does not exceed the previous one")
             }
             (Entry::Tokens, Err(error)) => error,
         };

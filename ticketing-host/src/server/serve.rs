@@ -17,9 +17,10 @@ use super::shared::{Clock, Shared};
 use super::{Listening, Parts, ServerConfig, listen, upkeep};
 use crate::runtime::{Runtime, Task};
 
-/// A lock server, bound to its addresses. `L` keeps its locks: a [`Table`] on a single node, a [`Leader`] on one of a cluster.
+/// A lock server with bound listeners. `L` is [`Table`] for a standalone server or [`Leader`] for a cluster
+/// node.
 ///
-/// Of tokio it takes a multi-threaded or a current-thread runtime, whose I/O and time must be enabled.
+/// With tokio, either runtime flavor works. The I/O and time drivers must be enabled.
 pub struct Server<R: Runtime, L: Locks = Table> {
     listeners: Vec<(Wire, R::Listener)>,
     addresses: Vec<SocketAddr>,
@@ -32,16 +33,15 @@ pub struct Server<R: Runtime, L: Locks = Table> {
 type Begin<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> Task + Send>;
 
 impl<R: Runtime> Server<R> {
-    /// Listens on all of `addresses`, and where [`ServerConfig::listen`] says. Connections wait there until [`serve`](Self::serve).
+    /// Binds `addresses` and [`ServerConfig::listen`]. Connections wait in the backlog until the server runs.
     ///
-    /// A port of 0 takes a free one, for each address another. An IPv6 address never stands for an IPv4 one:
-    /// `[::]` takes IPv6 connections only, so that `[::]` and `0.0.0.0` can be listened on at the same port
-    /// together, and one alone means what it says, on each system. A name stands for all of its addresses;
-    /// looking it up blocks. On Unix a port is free as soon as nobody listens on it (`SO_REUSEADDR`); nowhere do two servers share one.
+    /// Port 0 picks a free port for each address. A hostname is resolved with a blocking lookup, and all its
+    /// addresses are bound. IPv6 listeners accept only IPv6, so bind both `[::]` and `0.0.0.0` for dual-stack
+    /// service. On Unix, `SO_REUSEADDR` allows an immediate restart. Two servers can never share a port.
     ///
     /// # Errors
-    /// If there is no address, if one of them can't be listened on, if a limit is 0, or if the system has no
-    /// randomness.
+    /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
+    /// unavailable.
     pub async fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
         let parts = config.into_parts()?;
         let mut recorder = parts.recorder.clone();
@@ -59,11 +59,13 @@ impl<R: Runtime> Server<R> {
 }
 
 impl<R: Runtime> Server<R, Leader> {
-    /// The same for a node of a cluster, which clients reach at `address`. It turns them away until the handle says that it
-    /// leads. Tokens are counted by the cluster: those of the configuration are not used.
+    /// Binds the server of a cluster node that clients reach at `address`.
+    ///
+    /// The server rejects or redirects requests until [`LeadHandle::lead`] is called. The cluster issues the
+    /// fencing tokens, so the range in `config` is ignored.
     ///
     /// # Errors
-    /// As [`bind`](Server::bind).
+    /// Fails like [`bind`](Server::bind).
     pub async fn bind_node(
         addresses: impl ToSocketAddrs,
         config: ServerConfig,
@@ -102,29 +104,30 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         Ok(Self { listeners, addresses, others, shared: Arc::new(shared), keep_locks: None })
     }
 
-    /// The addresses that it listens on, in the order they were given.
+    /// Returns the bound addresses of the text protocol, in configuration order.
     #[must_use]
     pub fn local_addrs(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Where it listens for clients of other wires, as in [`ServerConfig::listen`].
+    /// Returns the bound addresses of the other protocols in [`ServerConfig::listen`].
     #[must_use]
     pub fn other_addrs(&self) -> &[(Wire, SocketAddr)] {
         &self.others
     }
 
-    /// What ends it, changes it and looks at it while it runs, from any thread.
+    /// Returns a handle to shut down, reload and inspect the server from any thread.
     #[must_use]
     pub fn handle(&self) -> ServerHandle {
         ServerHandle::new(Arc::clone(&self.shared))
     }
 
-    /// Serves until [`ServerHandle::shut_down`], and then until the last connection has ended, which takes 6 s
-    /// at most (`TR-8`). Dropping the future ends all connections at once.
+    /// Serves until [`ServerHandle::shut_down`] is called, then drains connections for at most 6 s (`TR-8`).
+    ///
+    /// Dropping the future closes all connections immediately.
     ///
     /// # Errors
-    /// If a panic inside the server has left it in an undefined state; all connections have ended then.
+    /// Fails, and closes all connections, if the server panics internally.
     pub async fn serve(self) -> io::Result<()> {
         let Self { listeners, addresses, others, shared, keep_locks } = self;
         let _end = EndAll(Arc::clone(&shared));
@@ -156,7 +159,7 @@ pub(super) async fn wait_until<L: Locks>(
 ) -> io::Result<()> {
     loop {
         if shared.is_broken() {
-            return Err(io::Error::other("a panic inside the server has left it in an undefined state"));
+            return Err(io::Error::other("internal error: the server panicked and must be restarted"));
         }
         if is_so(shared) {
             return Ok(());

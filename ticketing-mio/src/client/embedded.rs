@@ -30,13 +30,15 @@ use crate::poll::FULL_OR_EMPTY_AFTER_PART;
 /// Connections of a client with a single address (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
 
-/// The connections of a client in somebody else's loop, see [`ClientBuilder::embed`](super::ClientBuilder::embed).
+/// Drives a client's connections from your event loop. Created by
+/// [`ClientBuilder::embed`](super::ClientBuilder::embed).
 ///
-/// After each poll: [`handle_event`](Self::handle_event) for its events, then one [`turn`](Self::turn), also when
-/// only the waker has woken it; and the next poll lasts no longer than [`next_timeout`](Self::next_timeout). A turn
-/// does a bounded amount of work; what is more waits for the next one, and the timeout is zero then. When it is
-/// dropped, acquires under way end as `Closed` or `Indeterminate`, and releases as `Unconfirmed`: they are sent, if that
-/// takes no waiting.
+/// After every poll, pass each event to [`handle_event`](Self::handle_event), then call [`turn`](Self::turn)
+/// once, even if only the waker fired. Limit the next poll to [`next_timeout`](Self::next_timeout), which is
+/// zero while work remains.
+///
+/// Dropping it fails pending acquires with `Closed` or `Indeterminate`. Pending releases are sent if that is
+/// possible without blocking, and fail with `Unconfirmed`.
 pub struct EmbeddedClient {
     shared: Arc<Shared>,
     addresses: Addresses,
@@ -121,8 +123,8 @@ impl EmbeddedClient {
         })
     }
 
-    /// Takes note of an event; the next [`turn`](Self::turn) acts on it. Events of others are ignored, and so are
-    /// those that say what is not so.
+    /// Records a readiness event for the next [`turn`](Self::turn). Unrelated and spurious events are
+    /// harmless.
     pub fn handle_event(&mut self, event: &Readiness) {
         let Token(token) = event.token();
         let Some(slot) = token.checked_sub(self.tokens.start) else { return };
@@ -134,8 +136,7 @@ impl EmbeddedClient {
         }
     }
 
-    /// Connects, reads, does what is due, and writes: of each a bounded part. To be called after the events of each
-    /// poll, and at [`next_timeout`](Self::next_timeout).
+    /// Does a bounded amount of connecting, reading, timeout handling and writing. Call it after every poll.
     pub fn turn(&mut self) {
         // What is asked for from now on wakes the loop again.
         let _ = self.shared.take_call();
@@ -157,7 +158,7 @@ impl EmbeddedClient {
         }
     }
 
-    /// How long the next poll may last; `None` for as long as it likes.
+    /// Returns the longest allowed timeout for the next poll, or `None` if there is no deadline.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Duration> {
         if self.has_more {
@@ -171,7 +172,7 @@ impl EmbeddedClient {
         Some(next.saturating_since(clock::now()).min(LONGEST_SLEEP))
     }
 
-    /// Whether the client was closed, nothing is left to do, and the sockets are closed.
+    /// Returns whether the client has finished closing, including its sockets.
     #[must_use]
     pub const fn is_over(&self) -> bool {
         self.is_over
@@ -337,7 +338,7 @@ impl EmbeddedClient {
 }
 
 impl Drop for EmbeddedClient {
-    /// Also after a panic.
+    /// Closes the connections and fails pending requests, even during a panic.
     fn drop(&mut self) {
         if !self.is_over && self.shared.has_last_turn() {
             self.take_last_turn();

@@ -96,8 +96,10 @@ impl Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        let found =
-            self.found.take().unwrap_or_else(|| Err(io::Error::other("the lookup could not be made")));
+        let found = self
+            .found
+            .take()
+            .unwrap_or_else(|| Err(io::Error::other("the DNS lookup thread panicked or failed to start")));
         // If nobody waits for it any more, nobody has to know.
         let _ = self.sender.send((self.id, found));
         let _ = self.waker.wake();

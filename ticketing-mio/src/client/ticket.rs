@@ -11,87 +11,94 @@ use ticketing_proto::time::Instant;
 
 use super::block::block_on;
 
-/// A lock that is held, at least until [`valid_until`](Self::valid_until).
+/// A granted lock, held at least until [`valid_until`](Self::valid_until).
 ///
-/// Give it back with [`release`](Self::release), which blocks and tells what became of it.
-/// A ticket that is dropped is released too, in the background and without a word (`CR-3`): dropping it never
-/// blocks and never panics, on whatever thread. A ticket keeps its client's connections open.
+/// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
+/// in the background (`CR-3`). Dropping never blocks or panics, on any thread. If the client's driver has
+/// already stopped, the lock stays held until its lease expires.
+///
+/// A ticket keeps its client's connections open.
 #[derive(Debug)]
-#[must_use = "a ticket that is dropped is released"]
+#[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket(host::Ticket);
 
 impl Ticket {
-    /// Which lock.
+    /// Returns the lock's key.
     #[must_use]
     pub fn key(&self) -> &str {
         self.0.key()
     }
 
-    /// The fencing token (`FI-6`): hand it to whatever the lock protects, and let that refuse lower ones.
+    /// Returns the fencing token (`FI-6`).
+    ///
+    /// Pass it to the protected resource, which should reject tokens lower than the highest it has seen.
     #[must_use]
     pub const fn token(&self) -> Token {
         self.0.token()
     }
 
-    /// Until when the client can vouch for the hold (`CD-3`), by the clock that [`now`](crate::now) shows.
+    /// Returns the instant until which the hold is guaranteed (`CD-3`), on the clock of [`now`](crate::now).
     ///
-    /// It is counted from just before the request was sent, less 0.1 % of the lease. It is exact for as long as the
-    /// server's clock is not faster than this host's by more than 1000 ppm.
+    /// The client counts the lease from just before it sent the request and subtracts 0.1%. The guarantee
+    /// holds if the server's clock runs at most 1000 ppm faster than this host's.
     #[must_use]
     pub const fn valid_until(&self) -> Instant {
         self.0.valid_until()
     }
 
-    /// The same as a date: an estimate for people and logs. It goes wrong whenever the system's date is set, so nothing
-    /// should be decided by it.
+    /// Returns [`valid_until`](Self::valid_until) as wall-clock time, for display and logs.
+    ///
+    /// Do not base decisions on it: it becomes wrong when the system time is changed.
     #[must_use]
     pub fn valid_until_estimate(&self) -> SystemTime {
         self.0.valid_until_estimate()
     }
 
-    /// How much of the lease the client can still vouch for; zero when it is over. It is what to look at before each step
-    /// that needs the lock. That a process can be paused right after it looked is what the fencing [`token`](Self::token)
-    /// is for.
+    /// Returns the guaranteed remaining lease, or zero if it has expired (`CD-5`).
+    ///
+    /// Check it before each step that needs the lock. The process can still be paused right after the check,
+    /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.remaining()
     }
 
-    /// Gives the lock back, and blocks until that is confirmed.
+    /// Releases the lock and blocks until the server responds.
     ///
     /// # Errors
-    /// [`ReleaseError::Unconfirmed`] when 5 s brought no answer (`CR-1`): the lease bounds the hold.
+    /// Fails with [`ReleaseError::Unconfirmed`] after 5 s without a response (`CR-1`). The lock may then stay
+    /// held until its lease expires.
     pub fn release(self) -> Result<Released, ReleaseError> {
         self.begin_release().wait()
     }
 
-    /// Begins to give the lock back, and does not block.
+    /// Starts releasing the lock without blocking.
     pub fn begin_release(self) -> Releasing {
         Releasing(self.0.release())
     }
 }
 
-/// An acquire under way. Dropping it cancels (`CA-11`): a grant that comes all the same is released at once.
+/// A pending acquire. Dropping it cancels the acquire, and a late grant is released immediately (`CA-11`).
 ///
-/// It is a future, too, of any executor.
+/// It can also be awaited on any executor.
 #[derive(Debug)]
 #[must_use = "an acquire that is dropped is cancelled"]
 pub struct Acquiring(pub(super) host::Acquiring);
 
 impl Acquiring {
-    /// The outcome, once, as soon as there is one. It does not block: in a loop that the client is [embedded
-    /// in](super::ClientBuilder::embed), ask after each turn.
+    /// Takes the result if it is ready, without blocking. With an [embedded](super::ClientBuilder::embed)
+    /// client, call this after each turn.
     ///
     /// # Panics
-    /// When it is asked again after it has given the outcome.
+    /// Panics if the result was already taken.
     pub fn claim(&mut self) -> Option<Result<Ticket, AcquireError>> {
         claim(self)
     }
 
-    /// Blocks until there is an outcome.
+    /// Blocks until the acquire completes.
     ///
     /// # Errors
-    /// [`AcquireError`], which says whether it is certain that nothing is held.
+    /// The [`AcquireError`] reports whether the lock is certainly not held.
     pub fn wait(self) -> Result<Ticket, AcquireError> {
         block_on(self)
     }
@@ -105,26 +112,27 @@ impl Future for Acquiring {
     }
 }
 
-/// A release under way. Dropping it does not stop the release: it goes on without anybody waiting for it.
+/// A pending release. If it is dropped, the release continues in the background.
 ///
-/// It is a future, too, of any executor.
+/// It can also be awaited on any executor.
 #[derive(Debug)]
-#[must_use = "only the outcome tells whether the release was confirmed"]
+#[must_use = "check the result to know whether the release was confirmed"]
 pub struct Releasing(pub(super) host::Releasing);
 
 impl Releasing {
-    /// The outcome, once, as soon as there is one. It does not block.
+    /// Takes the result if it is ready, without blocking. With an [embedded](super::ClientBuilder::embed)
+    /// client, call this after each turn.
     ///
     /// # Panics
-    /// When it is asked again after it has given the outcome.
+    /// Panics if the result was already taken.
     pub fn claim(&mut self) -> Option<Result<Released, ReleaseError>> {
         claim(self)
     }
 
-    /// Blocks until there is an outcome.
+    /// Blocks until the release completes.
     ///
     /// # Errors
-    /// [`ReleaseError::Unconfirmed`] when 5 s brought no answer (`CR-1`): the lease bounds the hold.
+    /// Fails like [`Ticket::release`].
     pub fn wait(self) -> Result<Released, ReleaseError> {
         block_on(self)
     }

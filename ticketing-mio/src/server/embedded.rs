@@ -28,11 +28,11 @@ use crate::poll::FULL_OR_EMPTY_AFTER_PART;
 /// How often a connection is read before others have their turn.
 const READS_PER_TURN: usize = 4;
 
-/// A server in somebody else's loop, see [`Server::embed`].
+/// A server that your event loop drives. Created by [`Server::embed`].
 ///
-/// After each poll: [`handle_event`](Self::handle_event) for its events, then one [`turn`](Self::turn); and the next
-/// poll lasts no longer than [`next_timeout`](Self::next_timeout). A turn does a bounded amount of work; what is more
-/// waits for the next one, and the timeout is zero then. Dropping it ends all connections at once.
+/// After every poll, pass each event to [`handle_event`](Self::handle_event), then call [`turn`](Self::turn)
+/// once. Limit the next poll to [`next_timeout`](Self::next_timeout), which is zero while work remains.
+/// Dropping the server closes all connections immediately.
 ///
 /// ```no_run
 /// # use std::{io, sync::Arc};
@@ -44,7 +44,7 @@ const READS_PER_TURN: usize = 4;
 /// let mut events = Events::with_capacity(1024);
 /// while !server.is_over() {
 ///     match poll.poll(&mut events, server.next_timeout()) {
-///         // By a signal, a stop and its end included. There are no events then.
+///         // A signal interrupted the poll, so there are no events.
 ///         Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
 ///         polled => polled?,
 ///     }
@@ -122,8 +122,8 @@ impl EmbeddedServer {
         })
     }
 
-    /// Takes note of an event; the next [`turn`](Self::turn) acts on it. Events of others are ignored, and so are
-    /// those that say what is not so.
+    /// Records a readiness event for the next [`turn`](Self::turn). Unrelated and spurious events are
+    /// harmless.
     pub fn handle_event(&mut self, event: &Event) {
         let Token(token) = event.token();
         if !self.tokens.contains(&token) {
@@ -142,8 +142,9 @@ impl EmbeddedServer {
         }
     }
 
-    /// Accepts, reads, does what is due, and writes: for each connection a bounded part, so that a loud one starves
-    /// nobody. To be called after the events of each poll, and at [`next_timeout`](Self::next_timeout).
+    /// Accepts, reads, handles timeouts and writes. Call it after every poll.
+    ///
+    /// The work per connection is bounded, so a busy client cannot starve the others.
     pub fn turn(&mut self) {
         let shared = Arc::clone(&self.shared);
         let core = &mut *shared.lock_for_turn();
@@ -181,7 +182,7 @@ impl EmbeddedServer {
         }
     }
 
-    /// How long the next poll may last; `None` for as long as it likes.
+    /// Returns the longest allowed timeout for the next poll, or `None` if there is no deadline.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Duration> {
         let now = self.clock.now();
@@ -194,7 +195,8 @@ impl EmbeddedServer {
         next.map(|at| at.saturating_since(now))
     }
 
-    /// Whether it was [shut down](super::ServerHandle::shut_down), and the last connection has ended.
+    /// Returns whether the server was [shut down](super::ServerHandle::shut_down) and its last connection has
+    /// closed.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.shared.stops.load(Ordering::Acquire) > 0
@@ -202,7 +204,7 @@ impl EmbeddedServer {
             && self.shared.lock().is_drained()
     }
 
-    /// What ends it, changes it and looks at it, also from other threads.
+    /// Returns a handle to shut down, reload and inspect the server from any thread.
     #[must_use]
     pub fn handle(&self) -> ServerHandle {
         ServerHandle::new(Arc::clone(&self.shared))

@@ -19,10 +19,11 @@ use super::Clock;
 /// How often a turn steps back for other threads.
 const STEPS_BACK: usize = 16;
 
-/// Ends a server, changes it and looks at it, from any thread. A clone is one more handle on the same server, and costs
-/// next to nothing; it outlives the server.
+/// A handle to shut down, reload and inspect a server from any thread. It is cheap to clone and may outlive
+/// the server.
 ///
-/// A call that changes or looks waits for the end of the turn at hand, and the next turn waits for it.
+/// Calls that access the server's state run between turns of the event loop. The loop yields to waiting
+/// callers, so a busy server does not starve them.
 #[derive(Clone, Debug)]
 pub struct ServerHandle {
     shared: Arc<Shared>,
@@ -33,16 +34,19 @@ impl ServerHandle {
         Self { shared }
     }
 
-    /// Begins to shut down (`TR-8`): no connection is accepted any more, the waiters leave their queues, each
-    /// authenticated connection gets an `Enot_active` as its last frame and 5 s to take what it is owed, and
-    /// [`Server::run`](super::Server::run) returns when all have ended. Called again, all end at once.
+    /// Starts a graceful shutdown (`TR-8`). A second call closes all connections immediately.
+    ///
+    /// The server stops accepting connections and removes all waiters. Each authenticated connection receives
+    /// a final `Enot_active` and has 5 s to read its pending replies. The server stops when the last
+    /// connection has closed.
     pub fn shut_down(&self) {
         self.shared.stops.fetch_add(1, Ordering::Release);
         self.shared.wake();
     }
 
-    /// Connections that are accepted from now on are inside TLS with this certificate, or without TLS, and must know
-    /// this secret. Those that exist live on, also those that are not authenticated yet.
+    /// Replaces the TLS configuration and the secret atomically for new connections. `None` disables TLS.
+    ///
+    /// Existing connections keep their settings, even during the handshake.
     pub fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         self.shared.change(|hub| {
             hub.set_tls(tls);
@@ -50,42 +54,44 @@ impl ServerHandle {
         });
     }
 
-    /// How full the table is.
+    /// Returns the lock table's usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.shared.visit(|core| core.hub().usage())
     }
 
-    /// How many connections there are, those included that are about to end.
+    /// Returns the number of connections, including those that are closing.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.shared.visit(|core| core.hub().connections())
     }
 
-    /// What the server has seen since it was bound.
+    /// Returns the statistics collected since the server was bound.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.shared.visit(|core| core.hub().statistics())
     }
 
-    /// What a server that has ended leaves to its next life ([`ServerConfig::with_record`](super::ServerConfig::with_record)). `None`
-    /// while it serves: there may be others a moment later.
+    /// Returns the holds to restore after a restart with
+    /// [`ServerConfig::with_record`](super::ServerConfig::with_record).
+    ///
+    /// Returns `None` while the server is running, because its holds can still change.
     #[must_use]
     pub fn left(&self) -> Option<Left> {
         let is_serving = self.shared.is_serving.load(Ordering::Acquire);
         (!is_serving).then(|| self.shared.visit(|core| core.hub().locks().left(self.shared.clock.now())))
     }
 
-    /// Whether the server would grant a free lock now.
+    /// Checks whether the server would grant a free lock now.
     ///
     /// # Errors
-    /// Why it would not: it is not in a loop yet, or no longer, it shuts down, locks of its earlier life may be in use, or it has no room or
-    /// no tokens.
+    /// Returns the reason if it would not, such as a stopped server, a shutdown, a quarantine, or exhausted
+    /// capacity or tokens.
     pub fn readiness(&self) -> Result<(), NotReady> {
         self.shared.readiness()
     }
 
-    /// The server as operators see it.
+    /// Returns the server's admin interface.
     #[must_use]
     pub fn overseen(&self) -> Arc<dyn Overseen> {
         Arc::clone(&self.shared) as Arc<dyn Overseen>
