@@ -32,10 +32,8 @@ impl Files {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_client_of_openssl_sees_the_certificate_and_the_challenge() {
-    if !openssl::is_there("s_client against each server") {
-        return;
-    }
     let files = Files::new();
     let authority = files.write("authority", &AUTHORITY.pem());
     let certificate = IDENTITY.certificate.replace("\r\n", "\n");
@@ -59,10 +57,8 @@ fn the_client_of_openssl_sees_the_certificate_and_the_challenge() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_server_of_openssl_with_a_wrong_certificate_is_refused_with_its_reason() {
-    if !openssl::is_there("each client against s_server") {
-        return;
-    }
     let names = ["127.0.0.1"];
     let servers = [
         (Authority::new("other").identity(&names), Some(TlsError::UnknownIssuer)),

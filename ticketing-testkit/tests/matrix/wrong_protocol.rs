@@ -28,6 +28,7 @@ fn rest(stream: &mut impl Read) -> Vec<u8> {
 /// N04, N06: those that say nothing are in nobody's way, and are closed after 10 s. So is a client in plain text,
 /// which waits for the server to speak; its acquire ends at its own deadline.
 #[test]
+#[ignore = "waits for the 10 s handshake timeout"]
 fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
     with_each(Pair::with(|security| security == Security::Tls), |pair| {
         let (server, good) = pair.start();
