@@ -8,6 +8,7 @@
 //! own driver and shares the rest.
 
 mod addresses;
+mod compat;
 mod connect;
 mod driver;
 mod handle;
@@ -24,12 +25,12 @@ use std::time::Duration;
 
 use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 
+pub use compat::*;
 pub use handle::{Client, ClientBuilder};
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;
 
 use crate::clock;
-use shared::Shared;
 
 /// Building blocks for the drivers of Ticketing's own adapters.
 #[doc(hidden)]
@@ -59,8 +60,8 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Returns [`ConfigError`] if the configuration is invalid.
-pub fn start(config: BrokerConfig) -> Result<Arc<Shared>, ConfigError> {
+pub fn start(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
     let jitter_seed = RandomState::new().hash_one(());
     let config = BrokerConfig { jitter_seed, response_grace: RESPONSE_GRACE, ..config };
-    Ok(Arc::new(Shared::new(Broker::new(clock::now(), config)?)))
+    Ok(Arc::new(shared::Shared::new(Broker::new(clock::now(), config)?)))
 }

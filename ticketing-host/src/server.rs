@@ -9,6 +9,7 @@
 //! fencing tokens before they run out.
 
 mod addresses;
+mod compat;
 mod handle;
 mod lead;
 mod listen;
@@ -37,6 +38,7 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
 pub use addresses::Addresses;
+pub use compat::*;
 pub use handle::ServerHandle;
 pub use lead::LeadHandle;
 pub use listening::Listening;

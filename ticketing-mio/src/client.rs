@@ -45,7 +45,7 @@ const EVENTS: usize = 64;
 ///
 /// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone, Debug)]
-pub struct Client(host::Client);
+pub struct Client(pub(crate) host::Client);
 
 impl Client {
     /// Acquires the lock on `key`, blocking until the acquire completes. The wait time starts with this call

@@ -31,12 +31,14 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod compat;
 mod poll;
 mod server;
 #[cfg(feature = "tls")]
 pub mod tls;
 
 pub use client::{Acquiring, Client, ClientBuilder, EmbeddedClient, Releasing, Ticket, now};
+pub use compat::*;
 pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
 pub use ticketing_host::client::ClientClosed;
 pub use ticketing_proto::client::{

@@ -32,6 +32,8 @@ use runtime::Tokio;
 pub use ticketing_host::client::{Acquiring, Client, ClientClosed, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::{Earlier, LeadHandle, Record, ServerConfig, ServerHandle, fresh_tokens};
+#[expect(deprecated, reason = "kept for compatibility")]
+pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure, ProtocolError, ReleaseError,
     Released, Stats,

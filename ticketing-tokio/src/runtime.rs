@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use socket2::SockRef;
+use ticketing_host::client::{Client, LinkedRuntime};
 use ticketing_host::runtime::{self, Runtime};
 use ticketing_host::socket::Writer;
 use tokio::io::{AsyncRead as _, Interest, ReadBuf};
@@ -17,6 +18,8 @@ use tokio::time::Sleep;
 /// The current tokio runtime. Its I/O and time drivers must be enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tokio;
+
+impl LinkedRuntime<Tokio> for Client {}
 
 impl Runtime for Tokio {
     type Stream = Stream;

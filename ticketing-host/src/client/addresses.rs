@@ -1,6 +1,7 @@
 //! A client's addresses, and how it went with each.
 
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::shared::Shared;
 use crate::names::Turns;
@@ -13,13 +14,19 @@ pub struct Addresses(Vec<Address>);
 struct Address {
     text: Box<str>,
     turns: Turns,
+    failures: AtomicUsize,
 }
 
 impl Addresses {
     /// Creates the list with no history.
     #[must_use]
     pub fn new(texts: Vec<Box<str>>) -> Self {
-        Self(texts.into_iter().map(|text| Address { text, turns: Turns::default() }).collect())
+        Self(
+            texts
+                .into_iter()
+                .map(|text| Address { text, turns: Turns::default(), failures: 0.into() })
+                .collect(),
+        )
     }
 
     /// Returns the `host:port` at index `address`.
@@ -40,11 +47,31 @@ impl Addresses {
         &self.0[address].turns
     }
 
+    /// Returns the number of consecutive failed connection attempts.
+    ///
+    /// # Panics
+    /// Panics if the index is out of range.
+    #[deprecated(note = "use `turns` to order addresses")]
+    #[must_use]
+    pub fn failures(&self, address: usize) -> usize {
+        self.0[address].failures.load(Ordering::Relaxed)
+    }
+
+    /// Records a successful connection attempt.
+    ///
+    /// # Panics
+    /// Panics if the index is out of range.
+    pub fn connected(&self, address: usize, shared: &Shared) {
+        self.0[address].failures.store(0, Ordering::Relaxed);
+        shared.note_connect_error(None);
+    }
+
     /// Records a failed connection attempt.
     ///
     /// # Panics
     /// Panics if the index is out of range.
     pub fn failed(&self, address: usize, error: &dyn fmt::Display, shared: &Shared) {
+        self.0[address].failures.fetch_add(1, Ordering::Relaxed);
         shared.note_connect_error(Some(format!("{}: {error}", self.0[address].text).into()));
     }
 }

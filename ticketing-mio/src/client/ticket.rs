@@ -20,7 +20,7 @@ use super::block::block_on;
 /// A ticket keeps its client's connections open.
 #[derive(Debug)]
 #[must_use = "dropping a ticket releases the lock"]
-pub struct Ticket(host::Ticket);
+pub struct Ticket(pub(crate) host::Ticket);
 
 impl Ticket {
     /// Returns the lock's key.

@@ -8,6 +8,7 @@ mod automatic;
 mod basics;
 mod blocking;
 mod cancelling;
+mod deprecated;
 mod dropping;
 mod embedded;
 mod piling_up;
