@@ -9,15 +9,20 @@
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ticketing_proto::client::Failure;
 use ticketing_proto::time::Instant;
 
 use crate::clock;
 
 /// The TCP connect timeout for each resolved address (`CC-4`).
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The initial limit on the wait for a server's first byte.
+const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
+/// Exceeds the 10 s handshake timeout, which then applies instead.
+const MAX_GREETING_TIMEOUT: Duration = Duration::from_secs(16);
 /// For so long an address that could not be connected to comes behind those that could, whatever use they were: each try may
 /// cost as much as a caller is ready to wait.
 const UNREACHED: Duration = Duration::from_secs(30);
@@ -57,8 +62,35 @@ pub fn put_in_turn(addresses: &mut [SocketAddr], failures: usize) {
 /// that accepts connections may still be unable to serve.
 #[derive(Clone, Default, Debug)]
 pub struct Turns {
+    history: Arc<Mutex<History>>,
+}
+
+#[derive(Default, Debug)]
+struct History {
+    /// The result of the latest lookup.
+    resolved: Vec<SocketAddr>,
     /// The latest one at the end.
-    useless: Arc<Mutex<Vec<Useless>>>,
+    useless: Vec<Useless>,
+}
+
+impl History {
+    fn position(&self, address: SocketAddr) -> Option<usize> {
+        self.useless.iter().position(|known| known.address == address)
+    }
+
+    fn is_unreachable(&self, address: SocketAddr, now: Instant) -> bool {
+        let missed_at = self.position(address).and_then(|at| self.useless[at].missed_at);
+        missed_at.is_some_and(|missed_at| now < missed_at + UNREACHED)
+    }
+
+    /// Returns how long to wait for the first byte from `address`, or `None` if there is no alternative to it.
+    fn greeting_timeout(&self, address: SocketAddr, now: Instant) -> Option<Duration> {
+        let has_alternative =
+            self.resolved.iter().any(|&other| other != address && !self.is_unreachable(other, now));
+        let missed = self.position(address).and_then(|at| self.useless[at].silent_for);
+        has_alternative
+            .then(|| missed.map_or(GREETING_TIMEOUT, |missed| MAX_GREETING_TIMEOUT.min(missed * 2)))
+    }
 }
 
 /// An address that was of no use when it was tried last.
@@ -67,6 +99,8 @@ struct Useless {
     address: SocketAddr,
     /// When, if it was not reached.
     missed_at: Option<Instant>,
+    /// The greeting timeout that the address missed, if any.
+    silent_for: Option<Duration>,
 }
 
 impl Turns {
@@ -74,21 +108,22 @@ impl Turns {
     ///
     /// Addresses that were unreachable in the last 30 s follow all others.
     pub fn put_in_turn(&self, addresses: &mut [SocketAddr]) {
-        let mut useless = self.useless.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.lock();
+        history.resolved = addresses.to_vec();
         // What the name does not stand for any more is forgotten.
-        useless.retain(|known| addresses.contains(&known.address));
+        history.useless.retain(|known| addresses.contains(&known.address));
         let now = clock::now();
-        addresses.sort_by_key(|address| {
-            let at = useless.iter().position(|known| known.address == *address);
-            let missed_at = at.and_then(|at| useless[at].missed_at);
-            (missed_at.is_some_and(|missed_at| now < missed_at + UNREACHED), at)
-        });
+        addresses.sort_by_key(|&address| (history.is_unreachable(address, now), history.position(address)));
     }
 
     /// Starts tracking a connection attempt to `address`.
     #[must_use]
     pub fn begin(&self, address: SocketAddr) -> Turn {
-        Turn { turns: self.clone(), address, is_reached: false, was_useful: false }
+        Turn { turns: self.clone(), address, is_reached: false, was_useful: false, greeting: None }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -100,14 +135,54 @@ pub struct Turn {
     address: SocketAddr,
     is_reached: bool,
     was_useful: bool,
+    greeting: Option<Greeting>,
+}
+
+/// A time-limited wait for the server's first byte.
+#[derive(Clone, Copy, Debug)]
+struct Greeting {
+    timeout: Duration,
+    deadline: Instant,
 }
 
 impl Turn {
     /// Records that the TCP connection is established.
     #[must_use]
     pub fn reached(mut self) -> Self {
+        let now = clock::now();
+        let timeout = self.turns.lock().greeting_timeout(self.address, now);
+        self.greeting = timeout.map(|timeout| Greeting { timeout, deadline: now + timeout });
         self.is_reached = true;
         self
+    }
+
+    /// Returns the deadline for the server's first byte, if one is pending.
+    #[must_use]
+    pub fn greeting_deadline(&self) -> Option<Instant> {
+        self.greeting.map(|greeting| greeting.deadline)
+    }
+
+    /// Records input from the server. Returns whether this cancelled a greeting deadline.
+    pub fn received(&mut self) -> bool {
+        self.greeting.take().is_some()
+    }
+
+    /// Returns an error if the greeting deadline had passed at `now`.
+    ///
+    /// Read from the socket after taking `now`, so that a pause of this process is not blamed on the server.
+    #[must_use]
+    pub fn greeting_error(&self, now: Instant) -> Option<io::Error> {
+        let Greeting { timeout, .. } = self.greeting.filter(|greeting| greeting.deadline <= now)?;
+        let message = format!(
+            "{} sent nothing for {timeout:?}; check whether the server is frozen or requires TLS",
+            self.address
+        );
+        Some(io::Error::new(io::ErrorKind::TimedOut, message))
+    }
+
+    /// Like [`end`](Self::end), but also counts an unanswered request against the address.
+    pub fn disconnected(self, failure: Failure, was_useful: bool) {
+        self.end(was_useful && failure != Failure::Overdue);
     }
 
     /// Records that the connection has closed. Unless it `was_useful`, the address moves to the end of the
@@ -119,11 +194,12 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut useless = self.turns.useless.lock().unwrap_or_else(PoisonError::into_inner);
+        let useless = &mut self.turns.lock().useless;
         useless.retain(|known| known.address != self.address);
         if !self.was_useful {
             let missed_at = (!self.is_reached).then(clock::now);
-            useless.push(Useless { address: self.address, missed_at });
+            let silent_for = self.greeting.map(|greeting| greeting.timeout);
+            useless.push(Useless { address: self.address, missed_at, silent_for });
         }
     }
 }
@@ -150,6 +226,40 @@ mod tests {
     fn in_turn(turns: &Turns, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
         turns.put_in_turn(&mut addresses);
         addresses
+    }
+
+    #[test]
+    fn greeting_timeout_doubles_until_the_address_responds() {
+        let turns = Turns::default();
+        let address = in_turn(&turns, addresses(2))[0];
+        let timeout = |turn: Turn| turn.greeting.unwrap().timeout.as_millis();
+        for expected in [500, 1000, 2000, 4000, 8000, 16_000, 16_000] {
+            let connections = [(); 2].map(|()| turns.begin(address).reached());
+            assert_eq!(connections.map(timeout), [expected; 2]);
+        }
+        assert!(turns.begin(address).reached().received());
+        assert_eq!(timeout(turns.begin(address).reached()), 500);
+    }
+
+    #[test]
+    fn greeting_timeout_needs_a_reachable_alternative() {
+        let turns = Turns::default();
+        let only = in_turn(&turns, addresses(1))[0];
+        assert_eq!(turns.begin(only).reached().greeting_deadline(), None);
+        let all = in_turn(&turns, addresses(2));
+        drop(turns.begin(all[1]));
+        assert_eq!(turns.begin(all[0]).reached().greeting_deadline(), None);
+        assert_eq!(turns.lock().greeting_timeout(all[0], clock::now() + UNREACHED), Some(GREETING_TIMEOUT));
+    }
+
+    #[test]
+    fn silent_leader_is_retried_after_a_follower_redirects() {
+        let turns = Turns::default();
+        let all = in_turn(&turns, addresses(2));
+        drop(turns.begin(all[0]).reached());
+        assert_eq!(in_turn(&turns, all.clone()), [all[1], all[0]]);
+        turns.begin(all[1]).reached().disconnected(Failure::Redirected, false);
+        assert_eq!(in_turn(&turns, all.clone()), all);
     }
 
     #[test]

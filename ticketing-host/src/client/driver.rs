@@ -127,7 +127,9 @@ impl<R: Runtime> Driver<R> {
         let Peer { id, address, .. } = self.peers[at];
         match outcome {
             Ok((stream, turn)) => {
-                self.shared.note_connect_error(None);
+                if turn.greeting_deadline().is_none() {
+                    self.addresses.connected(address, &self.shared);
+                }
                 self.peers[at].state = State::Open(Open { stream, outgoing: Outgoing::default() });
                 self.peers[at].turn = Some(turn);
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
@@ -164,7 +166,10 @@ impl<R: Runtime> Driver<R> {
     }
 
     fn has_read(&mut self, at: usize, outcome: &io::Result<usize>) {
-        let id = self.peers[at].id;
+        let Peer { id, address, ref mut turn, .. } = self.peers[at];
+        if turn.as_mut().is_some_and(Turn::received) {
+            self.addresses.connected(address, &self.shared);
+        }
         self.shared.drive(&mut self.events, |broker, now| match *outcome {
             Ok(0) => broker.handle_eof(now, id),
             Ok(len) => broker.handle_data(now, id, &self.input[..len]),
@@ -186,8 +191,28 @@ impl<R: Runtime> Driver<R> {
         has_room
     }
 
+    fn greeting_deadline(&self) -> Option<Instant> {
+        self.peers.iter().filter_map(|peer| peer.turn.as_ref()?.greeting_deadline()).min()
+    }
+
+    /// Closes connections that missed their greeting deadline, so that the next address is tried.
+    fn close_silent_connections(&mut self) {
+        let Some(deadline) = self.greeting_deadline() else { return };
+        let now = clock::now();
+        if now < deadline {
+            return;
+        }
+        self.read_once_more();
+        for at in 0..self.peers.len() {
+            if let Some(error) = self.peers[at].turn.as_ref().and_then(|turn| turn.greeting_error(now)) {
+                self.connected(at, Err(error));
+            }
+        }
+    }
+
     /// Does what is due, then all that the broker wants, within bounds. Gives until when it may sleep.
     fn turn(&mut self) -> Option<Instant> {
+        self.close_silent_connections();
         let mut due = self.shared.due();
         if due.is_some() {
             self.read_once_more();
@@ -202,7 +227,7 @@ impl<R: Runtime> Driver<R> {
                 if round == WRITES_PER_TURN {
                     self.shared.call_again();
                 }
-                return next_timeout;
+                return next_timeout.into_iter().chain(self.greeting_deadline()).min();
             }
             open(&mut self.peers).for_each(|(_, stream)| stream.write(&self.output));
             round += 1;
@@ -254,7 +279,7 @@ impl<R: Runtime> Driver<R> {
                         _ => debug!(address, %failure, "connection closed"),
                     }
                     if let Some(turn) = peer.turn {
-                        turn.end(was_useful);
+                        turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }

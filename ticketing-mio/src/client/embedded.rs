@@ -151,6 +151,7 @@ impl EmbeddedClient {
                 self.look_once_more(slot);
             }
             self.read(slot);
+            self.close_if_silent(slot);
         }
         self.serve(due);
         if self.is_over {
@@ -166,7 +167,7 @@ impl EmbeddedClient {
         }
         let attempts = self.peers.0.iter().flatten().filter_map(|peer| match &peer.state {
             State::Connecting(connecting) => connecting.deadline(),
-            _ => None,
+            _ => peer.turn.as_ref()?.greeting_deadline(),
         });
         let next = attempts.chain(self.shared.look(Broker::poll_timeout)).min()?;
         Some(next.saturating_since(clock::now()).min(LONGEST_SLEEP))
@@ -213,20 +214,33 @@ impl EmbeddedClient {
     }
 
     fn connect(&mut self, slot: usize) {
-        let Some(Peer { id, state, turn, .. }) = &mut self.peers.0[slot] else { return };
+        let Some(Peer { id, address, state, turn }) = &mut self.peers.0[slot] else { return };
         let State::Connecting(connecting) = state else { return };
         match connecting.poll(&self.registry) {
             None => {}
             Some(Ok((socket, its_turn))) => {
                 let id = *id;
+                if its_turn.greeting_deadline().is_none() {
+                    self.addresses.connected(*address, &self.shared);
+                }
                 *turn = Some(its_turn);
-                self.shared.note_connect_error(None);
                 // What was ready before it was known to be connected is to be looked at.
                 let outgoing = Outgoing::default();
                 *state = State::Open(Stream { socket, is_readable: true, has_end: false, outgoing });
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
             Some(Err(error)) => self.not_connected(slot, &error),
+        }
+    }
+
+    /// Closes a connection that missed its greeting deadline, so that the next address is tried.
+    fn close_if_silent(&mut self, slot: usize) {
+        let deadline = self.peers.turn(slot).and_then(Turn::greeting_deadline);
+        let Some(deadline) = deadline.filter(|&deadline| deadline <= clock::now()) else { return };
+        self.look_once_more(slot);
+        self.read(slot);
+        if let Some(error) = self.peers.turn(slot).and_then(|turn| turn.greeting_error(deadline)) {
+            self.not_connected(slot, &error);
         }
     }
 
@@ -246,7 +260,7 @@ impl EmbeddedClient {
     }
 
     fn read(&mut self, slot: usize) {
-        let Some(Peer { id, state, .. }) = &mut self.peers.0[slot] else { return };
+        let Some(Peer { id, address, state, turn }) = &mut self.peers.0[slot] else { return };
         let State::Open(stream) = state else { return };
         for _ in 0..READS_PER_TURN {
             if !stream.is_readable {
@@ -260,6 +274,9 @@ impl EmbeddedClient {
                 }
                 outcome => outcome,
             };
+            if turn.as_mut().is_some_and(Turn::received) {
+                self.addresses.connected(*address, &self.shared);
+            }
             self.shared.drive(&mut self.events, |broker, now| match outcome {
                 Ok(0) => broker.handle_eof(now, *id),
                 Ok(len) => broker.handle_data(now, *id, &self.input[..len]),
@@ -324,7 +341,7 @@ impl EmbeddedClient {
                     }
                     self.lookups.forget(connection);
                     if let Some(turn) = peer.turn {
-                        turn.end(was_useful);
+                        turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
@@ -350,6 +367,12 @@ impl Drop for EmbeddedClient {
 impl fmt::Debug for EmbeddedClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EmbeddedClient").field("is_over", &self.is_over).finish_non_exhaustive()
+    }
+}
+
+impl Peers {
+    fn turn(&self, slot: usize) -> Option<&Turn> {
+        self.0[slot].as_ref()?.turn.as_ref()
     }
 }
 
