@@ -110,7 +110,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    fn key(&mut self) -> Result<KeyRef<'a>, Malformed> {
+    pub(super) fn key(&mut self) -> Result<KeyRef<'a>, Malformed> {
         let [len] = self.array()?;
         let (key, rest) = self.0.split_at_checked(usize::from(len)).ok_or(Malformed::Truncated)?;
         self.0 = rest;

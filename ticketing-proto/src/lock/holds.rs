@@ -163,9 +163,9 @@ impl<X: Default> Holds<X> {
     #[inline(always)]
     pub(super) fn execute(&mut self, command: Command<Site<'_>>, attached: impl FnOnce(&mut X)) -> Done {
         match command {
-            Command::Grant { keys: site, lease } => self.grant(site, lease, attached),
+            Command::Grant { keys: site, lease } => self.grant_at(site, lease, attached),
             Command::Release { keys: site, token } | Command::Expire { keys: site, token } => {
-                self.end(site, token, attached)
+                self.end_at(site, token, attached)
             }
         }
     }
@@ -284,7 +284,7 @@ impl<X: Default> Holds<X> {
     }
 
     #[inline(always)]
-    fn grant(&mut self, site: Site<'_>, lease: LeaseSecs, attached: impl FnOnce(&mut X)) -> Done {
+    fn grant_at(&mut self, site: Site<'_>, lease: LeaseSecs, attached: impl FnOnce(&mut X)) -> Done {
         if let Site::Slot(slot) = site
             && let Some(token) = self.slots[slot].token
         {
@@ -296,7 +296,7 @@ impl<X: Default> Holds<X> {
     }
 
     #[inline(always)]
-    fn end(&mut self, site: Site<'_>, token: Token, attached: impl FnOnce(&mut X)) -> Done {
+    fn end_at(&mut self, site: Site<'_>, token: Token, attached: impl FnOnce(&mut X)) -> Done {
         let Site::Slot(slot) = site else { return Done { effect: Effect::NotCurrent, slot: NONE } };
         let is_set = self.is_set(token);
         let held = &mut self.slots[slot];

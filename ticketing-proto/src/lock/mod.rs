@@ -8,6 +8,7 @@
 mod admission;
 mod answer;
 mod command;
+mod compat;
 mod encoding;
 mod expiry;
 mod holders;
@@ -33,6 +34,8 @@ mod written;
 pub use admission::GateUsage;
 pub use answer::{Acquire, Answer, Asked, Grant, Outcome, Release};
 pub use command::{Command, Effect};
+#[expect(deprecated, reason = "re-exports the deprecated API")]
+pub use compat::{MalformedHolds, NotGranted, Verdict};
 pub use encoding::Malformed;
 pub use holds::{Hold, Holds};
 pub use journal::Journal;

@@ -22,6 +22,7 @@ mod ending;
 mod leading;
 mod phase;
 mod report;
+pub(super) mod standalone;
 
 pub(super) use report::Report;
 
@@ -60,6 +61,8 @@ pub struct Connection {
     /// Which of the node's roles the peer knows of.
     known_role: u16,
     long_lease: LongLease,
+    /// Allocated only for a connection without a hub.
+    grant_keys: Option<Box<standalone::GrantKeys>>,
 }
 
 /// Whether the peer has asked for a lease that is longer than the operator allows. The first one is told to the adapter.
@@ -90,7 +93,7 @@ impl Connection {
     ///
     /// `id` and `nonce` are never used twice; the nonce comes from the system's secure random source
     /// (`AU-6`). An empty secret accepts any well-formed response (`AU-5`). `place` is where clients of V3 have come to.
-    pub(super) fn new(
+    pub(super) fn accepted(
         now: Instant,
         id: ConnectionId,
         wire: Wire,
@@ -119,12 +122,14 @@ impl Connection {
             write_shutdown: false,
             known_role: 0,
             long_lease: LongLease::None,
+            grant_keys: None,
         }
     }
 
     /// The same inside TLS (`TR-2`); to be said before anything else. The TLS handshake is part of the 10 s that
     /// there are for authentication (`TR-7`).
-    pub(super) fn with_tls(self, tls: &ServerTls) -> Self {
+    #[must_use]
+    pub fn with_tls(self, tls: &ServerTls) -> Self {
         Self { channel: Channel::server(tls), ..self }
     }
 
@@ -159,7 +164,8 @@ impl Connection {
     }
 
     /// Whether it takes requests: authenticated, and not about to end.
-    pub(super) const fn is_open(&self) -> bool {
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
         matches!(self.phase, Phase::Open(_))
     }
 
@@ -187,7 +193,7 @@ impl Connection {
     /// should be of [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) at most: all that is read is executed, so this
     /// bounds by how much more the peer can be owed.
     #[must_use]
-    pub fn wants_read(&self) -> bool {
+    pub const fn wants_read(&self) -> bool {
         !self.peer_ended
             && match &self.phase {
                 Phase::Handshake(_) => !self.is_paused,
@@ -269,7 +275,7 @@ impl Connection {
 
     /// The peer's stream has ended (`TR-10`): what is owed is flushed, then the connection ends. Inside the
     /// handshake it ends at once (`TR-7`), inside a frame with `Ebad_request` (`FR-7`).
-    pub(super) fn handle_eof(&mut self, now: Instant) {
+    pub fn handle_eof(&mut self, now: Instant) {
         let now = self.advance_clock(now);
         if !self.peer_ended {
             self.end_input(now);
@@ -293,7 +299,7 @@ impl Connection {
 
     /// The transport is gone: reset, failed, or cut. What it was not reported to have taken, it did not take
     /// (`OP-7`).
-    pub(super) fn handle_disconnected(&mut self, now: Instant) {
+    pub fn handle_disconnected(&mut self, now: Instant) {
         self.advance_clock(now);
         self.end(CloseReason::Disconnected);
         self.channel.abandon_output();
@@ -315,7 +321,7 @@ impl Connection {
 
     /// Does what was due at `now`, which is a time from before the latest try to read and to write. What became due
     /// meanwhile is left to the next call.
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_clock(now);
         self.expire(now);
         self.refresh(self.now);

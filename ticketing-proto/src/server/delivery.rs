@@ -49,7 +49,7 @@ impl Delivery {
     /// Begins the answer to a request that was deferred, for who appends it.
     pub(super) fn begin_answer(&mut self, asked: Asked, outcome: Outcome) -> Begun<'_> {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.releases -= u32::from(asked == Asked::Release);
+        self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
         self.begin_answer_at_once(asked, outcome)
     }
 
@@ -68,7 +68,7 @@ impl Delivery {
     /// An answer that the peer will not get.
     pub(super) fn drop_answer(&mut self, asked: Asked, outcome: Outcome) {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.releases -= u32::from(asked == Asked::Release);
+        self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
         if let Outcome::Granted(grant) = outcome {
             self.undelivered.push(grant);
         }
@@ -162,6 +162,21 @@ impl Delivery {
     pub(super) fn take_undelivered(&mut self) -> Vec<Grant> {
         core::mem::take(&mut self.undelivered)
     }
+
+    /// Takes the oldest undelivered grant.
+    pub(super) fn pop_undelivered(&mut self) -> Option<Grant> {
+        (!self.undelivered.is_empty()).then(|| self.undelivered.remove(0))
+    }
+
+    /// Returns the grants that are buffered, or withdrawn and not yet taken.
+    pub(super) fn pending_grants(&self) -> impl Iterator<Item = Grant> {
+        self.outbox.grants().chain(self.undelivered.iter().copied())
+    }
+
+    /// Returns an upper bound on the number of [`pending_grants`](Self::pending_grants).
+    pub(super) const fn pending_frames(&self) -> usize {
+        self.outbox.frames() + self.undelivered.len()
+    }
 }
 
 /// Who serves requests as they are read.
@@ -172,7 +187,7 @@ pub(super) trait Service {
 
 /// Where the answers to a connection's requests go while its input is read.
 pub(super) struct Answers<'a, C> {
-    delivery: &'a mut Delivery,
+    pub(super) delivery: &'a mut Delivery,
     codec: PhantomData<C>,
 }
 

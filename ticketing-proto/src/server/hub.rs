@@ -132,7 +132,7 @@ impl<L: Locks> Hub<L> {
         self.next_id += 1;
         self.peers.open(id);
         let place = self.wires.place(self.address.as_deref());
-        let connection = Connection::new(now, id, wire, Arc::clone(&self.secret), &nonce, place);
+        let connection = Connection::accepted(now, id, wire, Arc::clone(&self.secret), &nonce, place);
         Ok(match &self.tls {
             None => connection,
             Some(tls) => connection.with_tls(tls),

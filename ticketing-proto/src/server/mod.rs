@@ -3,11 +3,13 @@
 
 mod close;
 mod codec;
+mod compat;
 mod config;
 mod connection;
 mod delivery;
 mod exchange;
 mod hub;
+mod ignored;
 mod outbox;
 mod peers;
 mod role;
@@ -28,8 +30,12 @@ use crate::lock::{Locks, Table};
 use crate::time::Instant;
 use crate::wire::auth::NONCE_LEN;
 
+use ignored::IgnoredOverdue;
+
 pub use close::{CloseReason, TimeoutReason};
 pub use config::{NotReady, Refused, ServerConfig};
+#[expect(deprecated, reason = "re-exports the deprecated API")]
+pub use connection::standalone::{Farewell, Replies};
 pub use connection::{Connection, Opened};
 pub use hub::Hub;
 pub use role::Role;
@@ -107,6 +113,7 @@ pub struct Server<L = Table> {
     /// The timeouts of all connections that have one.
     deadlines: BTreeSet<(Instant, ConnectionId)>,
     events: VecDeque<ServerEvent>,
+    ignored: IgnoredOverdue,
 }
 
 #[derive(Debug)]
@@ -136,7 +143,13 @@ impl<L: Locks> Server<L> {
     /// A server with a hub that has no connections yet.
     #[must_use]
     pub const fn with_hub(hub: Hub<L>) -> Self {
-        Self { hub, peers: BTreeMap::new(), deadlines: BTreeSet::new(), events: VecDeque::new() }
+        Self {
+            hub,
+            peers: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            events: VecDeque::new(),
+            ignored: IgnoredOverdue::new(),
+        }
     }
 
     /// What all connections share, to look at.
@@ -199,6 +212,11 @@ impl<L: Locks> Server<L> {
     /// A peer that was [overdue](ServerEvent::Overdue) was read once more, and offered what it is owed: now it is judged
     /// by what was due when the event came.
     pub fn handle_overdue(&mut self, now: Instant, id: ConnectionId) {
+        self.ignored.disable();
+        self.time_out(now, id);
+    }
+
+    fn time_out(&mut self, now: Instant, id: ConnectionId) {
         if let Some(due) = self.peers.get_mut(&id).and_then(|peer| peer.overdue.take()) {
             self.with(now, id, |hub, connection| hub.handle_connection_timeout(due, connection));
         }
@@ -250,13 +268,19 @@ impl<L: Locks> Server<L> {
     /// The next thing to do for the loop.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<ServerEvent> {
-        self.events.pop_front()
+        let event = self.events.pop_front()?;
+        if let ServerEvent::Overdue(id) = event
+            && let Some(raised_at) = self.peers.get(&id).and_then(|peer| peer.overdue)
+        {
+            self.ignored.push(raised_at, id);
+        }
+        Some(event)
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is to be called; `None` while there is nothing to wait for.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let connections = self.deadlines.first().map(|&(deadline, _)| deadline);
+        let connections = self.first_deadline().map(|(deadline, _)| deadline);
         self.hub.poll_timeout().into_iter().chain(connections).min()
     }
 
@@ -264,8 +288,8 @@ impl<L: Locks> Server<L> {
     #[must_use]
     pub fn timeout_reason(&self) -> Option<ServerTimeoutReason> {
         let table = self.hub.poll_timeout();
-        match self.deadlines.first() {
-            Some(&(deadline, id)) if table.is_none_or(|table| deadline < table) => {
+        match self.first_deadline() {
+            Some((deadline, id)) if table.is_none_or(|table| deadline < table) => {
                 let reason = self.peers.get(&id)?.connection.timeout_reason()?;
                 Some(ServerTimeoutReason::Connection { connection: id, reason })
             }
@@ -278,7 +302,15 @@ impl<L: Locks> Server<L> {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.hub.handle_timeout(now);
         self.update_woken(now);
+        for _ in 0..TIMEOUTS_PER_CALL {
+            let Some(id) = self.ignored.pop_due(now) else { break };
+            self.time_out(now, id);
+        }
         self.announce_overdue(now, TIMEOUTS_PER_CALL);
+    }
+
+    fn first_deadline(&self) -> Option<(Instant, ConnectionId)> {
+        self.deadlines.first().copied().into_iter().chain(self.ignored.first()).min()
     }
 
     /// Begins to shut down (`TR-8`). It is over when the server [is drained](Self::is_drained): within 5 s of

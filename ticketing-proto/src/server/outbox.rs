@@ -155,6 +155,11 @@ impl Outbox {
         &self.frames[self.first..]
     }
 
+    /// Returns the grants that are not fully transmitted.
+    pub(super) fn grants(&self) -> impl Iterator<Item = Grant> {
+        self.waiting().iter().filter_map(|frame| frame.grant())
+    }
+
     /// How many frames are not wholly transmitted.
     pub(super) const fn frames(&self) -> usize {
         self.frames.len() - self.first

@@ -2,6 +2,7 @@
 
 mod acts;
 mod back_pressure;
+mod compat;
 mod delivery;
 mod errors;
 mod framing;
@@ -12,6 +13,7 @@ mod pauses;
 mod properties;
 mod rig;
 mod shutdown;
+mod standalone;
 mod statistics;
 mod t2;
 mod v3;

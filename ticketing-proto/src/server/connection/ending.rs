@@ -104,7 +104,7 @@ impl Connection {
     }
 
     /// Tells the peer why its connection ends, if its wire says so.
-    fn say_last(&mut self, notice: Notice<'_>) {
+    pub(super) fn say_last(&mut self, notice: Notice<'_>) {
         let wire = self.wire;
         if wire.ends_with(notice) {
             self.delivery.say(|out| wire.notify(notice, out));

@@ -25,17 +25,17 @@ impl Connection {
         self.known_role = version;
         match standing {
             Standing::Active if this.is_none() => {}
-            Standing::Active => self.announce_leader(now, this),
+            Standing::Active => self.notify_leader(now, this),
             _ if self.delivery.has_unanswered() && !self.wire.refuses_singly() => {
                 self.turn_away(now, standing);
             }
             Standing::NotActive => {}
-            Standing::Moved(leader) => self.announce_leader(now, Some(leader)),
-            Standing::NoLeader => self.announce_leader(now, None),
+            Standing::Moved(leader) => self.notify_leader(now, Some(leader)),
+            Standing::NoLeader => self.notify_leader(now, None),
         }
     }
 
-    fn announce_leader(&mut self, now: Instant, leader: Option<Leader<'_>>) {
+    pub(super) fn notify_leader(&mut self, now: Instant, leader: Option<Leader<'_>>) {
         let now = self.advance_clock(now);
         let (wire, notice) = (self.wire, Notice::leader_changed(leader));
         self.delivery.announce_leader(|out| wire.notify(notice, out));

@@ -10,7 +10,7 @@ use super::super::exchange::{Codec, Request};
 use super::super::role::Role;
 use super::super::stats::Refusals;
 use crate::limits::{FLUSH_TIMEOUT, FRAME_PROGRESS_TIMEOUT};
-use crate::time::Instant;
+use crate::time::{Instant, saturating_nanos};
 use crate::wire::Reason;
 
 #[expect(clippy::large_enum_variant, reason = "almost all connections are open")]
@@ -87,8 +87,8 @@ impl Open {
     }
 
     /// Whether the time is over in which what has come before is still read.
-    pub(super) fn has_shut_down(&self, now: Instant) -> bool {
-        self.shut_down_at.is_some_and(|since| now >= since + FLUSH_TIMEOUT)
+    pub(super) const fn has_shut_down(&self, now: Instant) -> bool {
+        matches!(self.shut_down_at, Some(since) if now.nanos_since(since) >= saturating_nanos(FLUSH_TIMEOUT))
     }
 
     /// Reads and serves requests, until the input ends or can't be trusted any further (`FR-9`).

@@ -30,7 +30,7 @@ impl Connection {
     }
 
     /// So many of its requests waited in queues and have left them: they will have no answer.
-    pub(in crate::server) fn waiters_left(&mut self, now: Instant, count: usize) {
+    pub fn waiters_left(&mut self, now: Instant, count: usize) {
         let now = self.advance_clock(now);
         self.delivery.waiters_left(u32::try_from(count).unwrap_or(u32::MAX));
         self.refresh(now);
