@@ -473,13 +473,19 @@ fn unsent_error(acquire: &Acquire, links: &Links) -> AcquireError {
         Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
         // The last server that had it sent it away.
         _ if acquire.pauses > 0 => {
-            let unreached = Unreached { connect_error: None, failure: Some(Failure::Redirected) };
+            let unreached = Unreached {
+                connect_error: None,
+                failure: Some(Failure::Redirected),
+                unknown_leader: links.unknown_leader(),
+            };
             AcquireError::Timeout { unreached: Some(unreached) }
         }
         _ => {
             let is_unreached = acquire.sessions_before == Some(links.sessions);
             let connect_error = links.connect_error.clone();
-            AcquireError::Timeout { unreached: is_unreached.then_some(Unreached { connect_error, failure }) }
+            let unknown_leader = links.unknown_leader().filter(|_| failure == Some(Failure::Redirected));
+            let unreached = Unreached { connect_error, failure, unknown_leader };
+            AcquireError::Timeout { unreached: is_unreached.then_some(unreached) }
         }
     }
 }

@@ -238,6 +238,7 @@ impl Broker {
             Timer::Acquire(_) => "an acquire's deadline or retry",
             Timer::Release(_) => "a release's deadline or retry",
             Timer::Link(_) => "a connection's backoff, handshake or drain",
+            Timer::Probe(_) => "a connection's liveness probe",
             Timer::Close => "the close",
         })
     }

@@ -10,6 +10,9 @@ use crate::id::{Owner, Token};
 use crate::wire::auth::{BadChallenge, LineDecoder, Secret, parse_challenge, respond};
 use crate::wire::{Decoder, FromServer, Reply, Request};
 
+/// A release with token 0. It matches no hold, so a leader replies `N` and changes nothing (`OP-5`).
+pub(super) const PROBE: &[u8] = b"R\0\0\0\0\0\0\0\0probe\n";
+
 /// What a server sent.
 #[derive(Debug)]
 pub(super) enum Incoming<'a> {

@@ -89,6 +89,9 @@ pub struct Unreached {
     /// Why the latest connection ended; `None` if none has: the first ones were still being made.
     /// [`Failure::Redirected`] where servers were reached, and none of them serves now.
     pub failure: Option<Failure>,
+    /// The leader address that the client was redirected to, if it is not one of the configured addresses. The client
+    /// only connects to configured addresses (`CC-2`).
+    pub unknown_leader: Option<Arc<str>>,
 }
 
 impl Unreached {
@@ -102,6 +105,13 @@ impl Unreached {
 
 impl fmt::Display for Unreached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(leader) = &self.unknown_leader {
+            return write!(
+                f,
+                "redirected to leader {leader}, which is not a configured address; \
+                 add it to the client's addresses"
+            );
+        }
         match (&self.connect_error, self.failure) {
             (Some(error), _) => f.write_str(error),
             (None, Some(failure)) => failure.fmt(f),
@@ -115,6 +125,7 @@ struct Because<'a>(Option<&'a Unreached>);
 impl fmt::Display for Because<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
+            Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}"),
             Some(unreached) if unreached.is_unserved() => f.write_str(", as no server grants locks now"),
             Some(unreached) => write!(f, ", as no server could be reached ({unreached})"),
             None => Ok(()),
@@ -209,4 +220,7 @@ pub enum Failure {
     /// The client was closed (`CC-6`).
     #[error("the client was closed")]
     Closed,
+    /// Another node was announced as the leader, and this node did not reply to a probe within 2 s (`CC-7`).
+    #[error("the node stopped responding after a leader change")]
+    Unresponsive,
 }

@@ -3,6 +3,7 @@ use core::time::Duration;
 
 use super::codec::Reader;
 use super::error::Failure;
+use super::probe::Probe;
 use super::sender::Sender;
 use crate::id::ConnectionId;
 use crate::time::Instant;
@@ -36,6 +37,13 @@ pub(super) struct Link {
     /// Why the latest session ended; `None` before the first one did, and while one is usable. A refused secret stays
     /// until the next session is accepted.
     pub(super) failure: Option<Failure>,
+    /// The last leader that the node announced in this session.
+    pub(super) announced: Option<Box<str>>,
+    /// Whether the latest leader hint is neither this node's address nor the leader it announced.
+    pub(super) is_contradicted: bool,
+    /// Whether the node's latest redirect named a leader.
+    pub(super) was_moved: bool,
+    pub(super) probe: Probe,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,11 +99,19 @@ impl Link {
             reader: None,
             failures: 0,
             failure: None,
+            announced: None,
+            is_contradicted: false,
+            was_moved: false,
+            probe: Probe::default(),
         }
     }
 
     pub(super) const fn is_ready(&self) -> bool {
         matches!(self.phase, Phase::Ready { .. })
+    }
+
+    pub(super) fn wants_probe(&self) -> bool {
+        self.probe.is_queued() && self.is_ready()
     }
 
     /// Whether it is on its way to a first or a healthy session, so that waiting for it makes sense.

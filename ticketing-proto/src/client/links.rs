@@ -8,11 +8,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::codec::Reader;
+use super::codec::{PROBE, Reader};
 use super::config::BrokerConfig;
 use super::error::Failure;
 use super::event::Event;
 use super::link::{Jitter, Link, PROVEN_AFTER, Phase};
+use super::probe::Probe;
 use super::sender::{Item, Sender};
 use super::timers::Timers;
 use crate::id::ConnectionId;
@@ -36,6 +37,8 @@ pub(super) struct Links {
     next_connection: u64,
     /// Index of the address where the leader is, if it is known and configured (`CC-2`).
     leader: Option<usize>,
+    /// The last leader that any node named, configured or not (`CC-7`).
+    hint: Option<Arc<str>>,
     /// The connection whose turn is next.
     turn: usize,
     jitter: Jitter,
@@ -70,6 +73,7 @@ impl Links {
             tls: config.tls,
             next_connection: 0,
             leader: None,
+            hint: None,
             turn: 0,
             jitter: Jitter::new(config.jitter_seed),
             timers: Timers::default(),
@@ -129,6 +133,7 @@ impl Links {
     fn set_phase(&mut self, link: usize, phase: Phase) {
         let state = &mut self.links[link];
         state.phase = phase;
+        state.probe.cancel();
         self.timers.set(&mut state.timer, link, phase.deadline());
     }
 
@@ -136,6 +141,9 @@ impl Links {
         let connection = ConnectionId::new(self.next_connection);
         self.next_connection += 1;
         self.links[link].sender = Sender::new(now);
+        self.links[link].probe = Probe::default();
+        self.links[link].announced = None;
+        self.compare_with_hint();
         self.set_phase(link, Phase::Connecting { id: connection, until: now + CONNECT_TIMEOUT });
         self.events.push_back(Event::Connect { connection, address: self.links[link].address });
     }
@@ -207,8 +215,8 @@ impl Links {
     }
 
     pub(super) fn wants_transmit(&self, link: usize) -> bool {
-        let Link { sender, channel, .. } = &self.links[link];
-        channel.wants_transmit(sender.wants_transmit())
+        let state = &self.links[link];
+        state.channel.wants_transmit(state.sender.wants_transmit() || state.wants_probe())
     }
 
     /// Gives requests to the channel, if it takes any now. `encode` is that of [`Sender::offer`].
@@ -219,7 +227,13 @@ impl Links {
         encode: impl FnMut(Item, &mut Vec<u8>) -> bool,
         out: &mut Vec<u8>,
     ) -> Result<(), TlsError> {
-        let Link { sender, channel, .. } = &mut self.links[link];
+        let wants_probe = self.links[link].wants_probe();
+        let Link { sender, channel, probe, .. } = &mut self.links[link];
+        // The head may only grow immediately before a new offer.
+        if wants_probe && channel.accepts_frames() {
+            sender.push_head(PROBE);
+            probe.handle_sent(now);
+        }
         if !(channel.accepts_frames() && sender.wants_transmit()) {
             return Ok(());
         }
@@ -314,7 +328,7 @@ impl Links {
         state.failures = if is_failed { state.failures.saturating_add(1) } else { 0 };
         self.failed_sessions += u64::from(is_failed);
         let pause = state.backoff(failure, self.jitter.next());
-        let was_useful = !is_failed && failure != Failure::Redirected;
+        let was_useful = !is_failed && !matches!(failure, Failure::Redirected | Failure::Unresponsive);
         // A release frees its lock however late it is read, if a reset does not take it away before.
         let has_release = carried.sent.iter().any(|item| matches!(item, Item::Release(_)));
         let wants_reset = !carried.sent.is_empty() && !has_release;
@@ -358,9 +372,51 @@ impl Links {
     }
 
     /// `CC-2`: only a configured address can be gone to; any other clears what was known.
-    pub(super) fn set_leader(&mut self, leader: Option<&str>) {
+    pub(super) fn set_leader(&mut self, from: usize, leader: Option<&str>) {
+        if let Some(leader) = leader {
+            self.hint = Some(leader.into());
+            self.links[from].announced = Some(leader.into());
+            self.compare_with_hint();
+        }
         self.leader = leader
             .and_then(|leader| self.addresses.iter().position(|known| known.eq_ignore_ascii_case(leader)));
+    }
+
+    fn compare_with_hint(&mut self) {
+        let Some(hint) = &self.hint else { return };
+        for link in &mut self.links {
+            let mut names = link.announced.iter().chain([&self.addresses[link.address]]);
+            link.is_contradicted = !names.any(|name| name.eq_ignore_ascii_case(hint));
+        }
+    }
+
+    /// Records whether a node's redirect named a leader.
+    pub(super) fn set_moved(&mut self, link: usize, was_moved: bool) {
+        self.links[link].was_moved = was_moved;
+    }
+
+    /// Returns the address that nodes redirect to, if it is not configured.
+    pub(super) fn unknown_leader(&self) -> Option<Arc<str>> {
+        let hint = self.hint.as_ref()?;
+        let is_configured = self.addresses.iter().any(|address| address.eq_ignore_ascii_case(hint));
+        (!is_configured && self.links.iter().any(|link| link.was_moved)).then(|| Arc::clone(hint))
+    }
+
+    pub(super) fn probe(&mut self, link: usize) -> &mut Probe {
+        &mut self.links[link].probe
+    }
+
+    /// Starts or cancels the liveness check of each connection (`CC-7`).
+    pub(super) fn update_probes(&mut self, now: Instant) {
+        for link in &mut self.links {
+            let is_suspect = link.is_contradicted && link.is_ready() && link.sender.has_acquires();
+            link.probe.set_suspect(now, is_suspect);
+        }
+    }
+
+    /// Returns the deadline of each running liveness check, with its connection.
+    pub(super) fn probe_deadlines(&self) -> impl Iterator<Item = (Instant, usize)> {
+        self.links.iter().enumerate().filter_map(|(index, link)| Some((link.probe.deadline()?, index)))
     }
 
     pub(super) fn is_to_leader(&self, link: usize) -> bool {

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::acquires::{Acquires, Unwanted};
 use super::codec::{self, Incoming};
 use super::config::BrokerConfig;
-use super::error::{AcquireError, Failure, Released};
+use super::error::{AcquireError, Failure, ProtocolError, Released};
 use super::links::{Carried, Links};
 use super::releases::{self, Releases};
 use super::sender::Item;
@@ -45,6 +45,8 @@ pub(super) enum Timer {
     Release(releases::Timer),
     /// The connection with this index: backoff, handshake, drain.
     Link(usize),
+    /// The liveness check of the connection with this index.
+    Probe(usize),
     Close,
 }
 
@@ -66,17 +68,18 @@ impl Machines {
         let acquire = self.acquires.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
         let release = self.releases.timers.first().map(|(at, timer)| (at, Timer::Release(timer)));
         let link = self.links.timers.first().map(|(at, link)| (at, Timer::Link(link)));
+        let probe = self.links.probe_deadlines().min().map(|(at, link)| (at, Timer::Probe(link)));
         let close = match self.life {
             Life::Closing { until } => Some((until, Timer::Close)),
             _ => None,
         };
-        [acquire, release, link, close].into_iter().flatten().min()
+        [acquire, release, link, probe, close].into_iter().flatten().min()
     }
 
     /// Does what was due at `now`. New connections are made at `latest`, which may be later.
     pub(super) fn do_due(&mut self, now: Instant, latest: Instant) {
         let count = self.acquires.timers.len() + self.releases.timers.len() + self.links.timers.len() + 1;
-        for _ in 0..count {
+        for _ in 0..count + self.links.probe_deadlines().count() {
             let Some((_, timer)) = self.next_timer().filter(|&(at, _)| at <= now) else { break };
             match timer {
                 Timer::Acquire(owner) => {
@@ -91,6 +94,11 @@ impl Machines {
                 Timer::Link(link) => {
                     let failure = self.links.due(latest, link);
                     failure.into_iter().for_each(|failure| self.end_session(now, link, failure));
+                }
+                Timer::Probe(link) => {
+                    if self.links.probe(link).handle_timeout(latest) {
+                        self.end_session(now, link, Failure::Unresponsive);
+                    }
                 }
                 Timer::Close => self.stop(now, false),
             }
@@ -166,6 +174,7 @@ impl Machines {
 
     fn handle_reply(&mut self, now: Instant, link: usize, reply: Reply<'_>) {
         let links = &mut self.links;
+        links.probe(link).cancel();
         let answered = match reply {
             Reply::Acquired { token, owner, key } => self.acquires.granted(link, token, owner, key, links),
             Reply::TimedOut { owner, key } => {
@@ -175,15 +184,18 @@ impl Machines {
             Reply::Released { token, key } => {
                 self.releases.answered(link, token, key, Released::Released, links)
             }
+            Reply::NotHeld { token: 0, .. } => {
+                links.probe(link).handle_reply().then_some(()).ok_or(ProtocolError::UnknownAnswer.into())
+            }
             Reply::NotHeld { token, key } => {
                 self.releases.answered(link, token, key, Released::NotHeld, links)
             }
             Reply::LeaderChanged { leader } => {
-                self.set_leader(leader);
+                self.set_leader(link, leader);
                 Ok(())
             }
             Reply::Moved { leader } => {
-                self.set_leader(Some(leader));
+                self.set_leader(link, Some(leader));
                 Err(Failure::Redirected)
             }
             Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Failure::Redirected),
@@ -194,6 +206,7 @@ impl Machines {
             Ok(()) => self.links.accept(link),
             Err(failure) => {
                 if matches!(failure, Failure::Redirected | Failure::Auth) {
+                    self.links.set_moved(link, matches!(reply, Reply::Moved { .. }));
                     self.redirect(now, link);
                 }
                 self.end_session(now, link, failure);
@@ -202,8 +215,8 @@ impl Machines {
         self.end_if_drained(now, link);
     }
 
-    fn set_leader(&mut self, leader: Option<&str>) {
-        self.links.set_leader(leader);
+    fn set_leader(&mut self, from: usize, leader: Option<&str>) {
+        self.links.set_leader(from, leader);
         self.acquires.end_waits_for_leader();
     }
 
@@ -297,6 +310,7 @@ impl Machines {
         self.release_unwanted(now);
         self.releases.dispatch(now, &mut self.links);
         self.acquires.dispatch(now, &mut self.links);
+        self.links.update_probes(now);
         if matches!(self.life, Life::Closing { .. })
             && self.releases.len() == 0
             && self.acquires.hold_nothing()

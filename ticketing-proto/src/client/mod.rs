@@ -31,6 +31,7 @@ mod event;
 mod link;
 mod links;
 mod machines;
+mod probe;
 mod releases;
 mod sender;
 mod timers;

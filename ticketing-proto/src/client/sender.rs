@@ -180,6 +180,14 @@ impl Sender {
         self.sent.get(&item).copied().or_else(|| is_offered().then_some(self.offered_at))
     }
 
+    /// Returns whether any acquire is queued or unanswered.
+    pub(super) fn has_acquires(&self) -> bool {
+        // Acquires sort after releases.
+        !self.acquires.is_empty()
+            || matches!(self.sent.last_key_value(), Some((Item::Acquire(_), _)))
+            || self.offered.iter().any(|offered| matches!(offered.item, Some(Item::Acquire(_))))
+    }
+
     pub(super) fn has_unanswered(&self) -> bool {
         !(self.sent.is_empty() && self.offered.is_empty())
     }

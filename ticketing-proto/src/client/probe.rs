@@ -1,0 +1,93 @@
+//! Detects a frozen node that holds this client's acquires while another node is announced as the leader (`CC-7`).
+//!
+//! Leader hints carry no Raft term and may be stale, and a healthy leader is silent while its waiters wait. The client
+//! therefore requests a reply before it gives up on the connection.
+
+use core::time::Duration;
+
+use crate::time::Instant;
+
+/// How long a suspect connection may be silent before it is probed. A node that has stepped down normally redirects
+/// its waiters sooner.
+const DELAY: Duration = Duration::from_millis(500);
+/// How long the node has to reply to a probe.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The liveness check of one connection.
+#[derive(Default, Debug)]
+pub(super) struct Probe {
+    stage: Stage,
+    frame: Frame,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+enum Stage {
+    #[default]
+    Idle,
+    Suspect {
+        probe_at: Instant,
+    },
+    Probing {
+        fail_at: Instant,
+    },
+}
+
+/// The state of the probe request. At most one is outstanding.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+enum Frame {
+    #[default]
+    None,
+    Queued,
+    Sent,
+}
+
+impl Probe {
+    /// Starts or cancels the check. A running check keeps its deadline.
+    pub(super) fn set_suspect(&mut self, now: Instant, is_suspect: bool) {
+        match (is_suspect, self.stage) {
+            (false, _) => self.cancel(),
+            (true, Stage::Idle) => self.stage = Stage::Suspect { probe_at: now + DELAY },
+            (true, _) => {}
+        }
+    }
+
+    pub(super) const fn cancel(&mut self) {
+        self.stage = Stage::Idle;
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Idle => None,
+            Stage::Suspect { probe_at: at } | Stage::Probing { fail_at: at } => Some(at),
+        }
+    }
+
+    /// Handles the expired deadline. Returns whether the node is unresponsive.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
+        if let Stage::Probing { .. } = self.stage {
+            return true;
+        }
+        self.stage = Stage::Probing { fail_at: now + TIMEOUT };
+        if self.frame == Frame::None {
+            self.frame = Frame::Queued;
+        }
+        false
+    }
+
+    pub(super) fn is_queued(&self) -> bool {
+        self.frame == Frame::Queued
+    }
+
+    /// Restarts the timeout, so that a pause of this process before the send does not count against the node.
+    pub(super) fn handle_sent(&mut self, now: Instant) {
+        self.frame = Frame::Sent;
+        if let Stage::Probing { fail_at } = &mut self.stage {
+            *fail_at = now + TIMEOUT;
+        }
+    }
+
+    /// Consumes the reply to a probe. Returns whether one was expected.
+    pub(super) fn handle_reply(&mut self) -> bool {
+        core::mem::take(&mut self.frame) == Frame::Sent
+    }
+}
