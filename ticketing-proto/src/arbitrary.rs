@@ -10,7 +10,7 @@ use crate::limits::{Lease, MAX_WORK_BUDGET, WorkBudget};
 use crate::wire::{Reason, Reply, is_address};
 
 impl<'a> Arbitrary<'a> for KeyRef<'a> {
-    /// As much of some text as is a key, or else `k`.
+    /// Generates a valid key from arbitrary text, falling back to `k`.
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let text: &str = u.arbitrary()?;
         let word = text.split([' ', '\n']).next().unwrap_or_default();

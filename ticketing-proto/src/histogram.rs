@@ -1,4 +1,4 @@
-//! How long things take: counts by spans that double, for those who watch.
+//! Duration histograms for metrics.
 
 use core::time::Duration;
 
@@ -9,10 +9,9 @@ const FIRST_POWER: i32 = -13;
 /// How many buckets there are: the last but one ends at 2^16 s, which no lease is longer than.
 const BUCKETS: usize = 31;
 
-/// Counts of spans, in buckets whose ends are powers of two of a second, from 2^-13 s (0.12 ms) to 2^16 s (18 h).
+/// A histogram whose bucket bounds are powers of two, from 2^-13 s (0.12 ms) to 2^16 s (18 h).
 ///
-/// A span that is as long as a bucket's end counts in that bucket. To record is a few instructions, and allocates
-/// nothing.
+/// Upper bounds are inclusive. Recording does not allocate.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Histogram {
     /// The last one has what is longer than all ends.
@@ -21,7 +20,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// One more, of this span in nanoseconds.
+    /// Records a duration in nanoseconds.
     #[inline]
     pub fn record(&mut self, nanos: u64) {
         // Whole buckets' ends are in their own bucket.
@@ -31,20 +30,20 @@ impl Histogram {
         self.sum += u128::from(nanos);
     }
 
-    /// How many there were.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// All spans together, in seconds.
+    /// Returns the sum of all samples, in seconds.
     #[must_use]
     pub fn sum(&self) -> f64 {
         self.sum as f64 / 1e9
     }
 
-    /// The buckets, the shortest first: where each ends, in seconds, and how many spans were not longer than that and
-    /// longer than the end before it. The last one has no end.
+    /// Returns each bucket's upper bound in seconds and its non-cumulative count, in ascending order. The
+    /// last bucket has no bound.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<f64>, u64)> {
         let mut end = 1.0 / f64::from(1_u32 << -FIRST_POWER);
         self.buckets.iter().enumerate().map(move |(at, &count)| {
@@ -54,7 +53,7 @@ impl Histogram {
         })
     }
 
-    /// The mean, if there were any.
+    /// Returns the mean, or `None` if there are no samples.
     #[must_use]
     pub fn mean(&self) -> Option<Duration> {
         let mean = self.sum.checked_div(self.count().into())?;

@@ -1,4 +1,4 @@
-//! Identifiers: newtypes that are never reused.
+//! Identifiers for holds, requests and connections.
 
 use core::fmt;
 use core::num::NonZeroU64;
@@ -9,7 +9,7 @@ use core::num::NonZeroU64;
 pub struct Token(NonZeroU64);
 
 impl Token {
-    /// The token with this value, or `None` for 0.
+    /// Creates a token, or returns `None` for 0.
     #[must_use]
     pub const fn new(value: u64) -> Option<Self> {
         match NonZeroU64::new(value) {
@@ -18,7 +18,7 @@ impl Token {
         }
     }
 
-    /// The number, as it stands on the wire.
+    /// Returns the numeric value.
     #[must_use]
     pub const fn value(self) -> u64 {
         self.0.get()
@@ -31,16 +31,16 @@ impl fmt::Display for Token {
     }
 }
 
-/// The correlation id of an acquire (`FI-3`): never 0, chosen by the client, without authority.
+/// The nonzero, client-chosen correlation ID of an acquire (`FI-3`). It confers no rights over the lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Owner(NonZeroU64);
 
 impl Owner {
-    /// The least owner.
+    /// The lowest owner ID.
     pub const FIRST: Self = Self(NonZeroU64::MIN);
 
-    /// The owner that follows, or `None` at the end of the numbers (`CO-1`).
+    /// Returns the next owner ID, or `None` on overflow (`CO-1`).
     #[must_use]
     pub const fn next(self) -> Option<Self> {
         match self.0.checked_add(1) {
@@ -49,7 +49,7 @@ impl Owner {
         }
     }
 
-    /// The owner with this value, or `None` for 0.
+    /// Creates an owner ID, or returns `None` for 0.
     #[must_use]
     pub const fn new(value: u64) -> Option<Self> {
         match NonZeroU64::new(value) {
@@ -58,7 +58,7 @@ impl Owner {
         }
     }
 
-    /// The number, as it stands on the wire.
+    /// Returns the numeric value.
     #[must_use]
     pub const fn value(self) -> u64 {
         self.0.get()
@@ -71,19 +71,19 @@ impl fmt::Display for Owner {
     }
 }
 
-/// One connection of a server or a client. Never reused within the machine that gave it.
+/// Identifies a connection. A server or client never reuses an ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ConnectionId(u64);
 
 impl ConnectionId {
-    /// The id with this number. Whoever numbers connections himself must never use a number twice.
+    /// Creates an ID. Callers that assign their own IDs must not reuse a number.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number.
+    /// Returns the numeric value.
     #[must_use]
     pub const fn value(self) -> u64 {
         self.0

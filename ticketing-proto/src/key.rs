@@ -1,51 +1,52 @@
-//! The name of a lock: validated once, then trusted.
+//! Validated lock names.
 
 use alloc::boxed::Box;
 use core::fmt;
 
 use crate::scan;
 
-/// The greatest length of a key in bytes (`FI-4`).
+/// The maximum key length in bytes (`FI-4`).
 pub const MAX_KEY_LEN: usize = 128;
 
 /// Keys of up to this many bytes are stored without an allocation.
 const INLINE: usize = 22;
 
-/// Why bytes are not a key (`FI-4`, `CK-1`). Positions are byte offsets.
+/// The reason a key is invalid (`FI-4`, `CK-1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidKey {
-    /// A key has at least one byte.
-    #[error("the key is empty; a key has 1 to {MAX_KEY_LEN} bytes")]
+    /// The key is empty.
+    #[error("the key is empty; use 1 to {MAX_KEY_LEN} bytes")]
     Empty,
-    /// A key has at most [`MAX_KEY_LEN`] bytes.
-    #[error("the key has {len} bytes; a key has 1 to {MAX_KEY_LEN} bytes (bytes, not characters)")]
+    /// The key is longer than [`MAX_KEY_LEN`] bytes.
+    #[error("the key has {len} bytes; use 1 to {MAX_KEY_LEN} bytes of UTF-8")]
     TooLong {
         /// The length in bytes.
         len: usize,
     },
-    /// U+0020 is not allowed.
-    #[error("the key has a space at byte {at}; a key has neither spaces nor line feeds")]
+    /// The key contains a space (U+0020).
+    #[error("the key has a space at byte {at}; remove or replace it")]
     Space {
         /// The offset in bytes.
         at: usize,
     },
-    /// U+000A is not allowed.
-    #[error("the key has a line feed at byte {at}; a key has neither spaces nor line feeds")]
+    /// The key contains a line feed (U+000A).
+    #[error("the key has a line feed at byte {at}; remove or replace it")]
     LineFeed {
         /// The offset in bytes.
         at: usize,
     },
-    /// Official clients never send U+000D (`FI-5`): at the end of a key it would quietly be another key.
-    #[error("the key has a carriage return at byte {at}; clients don't send keys with one")]
+    /// The key contains a carriage return (U+000D). Clients reject it because a stray one would silently name
+    /// a different lock (`FI-5`).
+    #[error("the key has a carriage return at byte {at}; remove or replace it")]
     CarriageReturn {
         /// The offset in bytes.
         at: usize,
     },
-    /// A key is valid UTF-8.
-    #[error("the key is not valid UTF-8 from byte {at} on")]
+    /// The key is not valid UTF-8.
+    #[error("the key is not valid UTF-8 at byte {at}")]
     NotUtf8 {
-        /// The offset in bytes of the first byte that is not part of valid UTF-8.
+        /// The offset of the first invalid byte.
         at: usize,
     },
 }
@@ -58,10 +59,10 @@ pub struct KeyRef<'a>(
 );
 
 impl<'a> KeyRef<'a> {
-    /// Checks the rule that a server applies (`FI-4`).
+    /// Validates a key by the server's rules, which allow carriage returns (`FI-4`).
     ///
     /// # Errors
-    /// [`InvalidKey`], never its `CarriageReturn`.
+    /// Returns [`InvalidKey`] with the violated rule.
     pub fn new(bytes: &'a [u8]) -> Result<Self, InvalidKey> {
         Self::new_scanned(bytes, scan::first_odd(bytes).is_none())
     }
@@ -97,10 +98,10 @@ impl<'a> KeyRef<'a> {
         }
     }
 
-    /// Checks the rule that an official client applies before it sends: [`new`](Self::new), and no CR (`CK-1`).
+    /// Like [`new`](Self::new), but also rejects carriage returns, as clients must (`CK-1`).
     ///
     /// # Errors
-    /// [`InvalidKey`]
+    /// Returns [`InvalidKey`] with the violated rule.
     pub fn for_client(text: &'a str) -> Result<Self, InvalidKey> {
         let key = Self::new(text.as_bytes())?;
         match text.bytes().position(|byte| byte == b'\r') {
@@ -109,23 +110,23 @@ impl<'a> KeyRef<'a> {
         }
     }
 
-    /// The key's text. Looks at the bytes again; [`as_bytes`](Self::as_bytes) does not.
+    /// Returns the key as a string. This checks UTF-8 again; [`as_bytes`](Self::as_bytes) does not.
     ///
     /// # Panics
-    /// Never: the bytes were checked when the key was made.
+    /// Never, because the key was validated on construction.
     #[must_use]
     pub fn as_str(self) -> &'a str {
         core::str::from_utf8(self.0).expect("a key is valid UTF-8 from its making on")
     }
 
-    /// The key's bytes, as they stand on the wire.
+    /// Returns the key's bytes.
     #[must_use]
     #[inline]
     pub const fn as_bytes(self) -> &'a [u8] {
         self.0
     }
 
-    /// An owned copy. Allocates for keys of more than 22 bytes.
+    /// Returns an owned copy. Allocates for keys longer than 22 bytes.
     #[must_use]
     #[inline(always)]
     pub fn to_key(self) -> Key {
@@ -147,7 +148,7 @@ impl fmt::Debug for KeyRef<'_> {
     }
 }
 
-/// An owned key of 24 bytes; keys of up to 22 bytes live in it without an allocation.
+/// An owned key. It occupies 24 bytes and stores keys of up to 22 bytes inline.
 #[derive(Clone)]
 pub struct Key(Repr);
 
@@ -158,15 +159,15 @@ enum Repr {
 }
 
 impl Key {
-    /// Checks the rule that a server applies (`FI-4`) and copies.
+    /// Validates a key like [`KeyRef::new`] and copies it.
     ///
     /// # Errors
-    /// [`InvalidKey`], never its `CarriageReturn`.
+    /// Returns [`InvalidKey`] with the violated rule.
     pub fn new(bytes: &[u8]) -> Result<Self, InvalidKey> {
         KeyRef::new(bytes).map(KeyRef::to_key)
     }
 
-    /// The key's bytes.
+    /// Returns the key's bytes.
     #[must_use]
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
@@ -176,16 +177,16 @@ impl Key {
         }
     }
 
-    /// The borrowed form.
+    /// Borrows the key.
     #[must_use]
     pub fn as_key_ref(&self) -> KeyRef<'_> {
         KeyRef(self.as_bytes())
     }
 
-    /// The key's text. Looks at the bytes again; [`as_bytes`](Self::as_bytes) does not.
+    /// Returns the key as a string. This checks UTF-8 again; [`as_bytes`](Self::as_bytes) does not.
     ///
     /// # Panics
-    /// Never: the bytes were checked when the key was made.
+    /// Never, because the key was validated on construction.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.as_key_ref().as_str()

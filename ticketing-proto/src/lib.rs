@@ -1,60 +1,65 @@
-//! Ticketing is a lock service with leases and fencing tokens. This is its core, in both roles, without I/O: bytes
-//! and time go in, bytes and events come out.
+//! The sans-IO core of Ticketing, a lock service with leases and fencing tokens.
 //!
-//! It opens no socket, reads no clock, asks for no randomness and starts no thread. Whoever uses it brings those:
-//! the crate `ticketing-tokio` does for tokio. It needs `alloc` and no std.
+//! The client and server are state machines: bytes and time go in, bytes and events come out. The caller
+//! provides sockets, clocks, randomness and threads, or uses an adapter such as `ticketing-tokio`. The crate
+//! is `no_std` with `alloc`. Clause IDs such as `FR-5` refer to `conformance/SPEC.md` in the repository.
 //!
-//! # Where to begin
+//! # Overview
 //!
-//! | to | use |
+//! | Task | API |
 //! | --- | --- |
-//! | serve from a single loop | [`server::Server`] |
-//! | serve from many threads | [`server::Hub`], behind one lock, and a [`server::Connection`] per peer |
-//! | ask for locks | [`client::Broker`] |
-//! | read and write the bytes alone | [`wire`] |
-//! | keep locks without a protocol | [`lock::Table`], [`lock`] |
-//! | encrypt, in either role | [`tls`], the feature `tls` |
+//! | Serve from one event loop | [`server::Server`] |
+//! | Serve from several threads | A [`server::Hub`] behind a mutex, and one [`server::Connection`] per socket |
+//! | Acquire and release locks | [`client::Broker`] |
+//! | Parse and encode frames | [`wire`] |
+//! | Use the lock table without a protocol | [`lock::Table`] |
+//! | Encrypt connections | [`tls`], with the `tls` feature |
 //!
-//! # The contract
+//! # Embedding
 //!
-//! All state machines here have one shape.
+//! `examples/embedding` in the repository builds a server and a client from this crate alone, on compio
+//! (completion-based I/O) and on Embassy (embedded devices). All state machines follow the same conventions:
 //!
-//! - `handle_*` takes what the network and the clock bring, plain verbs what the application wants, `poll_*` gives
-//!   what comes out. The time comes first, as an [`Instant`](time::Instant) of a clock of the caller's; one that
-//!   goes back is taken for the latest one seen.
-//! - After each input: take all events and all bytes, look at `poll_timeout`, wait. In another order work may be
-//!   wasted, and nothing is wrong, but for one rule: how many of the polled bytes the transport took is reported, 0
-//!   included, before more of them are polled and before their connection is given up. Whether a request may have
-//!   been sent, and whether a grant was delivered, is decided by that number.
-//! - Until that report the bytes count as on their way, so input and time may be handled meanwhile: a transport that
-//!   completes its writes later (io_uring, a DMA) reports when it knows. When such a connection is over, its write is
-//!   called back and what it took is reported first. A server on such a transport is a [`server::Hub`] with its
-//!   connections: a [`server::Server`] gives connections up by itself, and reports must not be outstanding then.
-//! - Bytes may be split and merged anyhow. The end of a stream is a call of its own and completes no frame.
-//! - Each call does a bounded amount of work. What a peer sends never panics.
+//! - `handle_*` methods take network and timer input, and `poll_*` methods return output. `None` means idle.
+//! - The first argument is the caller's current [`Instant`](time::Instant). Time that goes backwards is
+//!   clamped.
+//! - After each input, drain events and output, check `poll_timeout`, and wait. Other orders can waste work
+//!   but are safe.
+//! - **Report every write**, even of zero bytes, before polling for more output or dropping the connection.
+//!   The count determines whether a request may have been sent and whether a grant was delivered.
+//! - With completion-based I/O (io_uring, DMA), input and timeouts may be handled while a write is
+//!   outstanding. Before dropping the connection, cancel the write and report its result. Use a
+//!   [`server::Hub`] for this, because a [`server::Server`] drops connections itself.
+//! - Input may be split or merged at any boundary. End of stream is a separate call and never completes a
+//!   frame.
+//! - Each call does bounded work (see [`lock::Table`] for two exceptions), and no network input causes a
+//!   panic.
+//! - No result depends on hash map iteration order.
 //!
-//! # What is asked of the host
+//! # Host requirements
 //!
-//! - **A clock** that is monotonic; a client's goes on while the host sleeps (`CD-5`). A timer that is coarser than
-//!   the clock rounds deadlines up, or it is early again and again. Deadlines are judged by the clock, not by which
-//!   timer fired, and behind the input that is there (`CA-7`).
-//! - **Randomness** from the system's secure source: 32 bytes for each connection that a server accepts (`AU-6`), its
-//!   seed for hashes, the start of its tokens ([`TokenRange::fresh`](lock::TokenRange::fresh), `FI-8`), a client's seed
-//!   for jitter.
-//! - **A transport** that sends small frames at once (`TR-1`) and finds dead peers (`TR-11`). A server's takes little of
-//!   what the peer does not read (on Linux `TCP_NOTSENT_LOWAT` of [`MAX_OWED`](limits::MAX_OWED)): what it has taken
-//!   counts as delivered (`OP-7`), and what it has not is what a connection's limits see (`AD-5`, `AD-6`).
-//! - **Turns.** Reads are of [`READ_BUFFER_LEN`](limits::READ_BUFFER_LEN) at most, and after some of them others have
-//!   their turn.
+//! - **A monotonic clock.** A client's clock must advance during suspend (`CD-5`). Round deadlines up for a
+//!   coarse timer, or it will fire early repeatedly. Pass the actual time, and process available input before
+//!   timeouts (`CA-7`).
+//! - **Secure randomness** for each accepted connection's 32-byte nonce (`AU-6`), the hash seed, the first
+//!   token ([`TokenRange::fresh`](lock::TokenRange::fresh), `FI-8`) and the client's jitter seed.
+//! - **A transport** that sends small frames immediately (`TR-1`) and detects dead peers (`TR-11`). On a
+//!   server, keep its send buffer small: on Linux, set `TCP_NOTSENT_LOWAT` to
+//!   [`MAX_UNSENT`](limits::MAX_UNSENT). Bytes that it accepts count as delivered (`OP-7`) and escape
+//!   back-pressure (`AD-5`, `AD-6`).
+//! - **Fair scheduling.** Read at most [`READ_BUFFER_LEN`](limits::READ_BUFFER_LEN) bytes at a time, and
+//!   yield to other connections after a few reads.
 //!
-//! In the project's repository `examples/embedding` has a server and a client on each of two runtimes, from this crate
-//! alone: on compio, whose I/O is completed by the system, and on Embassy, which is for devices.
+//! # Fuzzing
 //!
-//! Clauses such as `FR-5` are those of the protocol, `conformance/SPEC.md` in the project's repository.
+//! To fuzz the parser, install `cargo-fuzz` and run `RUSTC_BOOTSTRAP=1 cargo fuzz run decode` in the
+//! repository's `ticketing-proto` directory. The `arbitrary` feature implements `Arbitrary` for messages,
+//! keys, durations and limits, for use in your own targets.
 //!
-//! # A server and a client in memory
+//! # Example
 //!
-//! Two acquires of one lock: the second one waits until the first is released, two seconds later. No time passes.
+//! This example connects a client and a server in memory. The second acquire waits until the first is
+//! released, after two seconds of simulated time.
 //!
 //! ```
 //! use core::time::Duration;
@@ -70,13 +75,13 @@
 //!     loop {
 //!         while let Some(event) = client.poll_event() {
 //!             if let Event::Connect { connection, .. } = event {
-//!                 let nonce = [connection.value() as u8; 32]; // in earnest: fresh random bytes
-//!                 let peer = server.accept(now, nonce).expect("there is room");
+//!                 let nonce = [connection.value() as u8; 32]; // in production: fresh random bytes
+//!                 let peer = server.accept(now, nonce).expect("below the connection limit");
 //!                 client.handle_connected(now, connection);
 //!                 wires.push([connection, peer]);
 //!             }
 //!         }
-//!         while server.poll_event().is_some() {} // in earnest: whom to write to, read from, close
+//!         while server.poll_event().is_some() {} // a real loop writes, reads and closes here
 //!         let mut is_idle = true;
 //!         for &[here, there] in wires.iter() {
 //!             let mut bytes = Vec::new();
@@ -106,7 +111,7 @@
 //!     ServerConfig::new(
 //!         secret.clone(),
 //!         TokenRange { next: token(7), last: token(u64::MAX) },
-//!         [1, 2], // in earnest: random, and secret
+//!         [1, 2], // in production: random and secret
 //!     ),
 //! )?;
 //! let mut client = Broker::new(start, BrokerConfig { secret, ..BrokerConfig::new(["db-locks:5225"], 3) })?;
@@ -125,9 +130,9 @@
 //! client.release(later, &grant.key, grant.token);
 //! carry(later, &mut client, &mut server, &mut wires);
 //!
-//! let grant = client.claim(later, second).expect("its turn has come")?;
-//! assert_eq!(grant.token, token(8), "tokens rise");
-//! // 30 s of lease, less 0.1 % for clocks of different rates, from when the request was sent.
+//! let grant = client.claim(later, second).expect("granted after the release")?;
+//! assert_eq!(grant.token, token(8), "tokens increase");
+//! // The 30 s lease counts from when the request was sent, minus 0.1% for clock drift.
 //! assert_eq!(grant.valid_until, start + Duration::from_millis(29_970));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

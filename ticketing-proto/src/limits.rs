@@ -1,4 +1,4 @@
-//! Durations of the protocol, its constants, and the limits that can be configured.
+//! Protocol constants, duration types and configurable limits.
 
 use core::fmt;
 use core::num::{NonZeroU8, NonZeroU16};
@@ -6,35 +6,36 @@ use core::time::Duration;
 
 /// The default port (`TR-1`).
 pub const DEFAULT_PORT: u16 = 5225;
-/// The greatest length of a frame or a handshake line in bytes, LF excluded (`FR-5`, `AU-1`).
+/// The maximum length of a frame or handshake line in bytes, excluding the LF (`FR-5`, `AU-1`).
 pub const MAX_FRAME_LEN: usize = 192;
 /// The longest wait (`FI-1`).
 pub const MAX_WAIT: Duration = Duration::from_secs(255);
 /// The longest lease (`FI-2`).
 pub const MAX_LEASE: Duration = Duration::from_secs(250);
-/// The greatest `min_work_budget` (`CD-2`).
+/// The maximum `min_work_budget` (`CD-2`).
 pub const MAX_WORK_BUDGET: Duration = Duration::from_secs(250);
-/// How much a server reads at once, in bytes (`FR-11`).
+/// The maximum size of one server read, in bytes (`FR-11`).
 pub const READ_BUFFER_LEN: usize = 4096;
-/// How many replies a server writes at once (`FR-11`).
+/// The maximum number of replies in one server write (`FR-11`).
 pub const MAX_BATCH: usize = 64;
-/// From a client frame's first byte to its LF (`FR-6`).
+/// The time allowed from a request's first byte to its LF (`FR-6`).
 pub const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two sweeps for expired holds on a single server (`EX-1`).
+/// The interval between sweeps for expired holds on a standalone server (`EX-1`).
 pub const EXPIRY_SWEEP: Duration = Duration::from_secs(5);
-/// From accept to the end of authentication (`TR-7`).
+/// The time allowed from accept until authentication completes (`TR-7`).
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a closing server flushes (`TR-8`, `TR-10`).
+/// The time allowed for flushing replies before a close (`TR-8`, `TR-10`).
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a closing server reads and discards (`TR-9`).
+/// How long a server discards input after shutting down its write half (`TR-9`).
 pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection may owe replies without taking a byte of them (`AD-6`).
+/// How long pending output may make no progress before the server closes the connection (`AD-6`).
 pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a peer may acknowledge nothing of what was sent to it before nothing more is handed over (`AD-6`).
+/// How long sent data may go unacknowledged before the server pauses writing (`AD-6`).
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many bytes for a peer a server's system may keep unsent (`AD-6`).
+/// The maximum number of unsent bytes in the kernel per connection (`AD-6`).
 pub const MAX_UNSENT: usize = 16 * 1024;
-/// A server stops reading a connection that owes this many bytes, until it owes less than half (`AD-5`).
+/// The pending output, in bytes, at which a server pauses reading. Reading resumes below half of this
+/// (`AD-5`).
 pub const MAX_OWED: usize = 64 * 1024;
 
 /// How long an acquire may queue at the server: whole seconds, 0 to 255 (`FI-1`).
@@ -46,16 +47,16 @@ impl Wait {
     /// One immediate attempt that never queues.
     pub const NONE: Self = Self(0);
 
-    /// A wait of this many seconds.
+    /// Creates a wait of `secs` seconds.
     #[must_use]
     pub const fn from_secs(secs: u8) -> Self {
         Self(secs)
     }
 
-    /// Rounds up to whole seconds, then checks the range (`CD-1`). Nothing is clamped.
+    /// Creates a wait, rounded up to whole seconds (`CD-1`).
     ///
     /// # Errors
-    /// [`UnsupportedDuration`] above 255 s.
+    /// Returns [`UnsupportedDuration`] above 255 s.
     pub fn new(wait: Duration) -> Result<Self, UnsupportedDuration> {
         match u8::try_from(whole_secs_up(wait)) {
             Ok(secs) => Ok(Self(secs)),
@@ -63,13 +64,13 @@ impl Wait {
         }
     }
 
-    /// The seconds.
+    /// Returns the number of seconds.
     #[must_use]
     pub const fn secs(self) -> u8 {
         self.0
     }
 
-    /// The span.
+    /// Returns the value as a [`Duration`].
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_secs(self.0 as u64)
@@ -81,13 +82,13 @@ impl Wait {
 pub struct Lease(NonZeroU8);
 
 impl Lease {
-    /// What clients ask for by default: 30 s (`CD-4`).
+    /// The default lease of 30 s (`CD-4`).
     pub const DEFAULT: Self = match Self::from_secs(30) {
         Some(lease) => lease,
         None => panic!("30 lies in 1..=250"),
     };
 
-    /// A lease of this many seconds, or `None` outside 1..=250.
+    /// Creates a lease, or returns `None` if `secs` is outside `1..=250`.
     #[must_use]
     pub const fn from_secs(secs: u8) -> Option<Self> {
         if secs > 250 {
@@ -99,10 +100,10 @@ impl Lease {
         }
     }
 
-    /// Rounds up to whole seconds, then checks the range (`CD-1`). Nothing is clamped.
+    /// Creates a lease, rounded up to whole seconds (`CD-1`).
     ///
     /// # Errors
-    /// [`UnsupportedDuration`] for zero and above 250 s.
+    /// Returns [`UnsupportedDuration`] for zero or above 250 s.
     pub fn new(lease: Duration) -> Result<Self, UnsupportedDuration> {
         u8::try_from(whole_secs_up(lease))
             .ok()
@@ -110,13 +111,13 @@ impl Lease {
             .ok_or(UnsupportedDuration { field: DurationField::Lease, given: lease })
     }
 
-    /// The seconds.
+    /// Returns the number of seconds.
     #[must_use]
     pub const fn secs(self) -> u8 {
         self.0.get()
     }
 
-    /// The span.
+    /// Returns the value as a [`Duration`].
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_secs(self.0.get() as u64)
@@ -129,15 +130,15 @@ impl Default for Lease {
     }
 }
 
-/// A lease of any wire: whole seconds, 1 to 65 535. This is what the lock room takes; each wire has its own bounds,
-/// as [`Lease`] has those of the text wire.
+/// A lease as the lock table stores it: 1 to 65,535 whole seconds. Each protocol variant sets its own bounds;
+/// [`Lease`] has those of the text protocol.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LeaseSecs(NonZeroU16);
 
 impl LeaseSecs {
     pub(crate) const MIN: Self = Self(NonZeroU16::MIN);
 
-    /// A lease of this many seconds, or `None` for 0.
+    /// Creates a lease, or returns `None` for 0.
     #[must_use]
     pub const fn new(secs: u16) -> Option<Self> {
         match NonZeroU16::new(secs) {
@@ -146,13 +147,13 @@ impl LeaseSecs {
         }
     }
 
-    /// The seconds.
+    /// Returns the number of seconds.
     #[must_use]
     pub const fn secs(self) -> u16 {
         self.0.get()
     }
 
-    /// The span.
+    /// Returns the value as a [`Duration`].
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_secs(self.0.get() as u64)
@@ -170,17 +171,17 @@ impl From<Lease> for LeaseSecs {
     }
 }
 
-/// What a client needs of a lease for its work (`CD-2`): 0 to 250 s, exact, never on the wire.
+/// The lease time that a caller needs for its work (`CD-2`): 0 to 250 s, not rounded and never sent.
 ///
-/// It covers the critical work, the pauses to expect, and the commit or rollback of the database.
+/// It covers the critical section, expected pauses, and the database commit or rollback.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WorkBudget(Duration);
 
 impl WorkBudget {
-    /// Checks the range.
+    /// Creates a work budget.
     ///
     /// # Errors
-    /// [`UnsupportedDuration`] above 250 s.
+    /// Returns [`UnsupportedDuration`] above 250 s.
     pub const fn new(budget: Duration) -> Result<Self, UnsupportedDuration> {
         if budget.as_nanos() > MAX_WORK_BUDGET.as_nanos() {
             return Err(UnsupportedDuration { field: DurationField::MinWorkBudget, given: budget });
@@ -188,14 +189,14 @@ impl WorkBudget {
         Ok(Self(budget))
     }
 
-    /// The span.
+    /// Returns the value as a [`Duration`].
     #[must_use]
     pub const fn duration(self) -> Duration {
         self.0
     }
 }
 
-/// The argument that an [`UnsupportedDuration`] speaks of.
+/// The argument that an [`UnsupportedDuration`] refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum DurationField {
@@ -203,7 +204,7 @@ pub enum DurationField {
     Wait,
     /// How long the hold lasts.
     Lease,
-    /// What must be left of the lease at the grant.
+    /// The lease time that must remain at the grant.
     MinWorkBudget,
     /// How long past its deadline a sent acquire waits for a definite answer (`CA-12`).
     ResponseGrace,
@@ -229,17 +230,17 @@ impl DurationField {
     }
 }
 
-/// A duration outside the range that the protocol can express (`CD-1`, `CD-2`). Nothing was sent.
+/// A duration is outside the protocol's range (`CD-1`, `CD-2`). Nothing was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnsupportedDuration {
-    /// Which argument.
+    /// The invalid argument.
     pub field: DurationField,
-    /// What was given.
+    /// The rejected value.
     pub given: Duration,
 }
 
 impl UnsupportedDuration {
-    /// The greatest value that the field takes.
+    /// Returns the maximum allowed value.
     #[must_use]
     pub const fn max(&self) -> Duration {
         self.field.allowed().1
@@ -249,7 +250,7 @@ impl UnsupportedDuration {
 impl fmt::Display for UnsupportedDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (min, max) = self.field.allowed();
-        write!(f, "{} is {:?}; allowed are {min} to {} s", self.field.name(), self.given, max.as_secs())
+        write!(f, "{} is {:?}; it must be from {min} to {} s", self.field.name(), self.given, max.as_secs())
     }
 }
 
@@ -260,23 +261,24 @@ pub(crate) const fn whole_secs_up(span: Duration) -> u64 {
     if span.subsec_nanos() == 0 { span.as_secs() } else { span.as_secs().saturating_add(1) }
 }
 
-/// What one server admits (`AD-3`, `AD-4`, `AU-8`). Each is at least 1.
+/// A server's admission limits (`AD-3`, `AD-4`, `AU-8`). Each must be at least 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Limits {
-    /// Connections; one beyond is closed right after accept.
+    /// The maximum number of connections. Further ones are closed on accept.
     pub connections: u32,
-    /// Connections that are not authenticated yet; one beyond is closed right after accept.
+    /// The maximum number of unauthenticated connections. Further ones are closed on accept.
     pub unauthenticated: u32,
-    /// Keys held. Its gate closes at 90 % and opens below 75 % (`AD-1`), as do the next two.
+    /// The limit on held keys. Admission stops at 90% of the limit and resumes below 75% (`AD-1`). The same
+    /// watermarks apply to `acquires` and `waiters`.
     pub keys: u32,
-    /// Acquires in flight: from receipt until the final reply is handed over.
+    /// The limit on in-flight acquires, counted from receipt until the reply is written.
     pub acquires: u32,
-    /// Waiters in all queues.
+    /// The limit on waiters across all keys.
     pub waiters: u32,
-    /// Waiters in one key's queue.
+    /// The maximum number of waiters for one key.
     pub waiters_per_key: u32,
-    /// Acquires in flight on one connection.
+    /// The maximum number of in-flight acquires on one connection.
     pub acquires_per_connection: u32,
 }
 
@@ -295,7 +297,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Each limit with the name that programs and errors use for it.
+    /// Returns each limit with the name used in options and errors.
     #[must_use]
     pub const fn named(&self) -> [(&'static str, u32); 7] {
         [
@@ -312,7 +314,7 @@ impl Limits {
     /// Checks that no limit is 0 (`AD-1`).
     ///
     /// # Errors
-    /// [`ZeroLimit`] with the first one that is.
+    /// Returns [`ZeroLimit`] for the first limit that is 0.
     pub fn check(&self) -> Result<(), ZeroLimit> {
         match self.named().into_iter().find(|&(_, limit)| limit == 0) {
             Some((name, _)) => Err(ZeroLimit { name }),
@@ -321,9 +323,9 @@ impl Limits {
     }
 }
 
-/// A limit of 0 would refuse everything.
+/// The error for a limit of 0, which would reject everything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the limit `{name}` is 0; a limit is at least 1")]
+#[error("the limit `{name}` is 0; set it to at least 1")]
 pub struct ZeroLimit {
     /// The limit's name, as in [`Limits::named`].
     pub name: &'static str,
@@ -362,7 +364,7 @@ mod tests {
     #[test]
     fn the_message_names_the_field_the_value_and_the_range() {
         let error = Lease::new(Duration::from_secs(300)).expect_err("above 250 s");
-        assert_eq!(error.to_string(), "lease is 300s; allowed are 1 s to 250 s");
+        assert_eq!(error.to_string(), "lease is 300s; it must be from 1 s to 250 s");
         assert_eq!(error.max(), MAX_LEASE);
     }
 

@@ -4,11 +4,11 @@ use core::fmt;
 use core::ops::Add;
 use core::time::Duration;
 
-/// A point in time, as the caller's clock shows it.
+/// A point in time on the caller's clock.
 ///
-/// The origin is the caller's choice; it only has to be the same for everything that one machine is
-/// told. Servers use a monotonic clock (`OP-11`); clients one that also goes on while the host sleeps
-/// (`CD-5`). A deadline for a timer that counts in greater steps is rounded up. The range is 584 years from the origin, to the nanosecond; arithmetic saturates.
+/// The caller chooses the origin and must keep it fixed for each state machine. Servers need a monotonic
+/// clock (`OP-11`), and clients one that also advances during suspend (`CD-5`). Round deadlines up for
+/// coarser timers. The range is 584 years at nanosecond resolution, and arithmetic saturates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Instant(u64);
@@ -17,19 +17,19 @@ impl Instant {
     /// The origin of the caller's clock.
     pub const ORIGIN: Self = Self(0);
 
-    /// The instant that lies `since_origin` after the origin, or the last one there is.
+    /// Returns the instant `since_origin` after the origin, saturating on overflow.
     #[must_use]
     pub const fn from_origin(since_origin: Duration) -> Self {
         Self(saturating_nanos(since_origin))
     }
 
-    /// The span from the origin to this instant.
+    /// Returns the time elapsed since the origin.
     #[must_use]
     pub const fn since_origin(self) -> Duration {
         Duration::from_nanos(self.0)
     }
 
-    /// The span from `earlier` to this instant; zero where `earlier` is the later one.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.nanos_since(earlier))

@@ -15,14 +15,14 @@ const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a leader is waited for at most that is only being connected to (`CC-2`).
 const LONGEST_WAIT_FOR_LEADER: Duration = Duration::from_millis(250);
 
-/// A lock that is held.
+/// A granted lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Grant {
-    /// Which lock.
+    /// The lock's key.
     pub key: Key,
     /// The fencing token.
     pub token: Token,
-    /// Until when the client can vouch for the hold (`CD-3`), on the clock that the broker is given.
+    /// The time until which the hold is guaranteed, on the broker's clock (`CD-3`).
     pub valid_until: Instant,
 }
 

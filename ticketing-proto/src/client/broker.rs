@@ -11,10 +11,10 @@ use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::time::Instant;
 
-/// All connections of one client, and every request under way.
+/// A sans-IO client that manages all connections and pending requests.
 ///
-/// The caller gives it time, what the sockets gave, and what the application wants; it takes the events and the
-/// bytes to send. See the [module](super) for the loop.
+/// The caller supplies time, socket input and requests, and polls for events and output. See the [module
+/// docs](super) for the event loop.
 #[derive(Debug)]
 pub struct Broker {
     now: Instant,
@@ -24,55 +24,58 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A client that begins to connect at once.
+    /// Creates a client and queues its first [`Event::Connect`] events.
     ///
     /// # Errors
-    /// [`ConfigError`]
+    /// Returns [`ConfigError`] if the configuration is invalid.
     pub fn new(now: Instant, config: BrokerConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { now, response_grace: config.response_grace, machines: Machines::new(now, config) })
     }
 
-    /// The configured address of this index.
+    /// Returns the configured address at `index`.
     #[must_use]
     pub fn address(&self, index: usize) -> Option<&str> {
         self.machines.links.address(index)
     }
 
-    /// Whether some connection can carry requests. The server may still refuse the token: success is silent
-    /// (`AU-3`).
+    /// Returns whether any connection can send requests. The server may still reject the secret, because it
+    /// does not acknowledge successful authentication (`AU-3`).
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.machines.links.is_any_ready()
     }
 
-    /// Why the connections are not usable: the latest failure among those that ended without a later success.
+    /// Returns the failure of a connection that has not recovered, preferring authentication, protocol and
+    /// TLS errors.
     #[must_use]
     pub fn last_failure(&self) -> Option<Failure> {
         self.machines.links.last_failure()
     }
 
-    /// Each connection's address, and why its latest session ended; `None` before the first one did, and while one is
-    /// usable. A refused secret is kept longer, as success is silent (`AU-3`): until the server answers something else,
-    /// or 1 s has passed without a refusal.
+    /// Returns each connection's address and last failure, or `None` if it is usable or has not failed yet.
+    ///
+    /// Successful authentication is not acknowledged (`AU-3`), so [`Failure::Auth`] remains until the server
+    /// sends another reply or 1 s passes without a rejection.
     pub fn failures(&self) -> impl Iterator<Item = (&str, Option<Failure>)> {
         self.machines.links.failures()
     }
 
-    /// What the system said when a connection could not be made; `None` once one could.
+    /// Returns the last OS connect error, or `None` after a successful connect.
     #[must_use]
     pub const fn connect_error(&self) -> Option<&Arc<str>> {
         self.machines.links.connect_error.as_ref()
     }
 
-    /// Keeps what the system said when a connection could not be made, with its address, for
-    /// [`AcquireError::Timeout`]; `None` when one could. To be called before
-    /// [`handle_disconnected`](Self::handle_disconnected) and [`handle_connected`](Self::handle_connected).
+    /// Records an OS connect error, including its address, for [`AcquireError::Timeout`].
+    ///
+    /// Pass the error before calling [`handle_disconnected`](Self::handle_disconnected), and `None` before
+    /// calling [`handle_connected`](Self::handle_connected).
     pub fn note_connect_error(&mut self, error: Option<Arc<str>>) {
         self.machines.links.connect_error = error;
     }
 
-    /// Counters since the start.
+    /// Returns the client's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
         let Machines { acquires, releases, links, .. } = &self.machines;
@@ -85,18 +88,18 @@ impl Broker {
         }
     }
 
-    /// Acquires and releases that are not over or not claimed, ghosts included; 0 when nothing is left. A release that is
-    /// over counts no more, though answers to it may still come.
+    /// Returns the number of pending or unclaimed requests, including abandoned in-flight acquires. A
+    /// completed release is not counted, even if duplicate replies may still arrive.
     #[must_use]
     pub fn outstanding(&self) -> usize {
         self.machines.acquires.len() + self.machines.releases.len()
     }
 
-    /// Asks for a lock. The outcome is to be [claimed](Self::claim), or the request [cancelled](Self::cancel).
+    /// Starts an acquire. The caller must later [`claim`](Self::claim) or [`cancel`](Self::cancel) it.
     ///
     /// # Errors
-    /// What is wrong before anything is sent: `InvalidKey`, `UnsupportedDuration`, `InsufficientLease`, `Closed`,
-    /// `Auth`, `OwnersExhausted`.
+    /// Returns `InvalidKey`, `UnsupportedDuration`, `InsufficientLease`, `Closed`, `Auth` or
+    /// `OwnersExhausted` without sending anything.
     pub fn acquire(
         &mut self,
         now: Instant,
@@ -106,12 +109,13 @@ impl Broker {
         self.begin(now, key, options, false)
     }
 
-    /// The same, but it fails where as many acquires are in flight as this client allows, instead of waiting its turn
-    /// (`CC-5`). Whether the lock is free is another question: for one immediate attempt at that leave
-    /// [`AcquireOptions::wait`] at 0.
+    /// Like [`acquire`](Self::acquire), but fails instead of queueing when the client's in-flight limit is
+    /// reached (`CC-5`).
+    ///
+    /// To try a lock without waiting for its holder, leave the `wait` option at zero instead.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), and `ClientCapacity`.
+    /// Returns `ClientCapacity` or any error of [`acquire`](Self::acquire).
     pub fn acquire_unless_full(
         &mut self,
         now: Instant,
@@ -155,11 +159,11 @@ impl Broker {
         Ok(id)
     }
 
-    /// The caller's gate: gives the outcome once, or `None` while there is none, or none any more.
+    /// Takes the result of an acquire. Returns `None` if it is pending or was already claimed.
     ///
-    /// Here a grant is judged against the caller's clock: at or after the deadline it is released and the outcome
-    /// is `Indeterminate` (`CA-7`); with less than `min_work_budget` left of its lease, or nothing at all, it is
-    /// released and the outcome is `InsufficientLease` (`CD-3`).
+    /// A grant is validated against `now`. At or after the deadline, the client releases it and returns
+    /// `Indeterminate` (`CA-7`). If the lease has expired or less than `min_work_budget` remains, the client
+    /// releases it and returns `InsufficientLease` (`CD-3`).
     pub fn claim(&mut self, now: Instant, id: AcquireId) -> Option<Result<Grant, AcquireError>> {
         let now = self.advance(now);
         let outcome = self.machines.acquires.claim(now, id)?;
@@ -167,19 +171,19 @@ impl Broker {
         Some(outcome)
     }
 
-    /// The caller does not want it any more (`CA-11`). Unsent, it is dropped; possibly sent, its late grant will be
-    /// released; granted and not claimed, it is released now.
+    /// Cancels an acquire (`CA-11`). An unsent request is dropped. A grant that is unclaimed or arrives later
+    /// is released.
     pub fn cancel(&mut self, now: Instant, id: AcquireId) {
         let now = self.advance(now);
         self.machines.acquires.cancel(id, &mut self.machines.links);
         self.machines.dispatch(now);
     }
 
-    /// Gives a lock back. The outcome comes within 5 s (`CR-1`) and is to be [claimed](Self::claim_release) or
-    /// [forgotten](Self::forget_release).
+    /// Starts a release, which completes within 5 s (`CR-1`). The caller must later call
+    /// [`claim_release`](Self::claim_release) or [`forget_release`](Self::forget_release).
     ///
-    /// It goes over the connection that granted, if that is usable; without an answer for 1 s over another one, too
-    /// (`CR-2`).
+    /// The client prefers the connection that granted the lock, and also tries another after 1 s without a
+    /// reply (`CR-2`).
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
         if self.machines.acquires.is_of_another(key, token) {
@@ -191,18 +195,18 @@ impl Broker {
         id
     }
 
-    /// The outcome of a release, once; `None` while there is none, or none any more.
+    /// Takes the result of a release. Returns `None` if it is pending or was already claimed.
     pub fn claim_release(&mut self, id: ReleaseId) -> Option<Result<Released, ReleaseError>> {
         self.machines.releases.claim(id)
     }
 
-    /// Nobody waits for the outcome any more; the release goes on as a compensation (`CR-3`).
+    /// Discards the result of a release, which continues in the background (`CR-3`).
     pub fn forget_release(&mut self, now: Instant, id: ReleaseId) {
         self.advance(now);
         self.machines.releases.forget(id);
     }
 
-    /// The application dropped a ticket: its token is released without anybody waiting for it (`CR-3`).
+    /// Releases a dropped ticket in the background (`CR-3`).
     pub fn discard(&mut self, now: Instant, key: Key, token: Token) {
         let now = self.advance(now);
         let from = self.machines.acquires.end_ticket(&key, token);
@@ -210,28 +214,30 @@ impl Broker {
         self.machines.dispatch(now);
     }
 
-    /// Ends the client (`CC-6`): unsent acquires are `Closed`, sent ones `Indeterminate`; releases, also of tickets
-    /// that are dropped meanwhile, are sent until 5 s are over. A grant that has come can be claimed for 4 s; then it is
-    /// released (`CR-3`), and the outcome is `Indeterminate`. [`Event::Closed`] is the end.
+    /// Starts closing the client (`CC-6`). [`Event::Closed`] signals completion.
+    ///
+    /// Unsent acquires fail with `Closed` and sent ones with `Indeterminate`. Releases, including those of
+    /// tickets dropped meanwhile, are sent for up to 5 s. A grant that has already arrived can be claimed for
+    /// 4 s; after that it is released (`CR-3`) and the result is `Indeterminate`.
     pub fn close(&mut self, now: Instant) {
         let now = self.advance(now);
         self.machines.close(now);
     }
 
-    /// What the adapter has to do or to pass on; `None` when that is all.
+    /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
         let Machines { acquires, releases, links, .. } = &mut self.machines;
         acquires.poll_event().or_else(|| releases.poll_event()).or_else(|| links.poll_event())
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is wanted.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.machines.next_timer().map(|(at, _)| at)
     }
 
-    /// Who wants to be woken at [`poll_timeout`](Self::poll_timeout), for logs.
+    /// Returns the reason for the next [`poll_timeout`](Self::poll_timeout), for logging.
     #[must_use]
     pub fn timeout_reason(&self) -> Option<&'static str> {
         self.machines.next_timer().map(|(_, timer)| match timer {
@@ -239,21 +245,23 @@ impl Broker {
             Timer::Release(_) => "a release's deadline or retry",
             Timer::Link(_) => "a connection's backoff, handshake or drain",
             Timer::Probe(_) => "a connection's liveness probe",
-            Timer::Close => "the close",
+            Timer::Close => "the client's close timeout",
         })
     }
 
-    /// Does what was due at `now`, which is a time from before the latest try to read each connection: an answer that
-    /// is there is used (`CA-7`), and a server is not blamed for a pause of this process. Read as long as there is
-    /// something, but not for ever: 64 KiB are enough. No other call judges a server by a clock.
+    /// Handles the timeouts that were due at `now`. No other method times out a server.
     ///
-    /// What becomes due by what it does may be left to the next call; [`poll_timeout`](Self::poll_timeout) says so.
+    /// Read the clock first, then read the available input on each connection (64 KiB is enough), then call
+    /// this method. That order uses replies that have already arrived (`CA-7`), and keeps a pause of this
+    /// process from counting against the server.
+    ///
+    /// If work remains, [`poll_timeout`](Self::poll_timeout) is due immediately.
     pub fn handle_timeout(&mut self, now: Instant) {
         let latest = self.advance(now);
         self.machines.do_due(now, latest);
     }
 
-    /// The connection was made: bytes can go both ways.
+    /// Reports that a connection was established.
     pub fn handle_connected(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return };
@@ -263,7 +271,7 @@ impl Broker {
         }
     }
 
-    /// Bytes that came over a connection, split anyhow.
+    /// Processes received bytes, which may be split at any boundary.
     pub fn handle_data(&mut self, now: Instant, connection: ConnectionId, data: &[u8]) {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return };
@@ -271,12 +279,13 @@ impl Broker {
         self.machines.dispatch(now);
     }
 
-    /// The server closed its side. What came before has been given to [`handle_data`](Self::handle_data).
+    /// Reports that the server closed its side. Pass all earlier input to [`handle_data`](Self::handle_data)
+    /// first.
     pub fn handle_eof(&mut self, now: Instant, connection: ConnectionId) {
         self.handle_disconnected(now, connection);
     }
 
-    /// The connection could not be made, was reset, or can't be read any more.
+    /// Reports a failed connect, a reset or a read error.
     pub fn handle_disconnected(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
         if let Some(link) = self.machines.links.find(connection) {
@@ -285,8 +294,7 @@ impl Broker {
         }
     }
 
-    /// Writing failed. That is no proof that nothing more can be read (`CA-9`): go on reading; the connection is
-    /// given 2 s for that.
+    /// Reports a write error. Keep reading: the client accepts replies for another 2 s (`CA-9`).
     pub fn handle_write_failed(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return };
@@ -298,15 +306,16 @@ impl Broker {
         self.machines.dispatch(now);
     }
 
-    /// Whether [`poll_transmit`](Self::poll_transmit) may have something for this connection.
+    /// Returns whether [`poll_transmit`](Self::poll_transmit) may have output for `connection`.
     #[must_use]
     pub fn wants_transmit(&self, connection: ConnectionId) -> bool {
         self.machines.links.find(connection).is_some_and(|link| self.machines.links.wants_transmit(link))
     }
 
-    /// Appends what goes out over this connection next, at most 64 requests; whether there was anything. Requests
-    /// carry the wait that remains now (`CA-2`). Until [`handle_transmitted`](Self::handle_transmitted) says how
-    /// much was taken they count as possibly sent; polling again instead gives the same bytes anew, stamped anew.
+    /// Appends up to 64 requests to `out`, and returns whether it appended anything.
+    ///
+    /// Each acquire carries its remaining wait (`CA-2`). The requests count as possibly sent until
+    /// [`handle_transmitted`](Self::handle_transmitted) is called. Polling again before that re-encodes them.
     pub fn poll_transmit(&mut self, now: Instant, connection: ConnectionId, out: &mut Vec<u8>) -> bool {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return false };
@@ -315,7 +324,8 @@ impl Broker {
         out.len() > before
     }
 
-    /// How many of the bytes of the latest [`poll_transmit`](Self::poll_transmit) the transport took, 0 included.
+    /// Reports that the transport accepted the first `len` bytes of the last
+    /// [`poll_transmit`](Self::poll_transmit). Report zero too.
     pub fn handle_transmitted(&mut self, now: Instant, connection: ConnectionId, len: usize) {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return };

@@ -10,33 +10,33 @@ use crate::wire::is_address;
 
 /// Connections to a service of one address (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
-/// The longest [`AcquireOptions::response_grace`] (`CA-12`).
+/// The maximum response grace period (`CA-12`).
 pub const MAX_RESPONSE_GRACE: Duration = Duration::from_secs(10);
-/// Acquires in flight by default (`CC-5`).
+/// The default limit on in-flight acquires (`CC-5`).
 pub const DEFAULT_MAX_IN_FLIGHT: usize = 1024;
 
-/// What a [`Broker`](super::Broker) is made with.
+/// Configuration for a [`Broker`](super::Broker).
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
-    /// `host:port` of every node, future ones included (`CC-1`).
+    /// The `host:port` of every node, including nodes that will join later (`CC-1`).
     pub addresses: Vec<Box<str>>,
-    /// What authenticates this client; empty for none (`AU-2`).
+    /// The shared secret, or an empty one if the server has none (`AU-2`).
     pub secret: Secret,
-    /// With it every connection is inside TLS (`TR-2`).
+    /// If set, all connections use TLS (`TR-2`).
     pub tls: Option<ClientTls>,
-    /// Acquires in flight at once, over all connections (`CC-5`). At least 1.
+    /// The maximum number of in-flight acquires across all connections (`CC-5`). Must be at least 1.
     pub max_in_flight: usize,
-    /// The grace of acquires that don't say their own ([`AcquireOptions::response_grace`], `CA-12`): 0 to 10 s, by default
-    /// 0, which is the strict rule. The clients that adapters offer have 1 s.
+    /// The default for [`AcquireOptions::response_grace`], from 0 to 10 s (`CA-12`). It is 0 (a strict
+    /// deadline) here and 1 s in the adapters' clients.
     pub response_grace: Duration,
-    /// Random, different for each client: it spreads reconnects (`CC-3`). Two with one seed behave alike.
+    /// The seed for reconnect jitter (`CC-3`). Use a different random value for each client.
     pub jitter_seed: u64,
-    /// The first owner to give; the others follow it (`CO-1`).
+    /// The first owner ID. Later acquires increment it (`CO-1`).
     pub first_owner: Owner,
 }
 
 impl BrokerConfig {
-    /// A client of the service at `addresses`, without a token and without TLS.
+    /// Creates a configuration for `addresses`, with no secret and no TLS.
     #[must_use]
     pub fn new(addresses: impl IntoIterator<Item = impl Into<Box<str>>>, jitter_seed: u64) -> Self {
         Self {
@@ -50,10 +50,10 @@ impl BrokerConfig {
         }
     }
 
-    /// Checks what [`Broker::new`](super::Broker::new) relies on.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// [`ConfigError`]
+    /// Returns the first [`ConfigError`] found.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.addresses.is_empty() {
             return Err(ConfigError::NoAddress);
@@ -83,37 +83,34 @@ impl BrokerConfig {
     }
 }
 
-/// A configuration that can't work.
+/// An invalid client configuration.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// There is nowhere to connect to.
+    /// The address list is empty.
     #[error("no address is configured; at least one `host:port` is needed")]
     NoAddress,
     /// An address is not `host:port`.
     #[error(
-        "the address `{address}` is not `host:port` (an IPv6 literal stands in brackets, the port is 1 to 65535)"
+        "the address `{address}` is not `host:port`; use a port from 1 to 65535, and brackets around an IPv6 address"
     )]
     BadAddress {
         /// The address.
         address: Box<str>,
     },
-    /// With TLS the host in an address must be something that a certificate can hold for, or a name must be given.
-    #[error(
-        "the host in `{address}` is neither a DNS name nor an IP address, so no certificate can hold for it; \
-         a server name can be configured instead"
-    )]
+    /// TLS is enabled without a server name, and the host is not a DNS name or IP address.
+    #[error("the host in `{address}` is neither a DNS name nor an IP address; set a TLS server name")]
     NoServerName {
         /// The address.
         address: Box<str>,
     },
-    /// Addresses are told apart as text, ASCII case folded (`CC-2`).
-    #[error("the address `{address}` is configured twice")]
+    /// An address appears twice, ignoring ASCII case (`CC-2`).
+    #[error("the address `{address}` is configured twice; remove the duplicate")]
     SameAddress {
         /// The address.
         address: Box<str>,
     },
-    /// Nothing could ever be sent.
+    /// `max_in_flight` is 0.
     #[error("`max_in_flight` is 0; at least 1 acquire must be allowed in flight")]
     NothingInFlight,
     /// [`BrokerConfig::response_grace`] is too long (`CA-12`).
@@ -121,7 +118,7 @@ pub enum ConfigError {
     UnsupportedDuration(#[from] UnsupportedDuration),
 }
 
-/// What one acquire asks for.
+/// Options for one acquire.
 ///
 /// ```
 /// use core::time::Duration;
@@ -140,44 +137,48 @@ pub struct AcquireOptions {
     pub wait: Duration,
     /// See [`AcquireOptions::lease`].
     pub lease: Duration,
-    /// See [`AcquireOptions::response_grace`]; `None` leaves it to the client.
+    /// See [`AcquireOptions::response_grace`]. `None` uses the client's default.
     pub response_grace: Option<Duration>,
 }
 
 impl AcquireOptions {
-    /// `min_work_budget` (`CD-2`) is what must be left of the lease when the ticket is handed to the caller: it
-    /// covers the critical work, the pauses to expect, and the commit or rollback of the database. 0 to 250 s,
-    /// exact, at most the lease. The wait is 0, the lease 30 s (`CD-4`), the grace what the client has.
+    /// Creates options with no wait, a 30 s lease (`CD-4`) and the client's default grace period.
+    ///
+    /// `min_work_budget` is the lease time that must remain when the caller receives the ticket (`CD-2`).
+    /// Allow for the critical section, expected pauses, and the database commit or rollback. It ranges from 0
+    /// to 250 s, is not rounded, and must not exceed the lease.
     #[must_use]
     pub const fn new(min_work_budget: Duration) -> Self {
         Self { min_work_budget, wait: Duration::ZERO, lease: Lease::DEFAULT.duration(), response_grace: None }
     }
 
-    /// How long the whole acquire may take, from the call to the answer (`CA-1`): 0 to 255 s, rounded up to whole
-    /// seconds. 0 is one immediate attempt, which has 5 s for its transport (`CA-6`).
+    /// Sets the timeout for the whole acquire (`CA-1`): 0 to 255 s, rounded up to whole seconds.
+    ///
+    /// Zero makes one attempt without queueing, with a 5 s transport timeout (`CA-6`).
     #[must_use]
     pub const fn wait(self, wait: Duration) -> Self {
         Self { wait, ..self }
     }
 
-    /// How long the lock is held unless it is released: 1 to 250 s, rounded up to whole seconds (`CD-1`).
+    /// Sets the lease duration: 1 to 250 s, rounded up to whole seconds (`CD-1`).
     ///
-    /// Nothing on the wire tells when a waiter was granted, so the lease that a client can vouch for counts from
-    /// the moment the request was sent, less 0.1 % for clocks of different rates (1000 ppm): a long wait eats into
-    /// it. **To use a wait fully, take `lease > wait + min_work_budget`** (`CD-3`).
+    /// The protocol does not report when a waiter was granted. The client therefore counts the lease from
+    /// when it sent the request, minus 0.1% (1000 ppm) for clock drift, and waiting reduces the usable lease.
+    /// **To use the full wait, set `lease > wait + min_work_budget`** (`CD-3`).
     #[must_use]
     pub const fn lease(self, lease: Duration) -> Self {
         Self { lease, ..self }
     }
 
-    /// How long past its deadline a sent acquire waits for a definite answer (`CA-12`): 0 to 10 s. By default it is 1 s in
-    /// the clients that adapters offer, and [`BrokerConfig::response_grace`] in a [`Broker`](super::Broker) by itself, 0
-    /// unless set.
+    /// Sets how long a sent acquire waits past its deadline for a definite reply (`CA-12`): 0 to 10 s.
     ///
-    /// The wait is rounded up on the wire, so the server's "timed out" usually comes just after a strict deadline.
-    /// Without grace the ordinary end of a timed-out wait is therefore `Indeterminate`, and it closes a connection,
-    /// which hits everyone on it (`CA-5`). Whoever needs the strict bound takes `response_grace(Duration::ZERO)`. Grace
-    /// never makes a grant deliverable after the deadline.
+    /// The default is [`BrokerConfig::response_grace`], which is 1 s in the adapters' clients and 0 in a bare
+    /// [`Broker`](super::Broker).
+    ///
+    /// The wait is rounded up on the wire, so the server's timeout reply usually arrives just after the
+    /// deadline. With no grace period, an ordinary timeout becomes `Indeterminate` and closes the connection,
+    /// which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A grant is
+    /// never returned after the deadline, whatever the grace period.
     #[must_use]
     pub const fn response_grace(self, response_grace: Duration) -> Self {
         Self { response_grace: Some(response_grace), ..self }

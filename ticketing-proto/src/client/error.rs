@@ -9,68 +9,71 @@ use crate::tls::TlsError;
 use crate::wire::auth::BadChallenge;
 use crate::wire::{DecodeError, MalformedReply, Reason};
 
-/// How an acquire ended without a ticket.
+/// The reason an acquire failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Not a key that clients send (`CK-1`). Nothing was sent.
+    /// The key is invalid (`CK-1`). Nothing was sent.
     #[error("invalid key: {0}")]
     InvalidKey(#[from] InvalidKey),
-    /// A duration that the protocol can't express (`CD-1`, `CD-2`). Nothing was sent.
+    /// A duration is outside the protocol's range (`CD-1`, `CD-2`). Nothing was sent.
     #[error(transparent)]
     UnsupportedDuration(#[from] UnsupportedDuration),
-    /// The lease does not cover the work (`CD-2`, `CD-3`).
-    #[error("of the lease {left:?} can be vouched for, and `min_work_budget` is {needed:?}")]
+    /// The remaining lease is shorter than `min_work_budget` (`CD-2`, `CD-3`).
+    #[error(
+        "insufficient lease: {left:?} remaining, but `min_work_budget` requires {needed:?}; use a longer lease"
+    )]
     InsufficientLease {
         /// The `min_work_budget`.
         needed: Duration,
-        /// What the lease has, or had left at the grant.
+        /// The requested lease, or what remained of it when the grant was claimed.
         left: Duration,
-        /// `None`: nothing was sent. Else the lock was granted too late to be of use, and its release is queued.
+        /// The token of the unusable grant, whose release is queued. `None` if nothing was sent.
         granted: Option<Token>,
     },
-    /// The deadline came, and the request was not and will not be granted.
+    /// The deadline passed. The request was not granted and will not be.
     #[error("timed out{}; nothing is held", Because(unreached.as_ref()))]
     Timeout {
-        /// Where no server that serves could be reached until the deadline, so that nothing is known of the lock: why not.
+        /// The cause, if no server was available. In that case the lock may well be free.
         unreached: Option<Unreached>,
     },
-    /// The server's gates are closed (`AD-1`), or the key's queue is full (`AD-3`).
+    /// The server reached an admission limit (`AD-1`), or the key's queue is full (`AD-3`).
     #[error("the server is busy; nothing is held")]
     Busy,
-    /// As many acquires are in flight as this client allows (`CC-5`).
-    #[error("as many acquires are in flight as this client allows")]
+    /// The client reached its limit on in-flight acquires (`CC-5`).
+    #[error("too many acquires in flight; retry later or raise `max_in_flight`")]
     ClientCapacity,
     /// The client was closed before the request was sent (`CC-6`).
     #[error("the client is closed; nothing was sent")]
     Closed,
-    /// All owners have been used (`CO-1`).
-    #[error("this client has used up its correlation ids; nothing was sent")]
+    /// The client's owner IDs are exhausted (`CO-1`).
+    #[error("owner IDs exhausted, so nothing was sent; create a new client")]
     OwnersExhausted,
-    /// The server refused the secret, on every connection that could carry the request (`CC-3`).
-    #[error("the server refused the secret; nothing was executed")]
+    /// Authentication failed on every connection (`CC-3`).
+    #[error("the server refused the secret, so nothing was executed; check that both use the same secret")]
     Auth,
-    /// The server refused the request itself.
+    /// The server rejected the request as invalid.
     #[error("the server refused the request: {0}")]
     Rejected(Reason),
-    /// No connection got past its handshake until the deadline; this was the last one's fault. Nothing was sent.
-    #[error("no connection could be used: {0}; nothing was sent")]
+    /// No connection completed its handshake before the deadline. Contains the last error. Nothing was sent.
+    #[error("no usable connection: {0}; nothing was sent")]
     Protocol(ProtocolError),
-    /// The request may have been granted. Its lease bounds that.
-    #[error("unknown whether the lock was acquired; the lease bounds it")]
+    /// The lock may have been granted. If so, it is freed when the lease expires.
+    #[error("unknown whether the lock was acquired; it may stay held until its lease expires")]
     Indeterminate,
 }
 
 impl AcquireError {
-    /// Whether it is certain that nothing is held, or at least that what was granted is being released
-    /// ([`InsufficientLease`](Self::InsufficientLease)). Only [`Indeterminate`](Self::Indeterminate) is not.
+    /// Returns whether the lock is known not to be held, or is already being released
+    /// ([`InsufficientLease`](Self::InsufficientLease)). This is `false` only for
+    /// [`Indeterminate`](Self::Indeterminate).
     #[must_use]
     pub const fn is_certain(&self) -> bool {
         !matches!(self, Self::Indeterminate)
     }
 
-    /// Whether it timed out because no server could be reached, or because none serves now, and what is known of that;
-    /// `None` for all else, so also where a server served and did not grant in time.
+    /// Returns the cause of a timeout during which no server was available. Returns `None` for other errors,
+    /// including an ordinary timeout on a held lock.
     #[must_use]
     pub const fn unreached(&self) -> Option<&Unreached> {
         match self {
@@ -80,14 +83,14 @@ impl AcquireError {
     }
 }
 
-/// Why no server that serves could be reached: the last error of a connection.
+/// The reason no server was available.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Unreached {
-    /// What the system said when a connection could not be made, with its address, if it said anything.
+    /// The OS connect error and its address, if any.
     pub connect_error: Option<Arc<str>>,
-    /// Why the latest connection ended; `None` if none has: the first ones were still being made.
-    /// [`Failure::Redirected`] where servers were reached, and none of them serves now.
+    /// The last connection failure, or `None` if the first attempts were still in progress.
+    /// [`Failure::Redirected`] means that servers responded but none was granting locks.
     pub failure: Option<Failure>,
     /// The leader address that the client was redirected to, if it is not one of the configured addresses. The client
     /// only connects to configured addresses (`CC-2`).
@@ -95,8 +98,8 @@ pub struct Unreached {
 }
 
 impl Unreached {
-    /// Whether servers were reached, and none of them serves now: no node leads, or a server that has just started waits
-    /// for the locks of its earlier life (`RD-1`).
+    /// Returns whether servers responded but none was granting locks (`RD-1`). The cluster may have no
+    /// leader, the leader's address may not be configured, or a restarted server may be in quarantine.
     #[must_use]
     pub const fn is_unserved(&self) -> bool {
         matches!(self.failure, Some(Failure::Redirected))
@@ -115,7 +118,7 @@ impl fmt::Display for Unreached {
         match (&self.connect_error, self.failure) {
             (Some(error), _) => f.write_str(error),
             (None, Some(failure)) => failure.fmt(f),
-            (None, None) => f.write_str("none has answered yet"),
+            (None, None) => f.write_str("no response yet"),
         }
     }
 }
@@ -126,35 +129,35 @@ impl fmt::Display for Because<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}"),
-            Some(unreached) if unreached.is_unserved() => f.write_str(", as no server grants locks now"),
-            Some(unreached) => write!(f, ", as no server could be reached ({unreached})"),
+            Some(unreached) if unreached.is_unserved() => f.write_str(": no server is granting locks"),
+            Some(unreached) => write!(f, ": no server could be reached ({unreached})"),
             None => Ok(()),
         }
     }
 }
 
-/// How a release ended that was answered. Either way the hold is over.
+/// The result of a confirmed release. In every case the token no longer holds the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Released {
-    /// `R`: this release ended it.
+    /// This request released the lock (`R`).
     Released,
-    /// `N`: it was over already, or the token was not the current one.
+    /// The hold had already ended, or the token was not current (`N`).
     NotHeld,
-    /// `N` too, but an earlier try of the release was not answered, and has ended the hold most likely (`CR-2`).
+    /// The server replied `N`, but an earlier unanswered attempt probably released the lock (`CR-2`).
     Over,
 }
 
-/// How a release ended that was not answered.
+/// The reason a release failed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// No answer within 5 s (`CR-1`). The lease bounds the hold.
-    #[error("the release was not confirmed within 5 s; the lease bounds the hold")]
+    /// No server replied within 5 s (`CR-1`). The lock may stay held until its lease expires.
+    #[error("the release was not confirmed within 5 s; the lock may stay held until its lease expires")]
     Unconfirmed,
 }
 
 impl ReleaseError {
-    /// Whether it is certain that nothing is held: never.
+    /// Returns whether the lock is known to be released. Always `false`.
     #[must_use]
     pub const fn is_certain(&self) -> bool {
         match self {
@@ -163,42 +166,42 @@ impl ReleaseError {
     }
 }
 
-/// What a server did that no server may do; its connection ends (`FR-10`).
+/// A protocol violation by the server. The client closes the connection (`FR-10`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// `AU-7`
+    /// The authentication challenge is invalid (`AU-7`).
     #[error(transparent)]
     Challenge(#[from] BadChallenge),
-    /// Bytes that are no frame.
+    /// The input has a framing error.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A frame that is no reply.
+    /// A frame is not a valid reply.
     #[error(transparent)]
     Reply(#[from] MalformedReply),
-    /// A grant that fits no request (`CA-13`). Its token is released.
-    #[error("a grant that nobody asked for")]
+    /// A grant matches no request (`CA-13`). The client releases its token.
+    #[error("received a grant that matches no request")]
     UnknownGrant,
-    /// Another answer that fits no request.
-    #[error("an answer that fits no request")]
+    /// A reply other than a grant matches no request.
+    #[error("received a reply that matches no request")]
     UnknownAnswer,
-    /// An `E` that fits no request.
-    #[error("an error that fits no request: {0}")]
+    /// An error frame matches no request.
+    #[error("received an error that matches no request: {0}")]
     UnknownError(Reason),
     /// TLS failed (`TR-2`).
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
 
-/// Why a connection ended, for logs and for `last_failure`.
+/// The reason a connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
     /// The connection could not be made, was reset, or was closed by the server.
     #[error("the connection was lost or could not be made")]
     Lost,
-    /// Connecting and authenticating took more than 10 s (`CC-4`). A server that expects TLS is silent towards a
-    /// client that does not use it, and ends so.
+    /// Connecting and authenticating took more than 10 s (`CC-4`). This also happens when a plaintext client
+    /// connects to a TLS server.
     #[error("connecting and authenticating took more than 10 s")]
     HandshakeTimeout,
     /// TLS failed (`TR-2`).
@@ -207,15 +210,15 @@ pub enum Failure {
     /// The server refused the secret (`ER-1`).
     #[error("the server refused the secret")]
     Auth,
-    /// The server broke the protocol.
-    #[error("the server broke the protocol: {0}")]
+    /// The server violated the protocol.
+    #[error("protocol violation by the server: {0}")]
     Protocol(#[from] ProtocolError),
-    /// The node does not serve now, or is not the leader (`RD-1`).
-    #[error("the node sent its clients elsewhere")]
+    /// The node is inactive or is not the leader (`RD-1`).
+    #[error("the node is inactive or is not the leader")]
     Redirected,
-    /// A request was overdue, so the client closed the connection (`CA-5`): an acquire, or a release that had been
-    /// there without an answer for 5 s (`CR-2`).
-    #[error("a request was overdue")]
+    /// The client closed the connection because an acquire missed its deadline (`CA-5`) or a release was
+    /// unanswered for 5 s (`CR-2`).
+    #[error("a request timed out without a reply")]
     Overdue,
     /// The client was closed (`CC-6`).
     #[error("the client was closed")]

@@ -3,76 +3,75 @@
 use super::error::Failure;
 use crate::id::{ConnectionId, Owner};
 
-/// One acquire, from its call until its outcome is claimed.
+/// Identifies an acquire until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct AcquireId(pub(super) Owner);
 
 impl AcquireId {
-    /// The owner that its frame carries.
+    /// Returns the owner ID sent with the request.
     #[must_use]
     pub const fn owner(self) -> Owner {
         self.0
     }
 }
 
-/// One call of [`Broker::release`](super::Broker::release), until its outcome is claimed.
+/// Identifies a release until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReleaseId(pub(super) u64);
 
-/// What the adapter has to do, or to pass on to its callers.
+/// An I/O action or notification for the adapter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// Open a connection to [`Broker::address`](super::Broker::address) of this index, resolving the name anew, each
-    /// resolved address 3 s at most (`CC-4`); then call [`Broker::handle_connected`](super::Broker::handle_connected), or
-    /// [`Broker::handle_disconnected`](super::Broker::handle_disconnected) if it can't be.
+    /// Open a connection. Resolve the name again and allow 3 s per resolved address (`CC-4`). Then call
+    /// [`Broker::handle_connected`](super::Broker::handle_connected), or
+    /// [`Broker::handle_disconnected`](super::Broker::handle_disconnected) on failure.
     Connect {
         /// The new connection.
         connection: ConnectionId,
-        /// Index of the address.
+        /// The index to pass to [`Broker::address`](super::Broker::address).
         address: usize,
     },
-    /// Shut the connection's writing side down, and go on reading (`CA-5`).
+    /// Shut down the write half and keep reading (`CA-5`).
     ShutdownWrite {
-        /// Which one.
+        /// The affected connection.
         connection: ConnectionId,
     },
-    /// Close the connection, or give up making it. It is over: nothing that comes from it is looked at.
+    /// Close the connection, or abort the attempt to connect. The broker ignores further input from it.
     Disconnect {
-        /// Which one.
+        /// The affected connection.
         connection: ConnectionId,
-        /// Why.
+        /// The reason for closing.
         failure: Failure,
-        /// Whether it was of use: it neither failed (`CC-3`) nor was sent elsewhere (`RD-1`). If not, the next one is better
-        /// made to another address of the same name.
+        /// `false` if the connection failed (`CC-3`), was redirected (`RD-1`) or was unresponsive (`CC-7`).
+        /// The adapter should then try another address of the same DNS name.
         was_useful: bool,
-        /// Whether its close is to reset it: acquires are unanswered there, and no release is. A server that reads them
-        /// later would tell its grants to nobody, and could not know: of a connection that was reset it does, and takes them
-        /// back (`OP-7`).
+        /// Whether to close with a TCP reset. Set when acquires are unanswered and no release is. The reset
+        /// makes the server's writes fail, so it revokes any grants it makes later (`OP-7`).
         wants_reset: bool,
     },
     /// A connection can carry requests; [`Broker::is_ready`](super::Broker::is_ready) has become true.
     Ready,
-    /// An acquire has ended for its caller: [`Broker::claim`](super::Broker::claim) has the outcome.
+    /// An acquire completed. Take its result with [`Broker::claim`](super::Broker::claim).
     AcquireEnded(AcquireId),
-    /// A release has ended: [`Broker::claim_release`](super::Broker::claim_release) has the outcome.
+    /// A release completed. Take its result with [`Broker::claim_release`](super::Broker::claim_release).
     ReleaseEnded(ReleaseId),
-    /// After [`Broker::close`](super::Broker::close): nothing is left to send or to wait for.
+    /// The shutdown started by [`Broker::close`](super::Broker::close) is complete.
     Closed,
 }
 
-/// What a client went through, for those who watch it.
+/// Cumulative client counters.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Sessions that got past the challenge.
+    /// Connections that responded to an authentication challenge.
     pub sessions: u64,
-    /// Sessions, and tries to make one, that failed (`CC-3`).
+    /// Failed connections and connection attempts (`CC-3`).
     pub failed_sessions: u64,
-    /// Compensating releases that were given up because 512 were under way (`CR-3`).
+    /// Background releases dropped because 512 were already pending (`CR-3`).
     pub compensations_overflowed: u64,
-    /// Compensating releases that were not answered within 5 s (`CR-3`), or came after the close (`CC-6`).
+    /// Background releases that timed out after 5 s (`CR-3`) or started after the client closed (`CC-6`).
     pub compensations_expired: u64,
-    /// Grants that no caller could use: late, cancelled, too little lease left. Each was to be released.
+    /// Grants queued for release because they were late, cancelled or had too little lease left.
     pub compensated_grants: u64,
 }

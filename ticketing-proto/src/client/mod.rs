@@ -1,26 +1,70 @@
-//! The client's side: every request under way, and all connections, in one machine ([`Broker`]).
+//! The sans-IO client, [`Broker`].
 //!
-//! # The loop
+//! # Event loop
 //!
-//! 1. Give one input: bytes ([`handle_data`](Broker::handle_data)), an end of stream, a connection made or lost,
-//!    a call of the application, or the time ([`handle_timeout`](Broker::handle_timeout)). Where bytes and a
-//!    deadline are due together, give the bytes first.
-//! 2. Take all events ([`poll_event`](Broker::poll_event)) and act on them. A new broker has some already. What is made
-//!    of a [`Connect`](Event::Connect) after its [`Disconnect`](Event::Disconnect) is to be closed: the broker does not
-//!    ask for that again.
-//! 3. For each connection: take bytes ([`poll_transmit`](Broker::poll_transmit)), write them, and say how many the
-//!    transport took ([`handle_transmitted`](Broker::handle_transmitted)), 0 included. Again while it took all. A
-//!    transport that completes writes later reports when it knows; meanwhile the other steps go on.
-//! 4. Sleep until there is input or [`poll_timeout`](Broker::poll_timeout) has come.
+//! 1. Supply one input: [received bytes](Broker::handle_data), end of stream, a connect result, a request or
+//!    a [timeout](Broker::handle_timeout). If bytes and a timeout are both ready, supply the bytes first.
+//! 2. Drain [`Broker::poll_event`]. A new broker already has events. If a [`Connect`](Event::Connect)
+//!    completes after its [`Disconnect`](Event::Disconnect), close the socket; no second event follows.
+//! 3. For each connection, write the output of [`Broker::poll_transmit`] and report the count, even zero, to
+//!    [`Broker::handle_transmitted`]. Repeat while the transport accepts everything. With completion-based
+//!    I/O, the other steps can continue until the count is known.
+//! 4. Wait for input or [`Broker::poll_timeout`].
 //!
-//! Time is an [`Instant`](crate::time::Instant) of a clock that goes on while the host sleeps (`CD-5`). A time that
-//! goes back is taken for the latest one seen. No method panics on what a server sends.
+//! The clock must advance during suspend (`CD-5`). Time that goes backwards is clamped. No server input
+//! causes a panic.
 //!
-//! # Why there is no smaller piece
+//! # Certainty
 //!
-//! One connection alone can't keep the client's promises: a late grant on a connection that is being closed is
-//! released over another one, an unsent request moves, owners are distinct over all of them. So what handles one
-//! connection is private to the broker.
+//! An acquire can be retried only if none of its bytes can have left the client, or a redirect proves that it
+//! was not executed (`CA-3`, `CA-10`). Requests are therefore queued unencoded until the transport is ready.
+//!
+//! | State | Meaning | At the deadline | On disconnect |
+//! | --- | --- | --- | --- |
+//! | Unsent | Queued | `Timeout` | Moves to another connection, with the same owner |
+//! | Offered | Returned by the last `poll_transmit` | As if sent | As if sent |
+//! | Sent | First byte reported as written | `Indeterminate` after the grace period | `Indeterminate` |
+//!
+//! An offered request becomes unsent again if none of it was written. Each poll encodes the remaining wait
+//! (`CA-2`) and skips expired requests. [`Grant::valid_until`] counts from the poll that sent the request
+//! (`CD-3`). A grant is validated in [`Broker::claim`], because the process may pause between its arrival and
+//! the claim.
+//!
+//! # Routing and failover
+//!
+//! Requests go to the known leader, or round-robin if there is none (`CC-2`). An acquire waits for a
+//! connection to the leader for a tenth of its remaining time, up to 250 ms. The client connects only to
+//! configured addresses, and reports any other leader in [`Unreached::unknown_leader`].
+//!
+//! A frozen leader cannot redirect its waiters, but another node's leader hint may be stale. When a hint
+//! contradicts a node with pending acquires, the client waits 500 ms and then probes that node with a release
+//! of token 0 (`CC-7`). Any reply keeps the connection open. After 2 s without one, the client closes it and
+//! sent acquires fail with `Indeterminate`. Hints require a connection to another node, so configure every
+//! node's address.
+//!
+//! A frozen server executes buffered requests when it resumes. The client resets a connection with unanswered
+//! acquires, so that the server's write fails and it revokes the grants (`OP-7`). It does not reset if a
+//! release is also unanswered, because the reset could discard that release.
+//!
+//! # Releases
+//!
+//! The client releases every grant that is late, cancelled, unmatched, too short or dropped. Up to
+//! [`MAX_COMPENSATIONS`] of these run in the background, for 5 s each (`CR-3`). Beyond that limit, unwanted
+//! grants wait and count as in flight, while dropped tickets are left to expire and counted in [`Stats`].
+//!
+//! Releases are idempotent (`CR-2`). The client tries the granting connection first, and one more connection
+//! after each second without a reply. The first `R` completes the release. An `N` does so only when no other
+//! reply is pending, since another attempt may have succeeded. A connection is closed only if a release stays
+//! unanswered for 5 s after it was sent there.
+//!
+//! # Design
+//!
+//! There is no per-connection API, because the guarantees span connections: late grants are released
+//! elsewhere, unsent requests move, and owner IDs are unique across the client.
+//!
+//! Internally, `Acquires`, `Releases` and `Links` each own their state and timers. The first two submit
+//! requests to `Links`, and `Machines` passes results between them. Only `codec` handles encoding, and only
+//! `Acquire::time_left` decides whether an acquire has expired.
 mod acquire;
 mod acquires;
 mod broker;

@@ -21,7 +21,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const SECOND_TRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a connection may leave a release unanswered that was sent over it (`CR-2`).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Places for compensating releases (`CR-3`).
+/// The maximum number of pending background releases (`CR-3`).
 pub const MAX_COMPENSATIONS: usize = 512;
 
 pub(super) type Outcome = Result<Released, ReleaseError>;

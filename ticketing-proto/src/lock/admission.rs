@@ -1,13 +1,13 @@
 //! Gates: what closes before a hard limit is reached, and opens well below it (`AD-1`).
 
-/// How full something is, and its gate (`AD-1`).
+/// The usage of one admission limit (`AD-1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GateUsage {
-    /// How many there are.
+    /// The current usage.
     pub used: u64,
     /// The hard limit.
     pub limit: u32,
-    /// Whether the gate is closed.
+    /// Whether admission has stopped. It stops at 90% of the limit and resumes below 75%.
     pub is_closed: bool,
 }
 

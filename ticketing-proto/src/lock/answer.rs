@@ -6,63 +6,63 @@ use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::limits::LeaseSecs;
 
-/// Asks for a key.
+/// An acquire request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acquire {
-    /// Who asks.
+    /// The requesting connection.
     pub connection: ConnectionId,
-    /// What tells the answer from others on its connection.
+    /// The ID that correlates the reply within its connection.
     pub id: u64,
-    /// How long it may wait for its turn: zero does not wait, `None` waits for ever.
+    /// The maximum time in the queue. Zero never queues, and `None` waits indefinitely.
     pub wait: Option<Duration>,
-    /// How long it is to hold the key.
+    /// The requested lease.
     pub lease: LeaseSecs,
 }
 
-/// Gives a key back.
+/// A release request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Release {
-    /// Who asks. Anybody may who knows the token (`OP-5`).
+    /// The requesting connection. Any connection that knows the token may release (`OP-5`).
     pub connection: ConnectionId,
-    /// What tells the answer from others on its connection.
+    /// The ID that correlates the reply within its connection.
     pub id: u64,
-    /// The token as it was sent: it may be 0, which is no hold's.
+    /// The token as received. It may be 0, which matches no hold (`OP-5`).
     pub token: u64,
 }
 
-/// A hold that has come to be.
+/// A newly granted hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grant {
-    /// Its fencing token.
+    /// The hold's fencing token.
     pub token: Token,
-    /// Where its locks find it again, for [`Locks::take_back`](super::Locks::take_back): so nobody else remembers keys.
+    /// The hold's slot, which lets [`Locks::take_back`](super::Locks::take_back) find it without the key.
     pub place: u32,
 }
 
-/// How a request ends.
+/// The result of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The key is held.
+    /// The lock was granted.
     Granted(Grant),
-    /// Another one holds the key, and the wait is over. It is certain that the request will not be granted (`OP-4`).
+    /// The wait expired while the key was held. The request will never be granted (`OP-4`).
     TimedOut,
-    /// There is no room: a gate is closed, the key's queue is full, the tokens are used up, or there are 65 535 other
-    /// lengths of waits. As certain as a time-out.
+    /// The request was rejected and will never be granted. An admission limit was reached, the key's queue is
+    /// full, the tokens are exhausted, or 65,535 other wait durations are in use.
     Busy,
-    /// The hold is over now.
+    /// The lock was released.
     Released,
     /// There was no such hold.
     NotHeld,
-    /// The token is current, and holds other keys than these, or more: nothing was ended.
+    /// The token holds a different set of keys. Nothing was released.
     OtherKeys,
-    /// Another request has taken the place of this one ([`Locks::acquire_once`](super::Locks::acquire_once)). Clients are told
-    /// what they are told of [`Busy`](Self::Busy): whoever is there still may ask again.
+    /// A retry replaced this request ([`Locks::acquire_once`](super::Locks::acquire_once)). The client
+    /// receives the same reply as for [`Busy`](Self::Busy) and may retry.
     TakenOver,
-    /// Nobody can know: it may have been done, or may still be (`CL-10`).
+    /// The result is indeterminate: the request may have been applied, or may be later (`CL-10`).
     Unknown,
 }
 
-/// What an [`Answer`] answers.
+/// The kind of request that an [`Answer`] completes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asked {
     /// An acquire that did not queue.
@@ -73,19 +73,19 @@ pub enum Asked {
     Release,
 }
 
-/// The answer to a request that could not be answered at once.
+/// The deferred result of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {
-    /// Who asked.
+    /// The requesting connection.
     pub connection: ConnectionId,
-    /// What was asked.
+    /// The kind of request.
     pub asked: Asked,
     /// The request's id.
     pub id: u64,
-    /// The request's key; of a set the first one.
+    /// The request's key, or the first key of a set.
     pub key: Key,
-    /// Whether a set was asked for, or given back, be it of one key.
+    /// Whether the request used a key set, even one with a single key.
     pub is_set: bool,
-    /// How it ends.
+    /// The result of a request.
     pub outcome: Outcome,
 }

@@ -11,52 +11,52 @@ const GRANT: u8 = b'G';
 const RELEASE: u8 = b'R';
 const EXPIRE: u8 = b'E';
 
-/// A change of [`Holds`](super::Holds). `K` says how the keys are named.
+/// A change to [`Holds`](super::Holds). `K` is the representation of the keys.
 ///
-/// Written it is the form's version (u8), the kind (u8: `G`, `R` or `E`), the lease in seconds (u16) or the token (u64), and
-/// the keys.
+/// The encoding is the format version (u8), the kind (u8: `G`, `R` or `E`), the lease in seconds (u16) or the
+/// token (u64), and the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Command<K> {
-    /// The keys are to be held, by the next token, if all of them are free.
+    /// Grants the keys under the next token if all of them are free.
     Grant {
-        /// Which keys.
+        /// The keys to acquire.
         keys: K,
-        /// For how long, by the clock of whoever keeps the time.
+        /// The lease duration. Each node times it on its own clock.
         lease: LeaseSecs,
     },
-    /// The hold is to end, if the token holds exactly these keys.
+    /// Releases the hold if the token holds exactly these keys.
     Release {
-        /// Which keys.
+        /// The keys to release.
         keys: K,
         /// The hold's token.
         token: Token,
     },
-    /// Likewise, as its lease has run out. That never becomes wrong: leases are not renewed.
+    /// Like `Release`, for an expired lease. Leases are never renewed, so applying it late is safe.
     Expire {
-        /// Which keys.
+        /// The keys to release.
         keys: K,
         /// The hold's token.
         token: Token,
     },
 }
 
-/// What a command has done. The same for each who has applied the same commands in the same order.
+/// The result of applying a command. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// The keys are held, by this token.
+    /// The keys were granted with this token.
     Granted(Token),
-    /// Nothing: a key is held already, by this token.
+    /// Nothing changed, because this token already holds one of the keys.
     Held(Token),
-    /// Nothing: there is no token after the last one given (`FI-6`).
+    /// Nothing changed, because the tokens are exhausted (`FI-6`).
     OutOfTokens,
-    /// The hold is over.
+    /// The hold was removed.
     Ended,
-    /// Nothing: the token does not hold these keys, or not these alone.
+    /// Nothing changed, because the token does not hold exactly these keys.
     NotCurrent,
 }
 
 impl<K> Command<K> {
-    /// Which keys it is about.
+    /// Returns the keys.
     #[must_use]
     pub const fn keys(&self) -> &K {
         match self {
@@ -76,7 +76,7 @@ impl<K> Command<K> {
 }
 
 impl<'a> Command<Keys<'a>> {
-    /// Appends the written form.
+    /// Appends the encoded command to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Grant { lease, .. } => {
@@ -95,10 +95,10 @@ impl<'a> Command<Keys<'a>> {
         write_keys(self.keys().as_slice().iter().map(|key| key.as_bytes()), out);
     }
 
-    /// Reads the command at the front of `bytes`, and takes it off.
+    /// Decodes one command and advances `bytes` past it.
     ///
     /// # Errors
-    /// [`Malformed`] with the first fault.
+    /// Returns [`Malformed`] for the first invalid field.
     pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         input.version()?;

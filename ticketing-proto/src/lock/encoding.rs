@@ -11,47 +11,47 @@ use crate::limits::LeaseSecs;
 /// The version of both forms.
 pub(super) const VERSION: u8 = 1;
 
-/// Bytes that are not a written [`Command`](super::Command), or not written [`Holds`](super::Holds).
+/// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Malformed {
-    /// Another version of the form.
-    #[error("it is written in version {found}; this reads version {VERSION}")]
+    /// The format version is not supported.
+    #[error("unsupported format version {found}; this build reads version {VERSION}")]
     Version {
         /// The version found.
         found: u8,
     },
-    /// The checksum is that of other bytes.
-    #[error("the checksum is not that of what is written")]
+    /// The checksum does not match.
+    #[error("checksum mismatch")]
     Checksum,
-    /// The end came too soon.
-    #[error("it ends too soon")]
+    /// The data is truncated.
+    #[error("unexpected end of data")]
     Truncated,
-    /// The end did not come where it should.
-    #[error("{len} bytes follow its end")]
+    /// Extra bytes follow the data.
+    #[error("{len} unexpected trailing bytes")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         len: usize,
     },
-    /// No command begins so.
-    #[error("{found:#04x} is no command")]
+    /// The command kind is unknown.
+    #[error("unknown command {found:#04x}")]
     Op {
         /// The byte found.
         found: u8,
     },
-    /// A token is never 0. Of holds, tokens are distinct, rise, and lie between 1 and the last one given.
+    /// A token is 0, is not in strictly ascending order, or exceeds the last token issued.
     #[error("token {token} is out of order")]
     Token {
         /// The token found.
         token: u64,
     },
-    /// A lease has at least 1 s.
-    #[error("a lease of 0 s")]
+    /// A lease is out of range.
+    #[error("lease out of range")]
     Lease,
-    /// Not the keys of one token.
+    /// The key set is invalid.
     #[error(transparent)]
     Keys(#[from] InvalidKeys),
-    /// A key is held once.
+    /// Two tokens hold the same key.
     #[error("tokens {first} and {second} have the same key")]
     Twice {
         /// The token read first.

@@ -17,19 +17,19 @@ use crate::limits::LeaseSecs;
 /// A lock that is held.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hold {
-    /// Its fencing token.
+    /// The hold's fencing token.
     pub token: Token,
-    /// As it was granted.
+    /// The granted lease.
     pub lease: LeaseSecs,
 }
 
-/// The holds: key to token and lease; and the token counter. Nothing changes the holds but a [`Command`].
+/// The replicated state machine: each held key's token and lease, and the token counter.
 ///
-/// Deterministic: the same commands lead to the same effects and to the same [written form](Self::write), whatever
-/// the hash seed. It knows no time, and no limit but the end of the numbers. No call looks at all holds, except for
-/// writing and reading them.
+/// Only a [`Command`] changes the holds. The same commands produce the same effects and
+/// [encoding](Self::write), regardless of the hash seed. There is no clock, and no limit except token
+/// overflow. Only encoding and decoding visit every hold.
 ///
-/// `X` is what its keeper attaches to each key that it works with. It is no part of the state.
+/// `X` is per-key data attached by the lock table. It is not part of the replicated state.
 #[derive(Debug)]
 pub struct Holds<X = ()> {
     hash_seed: [u64; 2],
@@ -70,7 +70,7 @@ pub(super) struct Done {
 }
 
 impl Holds {
-    /// Does what a command says, or nothing.
+    /// Applies a command atomically and returns its effect.
     pub fn apply(&mut self, command: &Command<Keys<'_>>) -> Effect {
         if let &[key] = command.keys().as_slice() {
             let Done { effect, slot } = self.execute(command.with_keys(self.site(key)), |()| ());
@@ -90,7 +90,7 @@ impl Holds {
         effect
     }
 
-    /// The hold on a key.
+    /// Returns the hold on `key`, if any.
     #[must_use]
     pub fn hold(&self, key: KeyRef<'_>) -> Option<Hold> {
         let &Slot { token, lease, .. } = &self.slots[self.find(self.hash(key), key)?.slot];
@@ -99,8 +99,8 @@ impl Holds {
 }
 
 impl<X: Default> Holds<X> {
-    /// No holds. The first token to be given is `next`; `hash_seed` is for the hashes of keys, which peers choose:
-    /// random, and secret.
+    /// Creates an empty state whose first token is `next`. `hash_seed` must be random and secret, because
+    /// clients choose the keys.
     #[must_use]
     pub fn new(next: Token, hash_seed: [u64; 2]) -> Self {
         Self::counting_from(next.value() - 1, hash_seed)
@@ -133,24 +133,24 @@ impl<X: Default> Holds<X> {
         !self.sets.is_empty() && self.sets.contains_key(&token)
     }
 
-    /// No token below this one is given from now on.
+    /// Advances the counter so that no token below `next` is issued.
     pub fn skip_to(&mut self, next: Token) {
         self.given = self.given.max(next.value() - 1);
     }
 
-    /// How many keys are held.
+    /// Returns the number of held keys.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.held_len
     }
 
-    /// Whether no key is held.
+    /// Returns whether no key is held.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.held_len == 0
     }
 
-    /// The last token given, or the one before the first.
+    /// Returns the last token issued, or one less than the first if none was.
     #[must_use]
     pub const fn last_given(&self) -> u64 {
         self.given

@@ -1,10 +1,10 @@
 use alloc::vec::Vec;
 use core::fmt::Debug;
 
-/// Who is told of each change of a table's holds, just before it is made.
+/// Receives each change to a table's holds just before it is applied.
 pub trait Journal: Debug {
-    /// `write` appends the [`Command`](super::Command) in its written form. Who wants none does not call it, and then it
-    /// costs nothing.
+    /// Records one change. Call `write` to append the encoded [`Command`](super::Command), or ignore it to
+    /// skip the encoding.
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>));
 }
 

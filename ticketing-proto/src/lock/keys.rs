@@ -5,31 +5,31 @@ use alloc::vec::Vec;
 
 use crate::key::{InvalidKey, KeyRef};
 
-/// So many keys can be held by one token.
+/// The maximum number of keys that one token can hold.
 pub const MAX_KEYS: usize = 16;
 
-/// Why keys cannot be those of one token.
+/// The reason a key set is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidKeys {
-    /// A token holds at least one key, and at most 16.
-    #[error("{count} keys; a token holds 1 to {MAX_KEYS}")]
+    /// The set is empty or has more than 16 keys.
+    #[error("the set has {count} keys; use 1 to {MAX_KEYS}")]
     Count {
-        /// How many there are.
+        /// The number of keys.
         count: usize,
     },
-    /// The keys rise, byte by byte: each stands there once, and the same keys are always written the same way.
-    #[error("key {at} does not come after the one before it")]
+    /// The keys are not in strictly ascending byte order, which makes the encoding canonical.
+    #[error("key {at} is out of order; sort the keys and remove duplicates")]
     Order {
-        /// Which one, counted from 0.
+        /// The zero-based index of the misplaced key.
         at: usize,
     },
-    /// One of them is not a key.
+    /// A key is invalid.
     #[error(transparent)]
     Key(#[from] InvalidKey),
 }
 
-/// The keys that one token holds, or is to hold: 1 to 16, in ascending order. One key costs no allocation.
+/// The 1 to 16 keys of one hold, in ascending order. A single key does not allocate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Keys<'a>(Repr<'a>);
 
@@ -41,16 +41,16 @@ enum Repr<'a> {
 }
 
 impl<'a> Keys<'a> {
-    /// One key.
+    /// Creates a set with one key.
     #[must_use]
     pub const fn one(key: KeyRef<'a>) -> Self {
         Self(Repr::One(key))
     }
 
-    /// 1 to 16 keys in ascending order.
+    /// Creates a set of 1 to 16 keys in ascending order.
     ///
     /// # Errors
-    /// [`InvalidKeys`], never its `Key`.
+    /// Returns [`InvalidKeys::Count`] or [`InvalidKeys::Order`].
     pub fn set(keys: Vec<KeyRef<'a>>) -> Result<Self, InvalidKeys> {
         if let Some(at) = keys.windows(2).position(|pair| pair[0] >= pair[1]) {
             return Err(InvalidKeys::Order { at: at + 1 });
@@ -62,7 +62,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// The keys.
+    /// Returns the keys.
     #[must_use]
     pub const fn as_slice(&self) -> &[KeyRef<'a>] {
         match &self.0 {

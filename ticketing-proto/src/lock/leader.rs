@@ -23,16 +23,16 @@ impl Journal for Entry {
     }
 }
 
-/// The locks of a cluster's node: while it leads, a [`Table`] that runs ahead of the log.
+/// The lock table of a cluster node. On the leader, it runs ahead of the Raft log.
 ///
-/// It carries out each request at once, and writes down the [`Command`](super::Command)s that this took: so the next
-/// request finds what the one before has done (`CL-5`), and any number of them travel in one entry. An answer that rests on
-/// commands is kept back until their entry is committed (`CL-4`). Whoever applies the entries in their order has the same
-/// holds. Who waits, and until when, is the leader's alone (`CL-3`, `CL-6`).
+/// Each request is applied to a [`Table`] immediately, so later requests see its effect (`CL-5`). The
+/// resulting [`Command`](super::Command)s are batched into log entries, and replies that depend on them are
+/// withheld until the entry commits (`CL-4`). Replicas that apply the entries in order reach the same holds.
+/// Waiters and their deadlines exist only on the leader (`CL-3`, `CL-6`).
 ///
-/// Whoever keeps the log, after each call that takes `now`: takes an [entry](Self::take_entry) if there is one and
-/// few are under way, proposes it, and says that it [is committed](Self::handle_committed), in the order in which they were
-/// taken. On loss of the lead: [`step_down`](Self::step_down).
+/// After each call that takes `now`, the Raft driver calls [`take_entry`](Self::take_entry), unless too many
+/// entries are in flight, and proposes the result. It calls [`handle_committed`](Self::handle_committed) for
+/// each entry in order, and [`step_down`](Self::step_down) when leadership is lost.
 #[derive(Debug)]
 pub struct Leader {
     table: Table<Entry>,
@@ -52,7 +52,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// The locks of a node that does not lead yet. Of the tokens in `config` none are used: the holds count them.
+    /// Creates the table of a node that is not yet the leader. `config.tokens` is ignored, because the token
+    /// counter is replicated.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
         Self {
@@ -67,8 +68,8 @@ impl Leader {
         }
     }
 
-    /// The node leads from now on, with these holds, which are all that was committed before. What it had is left there, to
-    /// be dropped where nobody waits for it.
+    /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the
+    /// caller can drop it off the request path.
     pub fn lead(&mut self, now: Instant, with: &mut Inheritance) {
         self.step_down();
         self.table.restart(now, with);
@@ -79,8 +80,8 @@ impl Leader {
         }
     }
 
-    /// The node leads no more, and entries that are not committed may be lost: all who wait for one learn that nobody
-    /// knows ([`Outcome::Unknown`], `CL-10`). Those who wait for a key are not answered.
+    /// Stops leading. Requests that depend on uncommitted entries complete with [`Outcome::Unknown`]
+    /// (`CL-10`). Queued waiters receive no answer.
     pub fn step_down(&mut self) {
         self.is_leading = false;
         self.collect_answers();
@@ -95,8 +96,8 @@ impl Leader {
         self.is_needed = false;
     }
 
-    /// The next entry of the log, to be proposed now: some commands in their written form, or none where only the lead is
-    /// to be confirmed. `None` while nobody needs one.
+    /// Takes the next log entry to propose, if any. It contains encoded commands, or is empty if it only
+    /// confirms leadership.
     #[must_use]
     pub fn take_entry(&mut self) -> Option<Vec<u8>> {
         self.collect_answers();
@@ -108,13 +109,13 @@ impl Leader {
         Some(core::mem::take(&mut self.table.journal_mut().0))
     }
 
-    /// How many entries were taken and are not committed.
+    /// Returns the number of entries taken but not yet committed.
     #[must_use]
     pub const fn entries_under_way(&self) -> u64 {
         self.entry - 1 - self.committed
     }
 
-    /// The first entry that was taken and not committed is so now, and applied.
+    /// Reports that the oldest in-flight entry was committed and applied.
     pub fn handle_committed(&mut self, now: Instant) {
         self.table.advance_clock(now);
         if self.entries_under_way() > 0 {
@@ -168,13 +169,14 @@ impl Leader {
 }
 
 impl Locks for Leader {
-    /// `T` and `B` come at once: they are certain, whatever becomes of the log (`OP-4`).
+    /// Tries to acquire `key`. `TimedOut` and `Busy` do not depend on the log, so they are returned
+    /// immediately (`OP-4`).
     fn acquire(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.acquire(now, acquire, key)?;
         self.answer_acquire(acquire, key, false, outcome)
     }
 
-    /// That a hold was over, too, is only true of a node that still leads (`CL-12`).
+    /// Releases `key`. Even `NotHeld` is withheld until leadership is confirmed (`CL-12`).
     fn release(&mut self, now: Instant, release: Release, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.release(now, release, key)?;
         self.answer_release(release, key, false, outcome)

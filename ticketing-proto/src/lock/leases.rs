@@ -38,10 +38,10 @@ pub(super) struct Leases<J> {
 
 type Askers = BTreeMap<Token, (u64, ConnectionId)>;
 
-/// What a node that begins to lead goes on with: all holds that were committed, each with its deadline by this node's clock.
+/// The committed holds that a new leader starts with, with deadlines on its own clock.
 ///
-/// To make it takes a look at all holds, to [take it over](super::Leader::lead) none. So whoever makes it keeps nobody
-/// waiting.
+/// Building this value visits every hold, but [installing it](super::Leader::lead) does not. Build it off the
+/// request path.
 #[derive(Debug)]
 pub struct Inheritance {
     holds: Holds<Attached>,
@@ -52,8 +52,10 @@ pub struct Inheritance {
 }
 
 impl Inheritance {
-    /// Of these holds. `age` says how long before `now` this node has applied the grant of a token: leases are timed from
-    /// then (`CL-7`). Later tokens are not older. The seed is for the hashes of keys, which peers choose: random, and secret.
+    /// Computes deadlines for `holds`.
+    ///
+    /// `age` returns how long before `now` this node applied a token's grant, which is when its lease starts
+    /// (`CL-7`). A higher token must not be older than a lower one. `hash_seed` must be random and secret.
     #[must_use]
     pub fn new(now: Instant, holds: &Holds, age: impl Fn(Token) -> Duration, hash_seed: [u64; 2]) -> Self {
         let mut new = Self {

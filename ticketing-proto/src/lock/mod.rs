@@ -1,9 +1,55 @@
-//! Who holds and who waits (`OP`, `EX`, `AD`). Knows no bytes, no connections but by their ids, and no clock.
+//! The lock table: holds, wait queues, expiry and admission limits (`OP`, `EX`, `AD`).
 //!
-//! [`Holds`] says who holds, and is what a cluster replicates: a state machine that [`Command`]s change. [`Table`]
-//! adds until when, who waits, and whether there is room: the locks of one node. [`Leader`] has a table write down its
-//! commands, and answers when they are committed. [`Locks`] is what a server asks of either, and
-//! [`Oversight`] what an operator does.
+//! Servers use it through [`Locks`], and the admin API through [`Oversight`]. It is independent of the
+//! protocol encoding and refers to connections only by ID.
+//!
+//! # Layers
+//!
+//! | Layer | Adds | In a cluster |
+//! | --- | --- | --- |
+//! | [`Holds`] | Tokens, keys and lease durations, changed by [`Command`]s | The replicated state machine |
+//! | `Leases` (private) | Deadlines on the local clock | Never replicated |
+//! | [`Table`] | Wait queues, admission limits and the token range | Leader only, because waiters belong to its connections |
+//! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table`, so clusters need no separate lock logic |
+//!
+//! A table applies each command to the slot that the request has already found, so a request costs one
+//! lookup.
+//!
+//! # Data structures
+//!
+//! - **Slots** are 64 bytes, one cache line. `Holds` is generic over attached data so that a key's deadline
+//!   and queue share that line. Keys of up to 22 bytes are inline.
+//! - **Slabs** store slots and waiters in chunks of 1024, with 32-bit indices. Growth moves nothing, and
+//!   empty chunks are freed. Intrusive lists make queueing, cancellation and promotion O(1) without further
+//!   allocation.
+//! - **The index** has 64 shards, so a resize moves only one shard. It uses SipHash-1-3 with a secret seed to
+//!   prevent hash flooding. The local implementation saves 9 instructions per 16-byte key over `siphasher`.
+//! - **Deadlines** are kept in one FIFO list per duration, which is sorted because time is monotonic. A heap
+//!   orders the list heads. This avoids a timer wheel's horizon and cascades, and a global heap's stale
+//!   entries. On a tie, the longer duration was set first and fires first (`OP-6`). An entry is removed with
+//!   its hold, so it cannot expire the next hold. At most 65,535 distinct durations can be in use; a wait
+//!   that needs another fails with `Busy`.
+//!
+//! # Expiry and admission
+//!
+//! A request first processes its own key's deadlines (`EX-2`). Other deadlines are processed in order, about
+//! 1024 per call. Leases need a precise timer only while there are waiters or key admission has stopped.
+//! Otherwise a sweep every 5 s removes them and reclaims memory in bounded steps.
+//!
+//! Watermarks are checked on every change in usage (`AD-1`). Before rejecting an acquire, the table removes
+//! expired entries until there is capacity. For keys, that is at most 15% of the limit.
+//!
+//! # Multi-key acquires
+//!
+//! A request for up to [`MAX_KEYS`] keys joins all their queues atomically. It is granted when it is first in
+//! every queue and all keys are free. All queues share one arrival order, which rules out deadlock and
+//! starvation. A free key reserved for such a request counts as held, both for new requests and for the key
+//! limit.
+//!
+//! Passing on a set's keys takes at most 16 × 16 checks. After a disconnect, unblocked waiters are served on
+//! the next call, since more connections may be closing. While any set is waiting, each request first
+//! processes up to 1024 due deadlines, because its result can depend on other keys. A waiter for 16 keys uses
+//! 1012 bytes, plus 64 per otherwise unused key. Single-key waiters pay one extra comparison.
 
 mod admission;
 mod answer;

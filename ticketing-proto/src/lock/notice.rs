@@ -6,64 +6,64 @@ use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::limits::LeaseSecs;
 
-/// Something that has happened to a lock, or to an acquire of it.
+/// A lock event, with its key and origin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Notice {
-    /// Which lock.
+    /// The lock's key.
     pub key: Key,
-    /// Whose request it comes of; `None` where it is the time that has come.
+    /// The connection whose request caused the event, or `None` if a timer did.
     pub connection: Option<ConnectionId>,
-    /// What.
+    /// The event.
     pub event: Event,
 }
 
-/// What a [`Notice`] tells of.
+/// The kind of event in a [`Notice`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// An acquire waits for its turn.
+    /// An acquire joined the queue.
     Queued {
-        /// How long it may; `None`: for ever.
+        /// The maximum wait, or `None` if unlimited.
         wait: Option<Duration>,
     },
-    /// An acquire has the lock.
+    /// The lock was granted.
     Granted {
-        /// Its fencing token.
+        /// The hold's fencing token.
         token: Token,
-        /// For how long it has it.
+        /// The granted lease.
         lease: LeaseSecs,
-        /// How long it has waited.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// An acquire has waited for too long.
+    /// An acquire timed out.
     TimedOut {
-        /// How long that was.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// An acquire waits no more, as its client has asked again, and that one has taken its place.
+    /// A retry replaced a queued acquire.
     TakenOver {
-        /// How long it had waited.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// There is no room for an acquire, or no token.
+    /// An acquire was rejected for lack of capacity or tokens.
     Busy,
-    /// A hold has ended by a release.
+    /// The lock was released.
     Released {
-        /// Its token.
+        /// The hold's fencing token.
         token: u64,
-        /// How long it lasted.
+        /// How long the lock was held.
         held: Duration,
     },
-    /// A release for a hold that there is not.
+    /// A release matched no hold.
     NotHeld {
-        /// Its token, as it was sent.
+        /// The token from the request.
         token: u64,
     },
-    /// A hold has ended with its lease.
+    /// A lease expired.
     Expired {
-        /// Its token.
+        /// The hold's fencing token.
         token: Token,
-        /// How long it lasted.
+        /// How long the lock was held.
         held: Duration,
     },
 }

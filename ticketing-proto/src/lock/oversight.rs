@@ -6,74 +6,75 @@ use crate::key::{Key, KeyRef};
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
 
-/// A lock that is held, as an operator sees it.
+/// A snapshot of a held lock, for the admin API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HoldView {
-    /// Where it was found: whoever has had enough goes on behind that.
+    /// The hold's slot. A listing can resume after this position.
     pub place: u32,
-    /// Its name.
+    /// The lock's key.
     pub key: Key,
     /// The hold's fencing token.
     pub token: Token,
-    /// The other keys that this token holds: all end together.
+    /// The other keys held by this token, which are released together.
     pub others: Vec<Key>,
-    /// How long it has been held.
+    /// The time since the grant.
     pub held_for: Duration,
-    /// How long it is going to be held at most.
+    /// The remaining lease.
     pub lease_left: Duration,
-    /// How many wait for it.
+    /// The number of waiters.
     pub waiters: u32,
-    /// How long the first of those has waited.
+    /// How long the first waiter has waited.
     pub oldest_wait: Option<Duration>,
-    /// The connection that acquired it, if that is [remembered](Oversight::remember_holders). It may have ended.
+    /// The connection that acquired the lock, if [tracked](Oversight::remember_holders). It may have closed
+    /// since.
     pub connection: Option<ConnectionId>,
 }
 
-/// Somebody who waits for a lock.
+/// A snapshot of a waiter, for the admin API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WaiterView {
-    /// Who asked.
+    /// The requesting connection.
     pub connection: ConnectionId,
-    /// How long it has waited.
+    /// The time spent waiting.
     pub waited: Duration,
-    /// How long it is going to wait at most; `None` for ever.
+    /// The remaining wait, or `None` if unlimited.
     pub wait_left: Option<Duration>,
-    /// How long it wants to hold the lock.
+    /// The requested lease.
     pub lease: LeaseSecs,
 }
 
-/// What an operator sees of locks, and does to them. Whoever looks changes nothing, and leases go on.
+/// The admin interface for inspecting and breaking locks. Inspection does not affect holds or leases.
 pub trait Oversight {
-    /// From now on the locks know which connection acquired them, for 16 bytes each.
+    /// Starts tracking the connection that acquires each lock, at a cost of 16 bytes per lock.
     fn remember_holders(&mut self);
 
-    /// Appends some of the locks that are held and whose keys begin so, 1024 at most, and says where to go on, if there
-    /// are more. Begin with 0. The work of a call is bounded, whatever it finds.
+    /// Appends up to 1024 held locks whose keys start with `prefix`, and returns the next cursor if more
+    /// remain. Start with `from` at 0. Each call does bounded work.
     ///
-    /// A hold that lasts from the first call to the last one is found once. One that begins or ends meanwhile may be
-    /// found or not, and a key that is given back and acquired again may be found with both tokens.
+    /// A hold that exists throughout the listing appears exactly once. Other holds may or may not appear, and
+    /// a reacquired key may appear with both tokens.
     #[must_use]
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32>;
 
-    /// The hold on a key, and the first of those who wait for it, so many at most.
+    /// Returns the hold on `key` and its first `at_most` waiters.
     #[must_use]
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
-    /// How many wait for a key that nobody holds: it is kept for the first of them, who waits for others as well.
+    /// Returns the number of waiters for a free key that is reserved for a multi-key acquire.
     #[must_use]
     fn kept_for(&self, key: KeyRef<'_>) -> u32;
 
-    /// Ends the hold on a key before its time if this is its token, with all that the token holds, and grants each key to its
-    /// first waiter. Whether there was such a hold: so a newer one is never hit.
+    /// Forcibly releases all keys of `token` if it holds `key`, and grants each to its next waiter. Returns
+    /// whether it did. The token check protects newer holds.
     ///
-    /// Its holder is not told, and learns of it when it releases.
+    /// The holder is not notified, and finds out when it releases.
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool;
 
-    /// The last token that was given, or the one before the first.
+    /// Returns the last token issued, or one less than the first if none was.
     #[must_use]
     fn last_token(&self) -> u64;
 
-    /// How long the one has waited who has waited longest, for whichever key.
+    /// Returns the age of the oldest waiter across all keys.
     #[must_use]
     fn oldest_wait(&self, now: Instant) -> Option<Duration>;
 }

@@ -8,22 +8,22 @@ use crate::id::Token;
 /// What a second of the clock is worth in tokens: more than a server is likely to give in it.
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 
-/// The tokens that may be given (`FI-6`, `FI-8`). Empty where `next` lies behind `last`.
+/// The inclusive range of tokens that may be issued (`FI-6`, `FI-8`). It is empty if `next > last`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct TokenRange {
-    /// The next one to give.
+    /// The next token to issue.
     pub next: Token,
-    /// The last one that may be given.
+    /// The last token that may be issued.
     pub last: Token,
 }
 
 impl TokenRange {
-    /// All tokens from a point made of the time and randomness (`FI-8`): practically never the same token in two
-    /// lives of a server, and no promise of order (`FI-7`).
+    /// Creates a range whose start is derived from the time and a random value (`FI-8`). Tokens are very
+    /// unlikely to repeat across restarts, but are not guaranteed to increase (`FI-7`).
     ///
-    /// `since_1970` is the host's clock, `random` comes from the system's secure random source. The point stays
-    /// below 2^53 for some 270 years, so that languages that count in floating point keep it exact.
+    /// `since_1970` is the wall-clock time, and `random` must come from a secure source. The start stays
+    /// below 2^53 for about 270 years, so it is exact as a double-precision float.
     #[must_use]
     pub fn fresh(since_1970: Duration, random: u64) -> Self {
         let second = since_1970.as_secs().saturating_mul(TOKENS_PER_SECOND);

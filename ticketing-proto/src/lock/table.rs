@@ -36,39 +36,39 @@ const BUDGET: usize = 1024;
 /// So many answers may be kept room for.
 const MAX_IDLE_ANSWERS: usize = 2 * BUDGET;
 
-/// What a [`Table`] starts with.
+/// Configuration for a [`Table`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TableConfig {
-    /// What it admits. Of these the table applies `keys`, `acquires`, `waiters` and `waiters_per_key`.
+    /// The admission limits. The table enforces `keys`, `acquires`, `waiters` and `waiters_per_key`.
     pub limits: Limits,
-    /// The tokens that it may give.
+    /// The tokens that may be issued (`FI-8`).
     pub tokens: TokenRange,
-    /// The seed for the hashes of keys, which peers choose: random, and secret.
+    /// The seed for hashing keys. It must be random and secret, because clients choose the keys.
     pub hash_seed: [u64; 2],
 }
 
-/// How full a table is, as far as it has been told the time: a hold past its deadline counts here until it is
-/// looked at, and never at a gate.
+/// The usage of a table's limits. An expired hold is counted until the table processes it, but never causes a
+/// rejection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// Acquires in flight: received, and the final reply not yet wholly handed over.
+    /// Acquires that were received and whose reply is not yet fully written.
     pub acquires: GateUsage,
-    /// Keys held, and keys that are kept for those who wait for others as well.
+    /// Keys that are held, or reserved for a multi-key acquire.
     pub keys: GateUsage,
     /// Waiters in all queues.
     pub waiters: GateUsage,
 }
 
-/// The locks of one node: who holds, who waits, until when, and whether there is room.
+/// The lock table of one node: holds, waiters, deadlines and admission limits.
 ///
-/// How it is used is said at [`Locks`]. All requests but those that queue are answered at once.
+/// Use it through [`Locks`]. A request completes immediately unless it queues or its lease must first be
+/// [persisted](Self::keep_record).
 ///
-/// A key that is asked for or released is first brought up to date (`OP-6`), so the answer is right however
-/// late the caller's timer is. Work per call is bounded, but for what the call itself asks for: a connection
-/// that leaves takes all its waiters along, and a request that a gate or a full queue would refuse ends what
-/// is overdue until there is room.
+/// Each request first processes its key's expired deadlines (`OP-6`), so a late timer never changes the
+/// result. Work per call is bounded, with two exceptions. A disconnect removes all of the connection's
+/// waiters, and an acquire that would be rejected first processes expired entries until there is capacity.
 ///
-/// `J` hears of each change of the holds.
+/// The [`Journal`] `J` receives every change to the holds.
 #[derive(Debug)]
 pub struct Table<J = ()> {
     leases: Leases<J>,
@@ -94,22 +94,22 @@ pub struct Table<J = ()> {
     askers: BTreeSet<ConnectionId>,
 }
 
-/// What a table has seen and only it knows, for those who watch.
+/// Cumulative lock table statistics.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct LockStatistics {
-    /// Holds that ended with their leases.
+    /// Holds whose lease expired.
     pub expired: u64,
     /// Holds that an operator has [broken](super::Oversight::break_hold).
     pub broken: u64,
-    /// How long those who waited had done so when they were granted.
+    /// Wait times of acquires that queued and were granted.
     pub waits: Histogram,
-    /// How long locks were held whose holds have ended.
+    /// Durations of holds that were released, revoked or expired.
     pub holds: Histogram,
 }
 
 impl Table {
-    /// A table without holds and waiters.
+    /// Creates an empty table.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
         Self::with_journal(now, config, ())
@@ -117,7 +117,7 @@ impl Table {
 }
 
 impl<J: Journal> Table<J> {
-    /// The same with a journal.
+    /// Creates an empty table that reports changes to `journal`.
     #[must_use]
     pub fn with_journal(now: Instant, config: TableConfig, journal: J) -> Self {
         let TableConfig { limits, tokens, hash_seed } = config;
@@ -173,7 +173,7 @@ impl<J: Journal> Table<J> {
         latest.max(self.record.earlier_until).saturating_since(now)
     }
 
-    /// Allows tokens up to this one. It never takes tokens back.
+    /// Extends the token range to `last`. The range never shrinks.
     pub fn extend_tokens(&mut self, last: Token) {
         self.last_token = self.last_token.max(last.value());
     }
@@ -377,8 +377,8 @@ impl<J: Journal> Locks for Table<J> {
         None
     }
 
-    /// Waiters have timers; holds have them while somebody waits for some key or the gate for keys is closed;
-    /// else holds are swept every [`EXPIRY_SWEEP`] (`EX-1`, `EX-2`).
+    /// Returns the next deadline. Lease deadlines are included only while there are waiters or key admission
+    /// has stopped. Otherwise expired holds are swept every [`EXPIRY_SWEEP`] (`EX-1`, `EX-2`).
     fn poll_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() || self.leases.idle_len() > BUDGET {
             return Some(self.leases.now());
@@ -393,7 +393,7 @@ impl<J: Journal> Locks for Table<J> {
         [expiry, self.waiting.timeouts().earliest(), sweep].into_iter().flatten().min()
     }
 
-    /// Does what is due at `now`, in the order of `OP-6`, at most some 1024 deadlines in a call. Sweeps when it is time.
+    /// Processes up to about 1024 due deadlines in order (`OP-6`), and sweeps if a sweep is due.
     fn handle_timeout(&mut self, now: Instant) {
         let now = self.leases.advance_clock(now);
         // What can be observed comes first.
@@ -403,7 +403,7 @@ impl<J: Journal> Locks for Table<J> {
         }
     }
 
-    /// As bounded as [`handle_timeout`](Self::handle_timeout), which also reclaims memory.
+    /// Like [`handle_timeout`](Self::handle_timeout), but does not reclaim memory.
     fn handle_deadlines(&mut self, now: Instant) {
         let now = self.leases.advance_clock(now);
         self.process_due(now);

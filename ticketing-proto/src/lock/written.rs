@@ -1,8 +1,7 @@
 //! Holds in their written form.
 //!
 //! The form's version (u8), the last token given (u64), how many tokens hold something (u64); then the holds in the
-//! order of their tokens, each with its token (u64), lease in seconds (u16) and keys; then how many of them have an
-//! owner (u64), and their tokens (u64) and owners (u64); then the SHA-256 of all that.
+//! order of their tokens, each with its token (u64), lease in seconds (u16) and keys; then the SHA-256 of all that.
 //! No deadlines: whoever reads it times each hold anew.
 
 use alloc::vec::Vec;
@@ -38,16 +37,15 @@ impl<X: Default> Holds<X> {
 }
 
 impl Holds {
-    /// Appends the written form: the same bytes for the same holds and the same last token given, whatever led
-    /// there. Looks at all holds.
+    /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
         self.write_with(|slot| Some(slot.lease), out);
     }
 
-    /// Reads the written form, all of `bytes`. How `hash_seed` serves is said at [`new`](Self::new).
+    /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
     ///
     /// # Errors
-    /// [`Malformed`] with the first fault.
+    /// Returns [`Malformed`] for the first error found.
     pub fn read(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         // Another version may have another checksum.
         Input(bytes).version()?;
@@ -233,17 +231,14 @@ mod tests {
         };
         // The first hold's token ends at 24, its lease and keys follow; the second one's token ends at 37.
         let cases = [
-            (fault(&|bytes| bytes[0] = 2), "it is written in version 2; this reads version 1"),
-            (fault(&|bytes| bytes[16] = 3), "it ends too soon"),
+            (fault(&|bytes| bytes[0] = 2), "unsupported format version 2; this build reads version 1"),
+            (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (fault(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
             (fault(&|bytes| bytes[37] = 2), "token 258 is out of order"),
             (fault(&|bytes| bytes[37] = 6), "token 262 is out of order"),
-            (fault(&|bytes| bytes[26] = 0), "a lease of 0 s"),
+            (fault(&|bytes| bytes[26] = 0), "lease out of range"),
             (fault(&|bytes| bytes[42] = b'b'), "tokens 258 and 260 have the same key"),
-            (
-                fault(&|bytes| bytes[29] = b' '),
-                "the key has a space at byte 0; a key has neither spaces nor line feeds",
-            ),
+            (fault(&|bytes| bytes[29] = b' '), "the key has a space at byte 0; remove or replace it"),
         ];
         for (error, message) in cases {
             assert_eq!(error.to_string(), message);

@@ -5,98 +5,97 @@ use core::fmt;
 use crate::tls::TlsError;
 use crate::wire::{DecodeError, Reason, v3};
 
-/// Why a connection ends: the first cause, for logs and metrics. It holds nothing that the peer chose but an
-/// unknown op, and shows that as a number.
+/// The first cause of a connection's close, for logs and metrics. It contains no client-supplied text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// `AU-4`: the response to the challenge is wrong.
+    /// The response to the challenge is wrong (`AU-4`).
     AuthFailed,
-    /// A peer that speaks [`V3`](super::Wire::V3) has come to a node of a cluster with a wrong proof: by another secret, or for
-    /// other nodes. It is not told.
+    /// A [`V3`](super::Wire::V3) client sent a cluster node a proof for another secret or node list. The
+    /// server closes without a reply.
     OtherCluster,
-    /// `AU-4`: the first line is no response at all.
+    /// The authentication response is malformed (`AU-4`).
     MalformedResponse,
-    /// `AU-4`: the first line has more than 192 bytes.
+    /// The authentication response exceeds 192 bytes (`AU-4`).
     ResponseTooLong,
-    /// `TR-2`: TLS has failed.
+    /// TLS failed (`TR-2`).
     Tls(TlsError),
-    /// `AU-4`: the first line is the start of TLS, and the server has no certificate. It holds what the peer is
-    /// told, which is what other first lines of that length get.
+    /// The client started TLS on a plaintext server (`AU-4`). Contains the error sent, which is the same as
+    /// for any malformed response of that length.
     UnexpectedTls(Reason),
-    /// `TR-7`: not authenticated in time.
+    /// The client did not authenticate within 10 s (`TR-7`).
     HandshakeTimedOut,
-    /// `TR-7`: the peer's stream ended inside the handshake.
+    /// The client closed the connection during the handshake (`TR-7`).
     HandshakeEnded,
-    /// `FR-5`, `FR-7`, `FR-8`: the stream can't be cut into frames any further.
+    /// The input has a framing error (`FR-5`, `FR-7`, `FR-8`).
     Malformed(DecodeError),
-    /// The same of a peer that speaks [`V3`](super::Wire::V3).
+    /// The input of a [`V3`](super::Wire::V3) client has a framing error.
     MalformedV3(v3::Malformed),
-    /// `FI-3`: an acquire with owner 0.
+    /// An acquire has owner 0 (`FI-3`).
     ZeroOwner,
-    /// `FR-6`: a frame took longer than its time.
+    /// A frame was not completed in time (`FR-6`).
     FrameTimedOut,
-    /// `TR-10`: the peer's stream ended.
+    /// The client closed its side of the connection (`TR-10`).
     Ended,
-    /// `AD-6`: the peer did not read what it was owed.
+    /// The client stopped reading replies (`AD-6`).
     WriteStalled,
-    /// The transport failed, or was cut.
+    /// The transport failed or was reset.
     Disconnected,
-    /// `RD-1`: another node leads.
+    /// Another node is the leader (`RD-1`).
     Moved,
-    /// `TR-8`, `RD-1`: the node does not serve now.
+    /// The node is inactive or shutting down (`TR-8`, `RD-1`).
     NotActive,
-    /// `RD-1`: the node knows no leader.
+    /// The node knows of no leader (`RD-1`).
     NoLeader,
-    /// `RD-1`: the node can't know whether it executes what it has not answered.
+    /// The result of a pending request is indeterminate (`RD-1`).
     Unanswered,
 }
 
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::AuthFailed => "wrong response to the challenge",
+            Self::AuthFailed => "authentication failed: wrong secret",
             Self::OtherCluster => {
-                "wrong proof: made with another secret, or for other nodes than those of the cluster's file"
+                "authentication failed: wrong secret, or the client's node list differs from the cluster file"
             }
-            Self::MalformedResponse => "the first line is not a response to the challenge",
-            Self::ResponseTooLong => "the first line has more than 192 bytes",
+            Self::MalformedResponse => "malformed authentication response",
+            Self::ResponseTooLong => "authentication response exceeds 192 bytes",
             Self::Tls(error) => return error.fmt(f),
             Self::UnexpectedTls(_) => "the peer speaks TLS, and the server has no certificate",
             Self::HandshakeTimedOut => "not authenticated within 10 s",
-            Self::HandshakeEnded => "the stream ended inside the handshake",
+            Self::HandshakeEnded => "the client closed the connection during the handshake",
             Self::Malformed(error) => return error.fmt(f),
             Self::MalformedV3(error) => return error.fmt(f),
-            Self::ZeroOwner => "an acquire with owner 0",
-            Self::FrameTimedOut => "a frame took longer than 5 s",
-            Self::Ended => "the peer's stream ended",
-            Self::WriteStalled => "the peer took none of its replies for 10 s",
+            Self::ZeroOwner => "received an acquire with owner 0",
+            Self::FrameTimedOut => "frame not completed within 5 s",
+            Self::Ended => "the client closed the connection",
+            Self::WriteStalled => "the client read no replies for 10 s",
             Self::Disconnected => "the transport failed",
-            Self::Moved => "another node leads",
-            Self::NotActive => "the node does not serve now",
-            Self::NoLeader => "the node knows no leader",
-            Self::Unanswered => "what is under way can't be answered",
+            Self::Moved => "another node is the leader",
+            Self::NotActive => "the node is inactive",
+            Self::NoLeader => "no leader is known",
+            Self::Unanswered => "a pending request has an indeterminate result",
         })
     }
 }
 
-/// What a connection's next timeout is for.
+/// The reason for a connection's next timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum TimeoutReason {
-    /// `TR-7`: authentication.
+    /// The client must finish authenticating (`TR-7`).
     Handshake,
-    /// `FR-6`: the end of a frame that has begun.
+    /// The client must complete a partial frame (`FR-6`).
     Frame,
-    /// `AD-6`: the peer's taking some of what it is owed.
+    /// The client must read some pending output (`AD-6`).
     WriteStall,
-    /// `AD-6`: another look whether a silent peer has acknowledged something.
+    /// The server checks again whether the client has acknowledged data (`AD-6`).
     Silence,
-    /// `TR-8`: nothing; what has come before the shutdown is read, then the connection ends.
+    /// The server is shutting down, and closes after reading the input already received (`TR-8`).
     Shutdown,
-    /// `TR-8`, `TR-10`: the last replies before the close.
+    /// The final replies must be flushed (`TR-8`, `TR-10`).
     Flush,
-    /// `TR-9`: the peer's end of stream.
+    /// The server stops waiting for the client to close (`TR-9`).
     Linger,
 }
 

@@ -5,94 +5,92 @@ use crate::lock::{TableConfig, TokenRange};
 use crate::tls::ServerTls;
 use crate::wire::auth::Secret;
 
-/// What a server starts with.
+/// Configuration for a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerConfig {
-    /// What clients must know. The empty secret lets everybody in (`AU-5`).
+    /// The shared secret. An empty secret disables authentication (`AU-5`).
     pub secret: Secret,
-    /// What is admitted.
+    /// The admission limits.
     pub limits: Limits,
-    /// The tokens that may be given (`FI-8`).
+    /// The tokens that may be issued (`FI-8`).
     pub tokens: TokenRange,
-    /// The seed for the hashes of keys: random, and secret.
+    /// The seed for hashing keys. It must be random and secret, because clients choose the keys.
     pub hash_seed: [u64; 2],
-    /// With it every connection is inside TLS (`TR-2`).
+    /// If set, all connections use TLS (`TR-2`).
     pub tls: Option<ServerTls>,
 }
 
 impl ServerConfig {
-    /// The default limits, and no TLS. Whoever has no tokens from an earlier life takes
-    /// [`TokenRange::fresh`]; `hash_seed` is random, and secret.
+    /// Creates a configuration with default limits and no TLS. Use [`TokenRange::fresh`] if no token range
+    /// was persisted. `hash_seed` must be random and secret.
     #[must_use]
     pub fn new(secret: Secret, tokens: TokenRange, hash_seed: [u64; 2]) -> Self {
         Self { secret, limits: Limits::default(), tokens, hash_seed, tls: None }
     }
 
-    /// What is in it for the locks.
+    /// Returns the lock table's part of the configuration.
     #[must_use]
     pub const fn table(&self) -> TableConfig {
         TableConfig { limits: self.limits, tokens: self.tokens, hash_seed: self.hash_seed }
     }
 }
 
-/// Why a connection is closed right after accept (`AD-4`, `AU-8`, `TR-8`).
+/// The reason a new connection was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// `AD-4`
+    /// The connection limit was reached (`AD-4`).
     #[error("the limit of {limit} connections is reached")]
     Connections {
         /// The limit.
         limit: u32,
     },
-    /// `AU-8`
+    /// The limit on unauthenticated connections was reached (`AU-8`).
     #[error("the limit of {limit} unauthenticated connections is reached")]
     Unauthenticated {
         /// The limit.
         limit: u32,
     },
-    /// `TR-8`
+    /// The server is shutting down (`TR-8`).
     #[error("the server is shutting down")]
     ShuttingDown,
 }
 
-/// Why a server would not grant a free lock now.
+/// The reason a server cannot currently grant a free lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotReady {
-    /// It does not serve yet, or does no longer. A hub or [`Server`](super::Server) alone never says so.
+    /// The server has not started or has stopped. Only adapters report this.
     #[error("the server is not running")]
     NotServing,
-    /// `TR-8`
+    /// The server is shutting down (`TR-8`).
     #[error("the server is shutting down")]
     ShuttingDown,
-    /// Locks of an earlier life of the server may still be in use.
-    #[error("locks of the server's earlier life may be in use for {secs} s more")]
+    /// Locks granted before the restart may still be in use.
+    #[error("in quarantine for another {secs} s: locks granted before the restart may still be in use")]
     Quarantined {
-        /// For how many seconds more, rounded up.
+        /// The remaining quarantine in seconds, rounded up.
         secs: u64,
     },
     /// The node's role is [`Role::NotActive`](super::Role::NotActive).
-    #[error("the node does not serve now")]
+    #[error("the node is inactive")]
     NotActive,
     /// The node's role is [`Role::Moved`](super::Role::Moved).
-    #[error("another node leads")]
+    #[error("another node is the leader")]
     Moved,
     /// The node's role is [`Role::NoLeader`](super::Role::NoLeader).
-    #[error("the node knows no leader")]
+    #[error("no leader is known")]
     NoLeader,
-    /// `FI-6`
-    #[error("the tokens are used up")]
+    /// The fencing tokens are exhausted (`FI-6`).
+    #[error("fencing tokens exhausted")]
     TokensUsedUp,
-    /// `FI-8`
-    #[error(
-        "it cannot be put on record how long leases are, so those longer than before are refused; the log says why"
-    )]
+    /// The maximum lease duration cannot be persisted (`FI-8`).
+    #[error("cannot persist the maximum lease duration, so longer leases are rejected; see the server log")]
     NotRecorded,
-    /// `AD-1`: the gate for acquires in flight is closed.
+    /// The admission limit on in-flight acquires was reached (`AD-1`).
     #[error("too many acquires are in flight")]
     TooManyAcquires,
-    /// `AD-1`: the gate for keys is closed.
+    /// The admission limit on held keys was reached (`AD-1`).
     #[error("too many keys are held")]
     TooManyKeys,
 }

@@ -28,14 +28,14 @@ pub(super) use report::Report;
 
 use phase::{FrameClock, Open, Phase};
 
-/// One peer of a server: handshake, requests, back-pressure, delivery and the close.
+/// The server side of one connection: handshake, decoding, back-pressure, delivery and close.
 ///
-/// A [`Hub`](super::Hub) makes it, and is given what comes from the peer. What goes to the peer comes from here.
-/// Whatever order its methods are called in, nothing becomes wrong, but for one rule: the transport takes bytes only of
-/// the latest [`poll_transmit`](Self::poll_transmit), and what it took is reported before the next one, and before
-/// [`Hub::disconnect`](super::Hub::disconnect).
+/// A [`Hub`](super::Hub) creates it and receives its input. Output comes from
+/// [`poll_transmit`](Self::poll_transmit). Write only the bytes of the latest poll, and call
+/// [`handle_transmitted`](Self::handle_transmitted) before the next poll and before
+/// [`Hub::disconnect`](super::Hub::disconnect). Otherwise methods may be called in any order.
 ///
-/// A time before the latest one seen is taken for that one.
+/// A `now` that goes backwards is clamped.
 pub struct Connection {
     id: ConnectionId,
     now: Instant,
@@ -73,8 +73,8 @@ enum LongLease {
     Told,
 }
 
-/// What a transport gave, with TLS taken off: [`Connection::open`].
-#[must_use = "what is in it is lost otherwise"]
+/// Input decrypted by [`Connection::open`].
+#[must_use = "dropping this value discards the received data"]
 #[derive(Debug)]
 pub struct Opened<'a> {
     opening: Opening<'a>,
@@ -126,58 +126,58 @@ impl Connection {
         }
     }
 
-    /// The same inside TLS (`TR-2`); to be said before anything else. The TLS handshake is part of the 10 s that
-    /// there are for authentication (`TR-7`).
+    /// Enables TLS on a connection without a hub (`TR-2`). Call it before any other method. The TLS handshake
+    /// counts towards the 10 s authentication timeout (`TR-7`).
     #[must_use]
     pub fn with_tls(self, tls: &ServerTls) -> Self {
         Self { channel: Channel::server(tls), ..self }
     }
 
-    /// The id it was made with.
+    /// Returns the connection's ID.
     #[must_use]
     pub const fn id(&self) -> ConnectionId {
         self.id
     }
 
-    /// What the peer speaks.
+    /// Returns the connection's protocol variant.
     #[must_use]
     pub const fn wire(&self) -> Wire {
         self.wire
     }
 
-    /// Whether the handshake has succeeded, also when the connection has ended since.
+    /// Returns whether authentication succeeded, even if the connection has since closed.
     #[must_use]
     pub const fn is_authenticated(&self) -> bool {
         self.is_authenticated
     }
 
-    /// Why it ends, or ended: the first cause.
+    /// Returns the first cause of the close, if the connection is closing or closed.
     #[must_use]
     pub const fn close_reason(&self) -> Option<CloseReason> {
         self.close_reason
     }
 
-    /// Whether the transport may be closed.
+    /// Returns whether the transport can be closed.
     #[must_use]
     pub const fn is_closed(&self) -> bool {
         matches!(self.phase, Phase::Closed)
     }
 
-    /// Whether it takes requests: authenticated, and not about to end.
+    /// Returns whether the connection is authenticated and accepting requests.
     #[must_use]
     pub const fn is_open(&self) -> bool {
         matches!(self.phase, Phase::Open(_))
     }
 
-    /// How many bytes the peer is owed.
+    /// Returns the number of bytes buffered for sending.
     #[must_use]
     pub fn owed(&self) -> usize {
         self.channel.owed(self.delivery.owed())
     }
 
-    /// Whether [`poll_transmit`](Self::poll_transmit) has something. That is not whenever the peer is owed something:
-    /// inside TLS the challenge waits for the end of the TLS handshake, and a peer that is silent gets nothing more
-    /// ([`handle_unacknowledged`](Self::handle_unacknowledged)).
+    /// Returns whether [`poll_transmit`](Self::poll_transmit) has output. Buffered output is withheld during
+    /// the TLS handshake and while the client acknowledges nothing (see
+    /// [`handle_unacknowledged`](Self::handle_unacknowledged)).
     #[must_use]
     pub fn wants_transmit(&self) -> bool {
         !self.silence.is_silent() && self.has_output()
@@ -188,10 +188,11 @@ impl Connection {
         may_send && self.channel.wants_transmit(self.delivery.owed() > 0)
     }
 
-    /// Whether the transport shall be read. Not from 64 KiB owed until less than half of it is (`AD-5`), not for
-    /// requests that were not read in the 5 s of a shutdown (`TR-8`), and not behind the end of the stream. Reads
-    /// should be of [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) at most: all that is read is executed, so this
-    /// bounds by how much more the peer can be owed.
+    /// Returns whether to read from the transport.
+    ///
+    /// Reading pauses at 64 KiB of pending output and resumes below 32 KiB (`AD-5`). It stops at end of
+    /// stream, and no requests are read after the first 5 s of a shutdown (`TR-8`). Every request read is
+    /// executed, so limit reads to [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) to bound the output.
     #[must_use]
     pub const fn wants_read(&self) -> bool {
         !self.peer_ended
@@ -203,8 +204,8 @@ impl Connection {
             }
     }
 
-    /// Bytes from the peer, for [`Hub::receive_opened`](super::Hub::receive_opened): TLS, if there is any, is taken off. It
-    /// may cost a millisecond, and is to be done outside of a lock that others want. Without TLS it does nothing.
+    /// Decrypts input for [`Hub::receive_opened`](super::Hub::receive_opened). This can take a millisecond,
+    /// so call it outside any shared mutex. Without TLS it passes the input through.
     pub fn open<'a>(&mut self, data: &'a [u8]) -> Opened<'a> {
         let is_read = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_)) && !self.peer_ended;
         // What is discarded need not be opened for that.
@@ -273,8 +274,11 @@ impl Connection {
         }
     }
 
-    /// The peer's stream has ended (`TR-10`): what is owed is flushed, then the connection ends. Inside the
-    /// handshake it ends at once (`TR-7`), inside a frame with `Ebad_request` (`FR-7`).
+    /// Reports end of stream on a connection without a hub. Otherwise use
+    /// [`Hub::receive_eof`](super::Hub::receive_eof).
+    ///
+    /// The connection flushes and closes (`TR-10`). It closes immediately during the handshake (`TR-7`), and
+    /// sends `Ebad_request` after a partial frame (`FR-7`).
     pub fn handle_eof(&mut self, now: Instant) {
         let now = self.advance_clock(now);
         if !self.peer_ended {
@@ -297,7 +301,8 @@ impl Connection {
         }
     }
 
-    /// The transport is gone: reset, failed, or cut. What it was not reported to have taken, it did not take
+    /// Reports a transport failure on a connection without a hub. Otherwise use
+    /// [`Hub::disconnect`](super::Hub::disconnect). Output not reported as transmitted counts as undelivered
     /// (`OP-7`).
     pub fn handle_disconnected(&mut self, now: Instant) {
         self.advance_clock(now);
@@ -306,38 +311,40 @@ impl Connection {
         self.delivery.withdraw_all();
     }
 
-    /// When [`Hub::handle_connection_timeout`](super::Hub::handle_connection_timeout) is to be called; `None` while there is
-    /// nothing to wait for. No other call judges the peer by a clock.
+    /// Returns when to call [`Hub::handle_connection_timeout`](super::Hub::handle_connection_timeout), or
+    /// `None` if no timer is set. Input and output alone never time out a client.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.next_timeout().map(|(deadline, _)| deadline)
     }
 
-    /// What [`poll_timeout`](Self::poll_timeout) is for.
+    /// Returns the reason for the next [`poll_timeout`](Self::poll_timeout), for logging.
     #[must_use]
     pub fn timeout_reason(&self) -> Option<TimeoutReason> {
         self.next_timeout().map(|(_, reason)| reason)
     }
 
-    /// Does what was due at `now`, which is a time from before the latest try to read and to write. What became due
-    /// meanwhile is left to the next call.
+    /// Handles the timeouts of a connection without a hub. Otherwise use
+    /// [`Hub::handle_connection_timeout`](super::Hub::handle_connection_timeout), which describes how to
+    /// choose `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_clock(now);
         self.expire(now);
         self.refresh(self.now);
     }
 
-    /// Whether there is something to send at `now`, and the transport is to be asked before that how many of the bytes that it
-    /// took the peer's side has not acknowledged: for [`handle_unacknowledged`](Self::handle_unacknowledged). With
-    /// transports that can't tell, nothing is lost but that. While much is sent, it is so twice a second.
+    /// Returns whether to call [`handle_unacknowledged`](Self::handle_unacknowledged) before the next write.
+    /// Under load this is true twice a second. Transports that cannot count unacknowledged bytes may ignore
+    /// it.
     #[must_use]
     pub fn wants_unacknowledged(&self, now: Instant) -> bool {
         self.silence.wants_look(self.now.max(now)) && self.has_output()
     }
 
-    /// So many of the bytes that the transport took are on their way, or not even that. A peer that has acknowledged
-    /// nothing for 2 s while there were some gets nothing more before it does: so of what was granted to it little is
-    /// out of hand when it is closed for not reading (`AD-6`).
+    /// Reports the number of written bytes that are unsent or unacknowledged.
+    ///
+    /// After 2 s without an acknowledgement, output pauses until one arrives. Grants made meanwhile can still
+    /// be revoked if the connection closes (`AD-6`).
     pub fn handle_unacknowledged(&mut self, now: Instant, len: usize) {
         let now = self.advance_clock(now);
         if self.silence.look(now, len) {
@@ -346,13 +353,12 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// Appends the next of what the peer is owed, at most [`MAX_BATCH`](crate::limits::MAX_BATCH) frames of it
-    /// (`FR-11`). Whether there was any.
+    /// Appends up to [`MAX_BATCH`](crate::limits::MAX_BATCH) frames to `out` (`FR-11`), and returns whether
+    /// it appended anything.
     ///
-    /// Polling again gives the same bytes, until [`handle_transmitted`](Self::handle_transmitted) says how many
-    /// of them the transport took. Until then these count as on their way: no frame of them is withdrawn but
-    /// by [`Hub::disconnect`](super::Hub::disconnect). So report 0 as well; and never keep the rest of a
-    /// batch to write it later: poll again.
+    /// The same bytes are returned until [`handle_transmitted`](Self::handle_transmitted) is called, and only
+    /// [`Hub::disconnect`](super::Hub::disconnect) can withdraw them meanwhile. Report every write, even of
+    /// zero bytes. After a partial write, discard the rest and poll again.
     #[must_use]
     pub fn poll_transmit(&mut self, out: &mut Vec<u8>) -> bool {
         let may_send = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_) | Phase::Flushing { .. });
@@ -371,8 +377,8 @@ impl Connection {
         out.len() > before
     }
 
-    /// The transport took the first `len` bytes of the latest [`poll_transmit`](Self::poll_transmit) that gave any, and
-    /// none of the others. More than was polled counts as all of it.
+    /// Reports that the transport accepted the first `len` bytes of the last non-empty
+    /// [`poll_transmit`](Self::poll_transmit). `len` is clamped to the number of bytes polled.
     pub fn handle_transmitted(&mut self, now: Instant, len: usize) {
         let now = self.advance_clock(now);
         if len > 0 {
@@ -410,7 +416,7 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// Once, when the peer has asked for a longer lease than [`Wires::t2_max_lease`]: that one, for the log. It is refused.
+    /// Returns the first lease rejected for exceeding [`Wires::t2_max_lease`], once, for logging.
     #[must_use]
     pub fn poll_long_lease(&mut self) -> Option<LeaseSecs> {
         let LongLease::ToTell(lease) = self.long_lease else { return None };
@@ -418,7 +424,7 @@ impl Connection {
         Some(lease)
     }
 
-    /// True once, when writing shall be shut down: all that was owed is delivered, and nothing follows (`TR-9`).
+    /// Returns `true` once when all output is delivered and the write half should be shut down (`TR-9`).
     #[must_use]
     pub fn poll_shutdown_write(&mut self) -> bool {
         core::mem::take(&mut self.write_shutdown)
@@ -474,7 +480,7 @@ impl Connection {
 }
 
 impl fmt::Debug for Connection {
-    /// Neither the peer's bytes nor the nonce.
+    /// Omits client data and the nonce.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let phase = match self.phase {
             Phase::Handshake(_) => "Handshake",

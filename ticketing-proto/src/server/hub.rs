@@ -21,26 +21,26 @@ use crate::wire::auth::{NONCE_LEN, Secret};
 
 use serving::Serving;
 
-/// What all connections of a node share: the locks, who is connected, and the answers for others than who asks.
+/// The state shared by all connections of a node: locks, connection limits and deferred replies.
 ///
-/// Its connections are owned by whoever serves their sockets; the hub may be behind a lock that all of them
-/// share. With the lock: [`receive`](Self::receive) and its like. Without it: reading, and
-/// [`Connection::poll_transmit`] and [`Connection::handle_transmitted`].
+/// Each [`Connection`] lives with its socket, and the hub can sit behind a mutex. Socket reads,
+/// [`Connection::poll_transmit`] and [`Connection::handle_transmitted`] do not need the hub.
 ///
-/// For each connection, until [`Connection::is_closed`]:
-/// - a read gives bytes: [`receive`](Self::receive); the end of the stream: [`receive_eof`](Self::receive_eof);
-/// - it was named by [`poll_wake`](Self::poll_wake), or [`Connection::wants_update`] after a write:
-///   [`update`](Self::update);
-/// - its [timeout](Connection::poll_timeout) is due: a read of what has come and a write of what is owed, then
-///   [`handle_connection_timeout`](Self::handle_connection_timeout);
-/// - after each of these look at it: what it [has to send](Connection::poll_transmit), whether
-///   [writing shall be shut down](Connection::poll_shutdown_write), whether it [is read](Connection::wants_read);
+/// Drive each connection until [`Connection::is_closed`]:
+/// - Pass input to [`receive`](Self::receive), and end of stream to [`receive_eof`](Self::receive_eof).
+/// - Call [`update`](Self::update) when [`poll_wake`](Self::poll_wake) returns the connection, or when
+///   [`Connection::wants_update`] is true after a write.
+/// - When its [timeout](Connection::poll_timeout) is due, read and write once more, then call
+///   [`handle_connection_timeout`](Self::handle_connection_timeout).
+/// - After each step, check [`Connection::poll_transmit`], [`Connection::poll_shutdown_write`] and
+///   [`Connection::wants_read`].
 ///
-/// and at its end, however it came, what a write under way took is reported, then [`disconnect`](Self::disconnect), so
-/// that no grant is lost (`OP-7`). The end of one that is closed for [`WriteStalled`](super::CloseReason::WriteStalled)
-/// resets its transport, which would keep for the peer what that does not read.
-/// After each call on the hub: wake those that [`poll_wake`](Self::poll_wake) names, and look at
-/// [`poll_timeout`](Self::poll_timeout) again.
+/// However the connection closes, report any outstanding write and then call
+/// [`disconnect`](Self::disconnect), which revokes undelivered grants (`OP-7`). After
+/// [`WriteStalled`](super::CloseReason::WriteStalled), reset the transport to discard its buffered output.
+///
+/// After every call on the hub, wake the connections from [`poll_wake`](Self::poll_wake) and check
+/// [`poll_timeout`](Self::poll_timeout).
 #[derive(Debug)]
 pub struct Hub<L = Table> {
     now: Instant,
@@ -64,26 +64,26 @@ pub struct Hub<L = Table> {
 }
 
 impl Hub {
-    /// A single node's hub, without connections and holds.
+    /// Creates the hub of a standalone server.
     ///
     /// # Errors
-    /// [`ZeroLimit`] if one of the limits is 0.
+    /// Returns [`ZeroLimit`] if a limit is 0.
     pub fn new(now: Instant, config: ServerConfig) -> Result<Self, ZeroLimit> {
         let table = Table::new(now, config.table());
         Self::with_locks(now, config, table)
     }
 
-    /// Allows tokens up to this one. It never takes tokens back.
+    /// Extends the token range to `last`. The range never shrinks.
     pub fn extend_tokens(&mut self, last: Token) {
         self.locks.extend_tokens(last);
     }
 }
 
 impl<L: Locks> Hub<L> {
-    /// A hub without connections. `locks` have what [`ServerConfig::table`] says.
+    /// Creates a hub with a custom lock backend. Configure `locks` from [`ServerConfig::table`].
     ///
     /// # Errors
-    /// [`ZeroLimit`] if one of the limits is 0.
+    /// Returns [`ZeroLimit`] if a limit is 0.
     pub fn with_locks(now: Instant, config: ServerConfig, locks: L) -> Result<Self, ZeroLimit> {
         let ServerConfig { secret, limits, tls, .. } = config;
         limits.check()?;
@@ -105,19 +105,20 @@ impl<L: Locks> Hub<L> {
         })
     }
 
-    /// A connection of the text wire, see [`accept_over`](Self::accept_over).
+    /// Accepts a text-protocol connection. See [`accept_over`](Self::accept_over).
     ///
     /// # Errors
-    /// [`Refused`]: close it.
+    /// Returns [`Refused`] if the caller must close the socket.
     pub fn accept(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<Connection, Refused> {
         self.accept_over(now, Wire::Text, nonce)
     }
 
-    /// A connection that was accepted at `now`, with 32 bytes from the system's secure random source that are
-    /// never used again (`AU-6`).
+    /// Accepts a connection that uses `wire`. The caller can start reading immediately.
+    ///
+    /// `nonce` must be 32 fresh bytes from a secure random source (`AU-6`).
     ///
     /// # Errors
-    /// [`Refused`]: close it.
+    /// Returns [`Refused`] if the caller must close the socket.
     pub fn accept_over(
         &mut self,
         now: Instant,
@@ -154,34 +155,34 @@ impl<L: Locks> Hub<L> {
         Ok(())
     }
 
-    /// Connections that are accepted from now on are inside TLS with this certificate, or without TLS. Those that
-    /// exist live on.
+    /// Sets or disables TLS for new connections. Existing connections are unaffected.
     pub fn set_tls(&mut self, tls: Option<ServerTls>) {
         self.tls = tls;
     }
 
-    /// Connections that are accepted from now on must know this secret. Those that exist live on, also those that
-    /// are not authenticated yet.
+    /// Sets the secret for new connections. Existing ones are unaffected, even if not yet authenticated.
     pub fn set_secret(&mut self, secret: Secret) {
         self.secret = Arc::new(secret);
     }
 
-    /// Where clients reach this node, `host:port`: so it says to them while it is active (`RD-3`). For one of several
-    /// nodes; to be said before connections are accepted.
+    /// Sets the `host:port` that this cluster node announces while it is the leader (`RD-3`). Call it before
+    /// accepting connections.
     pub fn set_address(&mut self, address: Box<str>) {
         self.address = Some(address);
     }
 
-    /// How it speaks over other wires than the text one; to be said before connections are accepted.
+    /// Configures the T2 and V3 protocol variants. Call it before accepting connections.
     pub fn set_wires(&mut self, wires: Wires) {
         self.wires = wires;
     }
 
-    /// The node's role has changed. One that is not active any more executes nothing (`RD-1`): all waiters leave their
-    /// queues. A connection that waits for something ends, when what is under way is answered, with one frame that says who
-    /// serves; so does each other one when it asks for something. A new leader is announced to the others (`RD-3`).
+    /// Changes the node's role.
     ///
-    /// Whose answer is [`Outcome::Unknown`] loses its connection without a word (`CL-10`).
+    /// A node that is not active executes no requests and removes all waiters (`RD-1`). Connections with
+    /// pending requests receive their in-flight replies, then a redirect, and close. Idle connections are
+    /// notified of the new leader (`RD-3`) and redirected on their next request.
+    ///
+    /// An [`Outcome::Unknown`] closes its connection without a reply (`CL-10`).
     pub fn set_role(&mut self, now: Instant, role: Role) {
         let now = self.advance_clock(now);
         self.quarantined_until = None;
@@ -197,22 +198,23 @@ impl<L: Locks> Hub<L> {
         self.keep_answers(now);
     }
 
-    /// Does not serve until then, and then does: locks of an earlier life may be in use. A later
-    /// [`set_role`](Self::set_role) ends that.
+    /// Keeps the node inactive until `until`, so that locks granted before a restart can expire. Calling
+    /// [`set_role`](Self::set_role) cancels the quarantine.
     pub fn quarantine(&mut self, now: Instant, until: Instant) {
         self.set_role(now, Role::NotActive);
         self.quarantined_until = Some(until);
     }
 
-    /// Bytes from a connection's peer. Costs time in proportion to them: read at most
-    /// [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) at once. With TLS, and a lock around the hub, better
+    /// Processes received bytes in linear time. Pass at most
+    /// [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) bytes per call. With TLS and a shared hub, prefer
     /// [`receive_opened`](Self::receive_opened).
     pub fn receive(&mut self, now: Instant, connection: &mut Connection, data: &[u8]) {
         let opened = connection.open(data);
         self.receive_opened(now, connection, opened);
     }
 
-    /// The same with what [`Connection::open`] made of the bytes, so that TLS is taken off outside of the lock.
+    /// Like [`receive`](Self::receive), for input that [`Connection::open`] decrypted outside the hub's
+    /// mutex.
     pub fn receive_opened(&mut self, now: Instant, connection: &mut Connection, opened: Opened<'_>) {
         let now = self.take_input(now, connection);
         let id = connection.id();
@@ -246,32 +248,33 @@ impl<L: Locks> Hub<L> {
         self.conclude(now, connection);
     }
 
-    /// The stream of a connection's peer has ended (`TR-10`).
+    /// Reports that the client closed its side of the connection (`TR-10`).
     pub fn receive_eof(&mut self, now: Instant, connection: &mut Connection) {
         let now = self.take_input(now, connection);
         connection.handle_eof(now);
         self.conclude(now, connection);
     }
 
-    /// Does what was due of a connection at `now`, which is a time from before the latest try to read the transport and to
-    /// write what is owed: so the peer is not blamed for a pause of this process (`FR-6`, `TR-7`, `AD-6`). What has come is
-    /// to be read once more, as long as there is some and [reading is wanted](Connection::wants_read), and not for ever:
-    /// 64 KiB are enough.
+    /// Handles the connection's timeouts that were due at `now`.
+    ///
+    /// Read the clock first. Then write pending output, read available input while [`Connection::wants_read`]
+    /// is true (64 KiB is enough), and call this method. That order keeps a pause of this process from
+    /// counting against the client (`FR-6`, `TR-7`, `AD-6`).
     pub fn handle_connection_timeout(&mut self, now: Instant, connection: &mut Connection) {
         let latest = self.catch_up(now, connection);
         connection.handle_timeout(now);
         self.conclude(latest, connection);
     }
 
-    /// Brings a connection up to date: answers, the node's role, the shutdown; and the locks: answers that were delivered,
-    /// grants that were not, waiters that must leave.
+    /// Synchronizes a connection with the hub. The connection receives deferred replies, role changes and
+    /// shutdown. The hub accounts for delivered replies, revokes undelivered grants and removes departed
+    /// waiters.
     pub fn update(&mut self, now: Instant, connection: &mut Connection) {
         let now = self.catch_up(now, connection);
         self.conclude(now, connection);
     }
 
-    /// The end of a connection, be it closed, reset or dropped: nothing of it is left but the grants that
-    /// were wholly handed over (`OP-7`).
+    /// Removes a closed, reset or dropped connection. Only its fully transmitted grants stay held (`OP-7`).
     pub fn disconnect(&mut self, now: Instant, mut connection: Connection) {
         let now = self.advance_clock(now);
         connection.handle_disconnected(now);
@@ -285,21 +288,21 @@ impl<L: Locks> Hub<L> {
         }
     }
 
-    /// The next connection to wake, so that it is [updated](Self::update). Each is named once until then.
+    /// Returns the next connection that needs an [`update`](Self::update). Each is returned once per update.
     #[must_use]
     pub fn poll_wake(&mut self) -> Option<ConnectionId> {
         self.peers.poll_wake()
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is to be called; `None` while there is nothing to wait for.
-    /// Connections have timeouts of their own.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
+    /// Connections have separate timeouts.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.locks.poll_timeout().into_iter().chain(self.quarantined_until).min()
     }
 
-    /// Ends what is due: leases, waits, a quarantine. Bounded; while more is due, [`poll_timeout`](Self::poll_timeout) is
-    /// not later than `now`.
+    /// Expires a bounded batch of leases and waits, and ends a finished quarantine. If work remains,
+    /// [`poll_timeout`](Self::poll_timeout) is due immediately.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.advance_clock(now);
         if self.quarantined_until.is_some_and(|until| until <= now) {
@@ -309,10 +312,12 @@ impl<L: Locks> Hub<L> {
         self.keep_answers(now);
     }
 
-    /// Begins to shut down (`TR-8`): no connection is accepted any more, all waiters leave their queues, and
-    /// every connection is to be updated. Before it is authenticated that ends it, silently; an open one has a
-    /// [timeout](Connection::poll_timeout) that is due at once: releases that have come are read and executed, then it
-    /// ends with `Enot_active`.
+    /// Starts a graceful shutdown (`TR-8`): rejects new connections, removes all waiters and wakes every
+    /// connection.
+    ///
+    /// Unauthenticated connections close silently. The others get an immediate
+    /// [timeout](Connection::poll_timeout), execute the releases already received, and close with
+    /// `Enot_active`.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.advance_clock(now);
         self.shut_down_at.get_or_insert(now);
@@ -321,7 +326,7 @@ impl<L: Locks> Hub<L> {
         self.keep_answers(now);
     }
 
-    /// Does something with the locks that is no client's request. What answers come of it go their way.
+    /// Runs `act` on the lock backend and routes any resulting replies.
     pub fn with<R>(&mut self, now: Instant, act: impl FnOnce(&mut L) -> R) -> R {
         let now = self.advance_clock(now);
         let result = act(&mut self.locks);
@@ -329,12 +334,12 @@ impl<L: Locks> Hub<L> {
         result
     }
 
-    /// Whether somebody wants to know what becomes of each lock.
+    /// Enables or disables lock events. They are disabled by default.
     pub fn watch(&mut self, is_watched: bool) {
         self.locks.watch(is_watched);
     }
 
-    /// What has become of locks, as long as they are [watched](Self::watch): to be taken after each call on the hub.
+    /// Takes the lock events enabled by [`watch`](Self::watch). Drain them after each call on the hub.
     #[must_use]
     pub fn take_notices(&mut self) -> Vec<Notice> {
         self.locks.take_notices()

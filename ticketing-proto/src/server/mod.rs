@@ -1,5 +1,52 @@
-//! The server's side: one peer ([`Connection`]), what all peers of a node share ([`Hub`]), and both together
-//! for whoever owns a single loop ([`Server`]).
+//! The sans-IO server.
+//!
+//! A [`Connection`] decodes one client's requests and buffers its replies. The [`Hub`] holds the locks,
+//! limits and [`Role`] shared by all connections. A [`Server`] combines both for a single event loop.
+//!
+//! The split lets a multi-threaded adapter keep each connection in its socket's task, and lock the hub once
+//! per batch of input. When a release grants a waiter on another connection, the hub stores the reply and
+//! [`Hub::poll_wake`] identifies the task to wake.
+//!
+//! # Connection lifecycle
+//!
+//! | Phase | Ends on | Timeout |
+//! | --- | --- | --- |
+//! | Handshake | A valid response | 10 s, closing silently |
+//! | Open | End of stream, a fatal error, a redirect or shutdown | 5 s per partial frame, 10 s per stalled write |
+//! | Flushing | All output written | 5 s |
+//! | Lingering | The client's end of stream | 1 s |
+//!
+//! Each [`Wire`] has its own codec. The request loop is monomorphized per codec and selected once per batch,
+//! so one variant adds no cost to another.
+//!
+//! # Delivery
+//!
+//! | Output state | Since | Can be withdrawn |
+//! | --- | --- | --- |
+//! | Buffered | Encoding | Yes |
+//! | Offered | [`Connection::poll_transmit`] | Only on disconnect |
+//! | Transmitted | [`Connection::handle_transmitted`] | No |
+//!
+//! A grant is delivered once its last byte is transmitted, and the hold then outlives the connection.
+//! Undelivered grants are revoked when the connection closes (`OP-7`). At the client's end of stream, grants
+//! to waiters that are still only buffered are revoked, and everything else is flushed (`TR-10`). An adapter
+//! must not keep the rest of a partial write, because the server may withdraw those bytes.
+//!
+//! # Back-pressure
+//!
+//! Reading pauses at 64 KiB of pending output and resumes below 32 KiB (`AD-5`), so TCP flow control slows
+//! the client. The frame timeout is suspended meanwhile (`FR-6`). Reads are limited to 4096 bytes, which
+//! bounds the overshoot. A client that accepts no output for 10 s is disconnected (`AD-6`).
+//!
+//! Bytes in the kernel count as delivered even if they are never sent. To keep that amount small, adapters
+//! limit unsent data to 16 KiB, and the server stops writing after 2 s without an acknowledgement. See
+//! [`Connection::handle_unacknowledged`].
+//!
+//! # Observability
+//!
+//! [`Statistics`] are plain counters, and durations are derived from deadlines, so they need no atomics or
+//! clock reads. Lock events are produced only after [`Hub::watch`]; format them after unlocking the hub.
+//! Admin listings visit one slab chunk per call to keep the hub available.
 
 mod close;
 mod codec;
@@ -45,67 +92,68 @@ pub use wires::{NodeNames, Nodes, Wire, Wires};
 /// How many connections one call of [`Server::handle_timeout`] asks for at most.
 const TIMEOUTS_PER_CALL: usize = 1024;
 
-/// What a [`Server`] asks of the loop that owns it.
+/// An I/O action or notification for the event loop that drives a [`Server`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ServerEvent {
-    /// There is something to send: [`Server::poll_transmit`] until it gives nothing or the transport is full,
-    /// and then again whenever the transport can take more. Not said again before all is sent.
+    /// Output is pending. Call [`Server::poll_transmit`] until it is empty or the transport blocks, and
+    /// continue when the transport is writable. The event is not repeated until all output is sent.
     Transmit(ConnectionId),
-    /// Stop reading: too much is owed (`AD-5`), or the stream has ended.
+    /// Stop reading, because of back-pressure (`AD-5`) or end of stream.
     PauseRead(ConnectionId),
-    /// Read again.
+    /// Resume reading.
     ResumeRead(ConnectionId),
-    /// Shut down writing (`TR-9`), and go on reading until [`Close`](Self::Close).
+    /// Shut down the write half (`TR-9`) and keep reading until [`Close`](Self::Close).
     ShutdownWrite(ConnectionId),
-    /// A peer's time is over. Try once more to [send](Self::Transmit) what it is owed, and to read what has come, as
-    /// long as there is some and the server [wants it](Server::wants_read), up to some 64 KiB; whatever came of that,
-    /// call [`Server::handle_overdue`]. So a peer is not blamed for a pause of this process (`FR-6`, `TR-7`, `AD-6`), and
-    /// no release that has come is thrown away at a shutdown (`TR-8`).
+    /// A connection's timeout is due. Write pending output, read up to 64 KiB while [`Server::wants_read`] is
+    /// true, and then call [`Server::handle_overdue`].
+    ///
+    /// The extra I/O keeps a pause of this process from counting against the client (`FR-6`, `TR-7`, `AD-6`),
+    /// and executes releases received before a shutdown (`TR-8`). If a loop never calls `handle_overdue`, the
+    /// server applies each timeout itself 1 s later.
     Overdue(ConnectionId),
-    /// The peer has asked for a longer lease than [`Wires::t2_max_lease`], for the first time. It is refused, and whoever runs
-    /// the server may want to know.
+    /// The server rejected a lease longer than [`Wires::t2_max_lease`]. Emitted once per connection, for
+    /// logging.
     LongLease {
-        /// Which one.
+        /// The affected connection.
         connection: ConnectionId,
-        /// What it asked for.
+        /// The requested lease.
         lease: LeaseSecs,
     },
-    /// Close the transport. The server knows the connection no more.
+    /// Close the transport. The server has removed the connection.
     Close {
-        /// Which one.
+        /// The affected connection.
         connection: ConnectionId,
-        /// Why, for logs; and after [`CloseReason::WriteStalled`] the close is to reset the transport, which would
-        /// keep for the peer what that does not read (`AD-6`).
+        /// The reason for closing. After [`CloseReason::WriteStalled`], reset the transport to discard its
+        /// buffered output (`AD-6`).
         reason: CloseReason,
     },
 }
 
-/// What a server's next timeout is for.
+/// The reason for a server's next timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ServerTimeoutReason {
     /// A lease, a wait, the sweep, or the end of a quarantine.
     Locks,
-    /// One of a connection's own.
+    /// A connection's timeout.
     Connection {
-        /// Which one.
+        /// The affected connection.
         connection: ConnectionId,
-        /// What it waits for.
+        /// The kind of timeout.
         reason: TimeoutReason,
     },
 }
 
-/// A node's table and all its connections, for a single loop.
+/// A sans-IO server for a single event loop. It owns a [`Hub`] and all connections.
 ///
-/// One input, then drain [`poll_event`](Self::poll_event), look at [`poll_timeout`](Self::poll_timeout), and
-/// wait. Breaking that order may waste work and is never wrong, but for one rule: the transport takes bytes
-/// only of the latest [`poll_transmit`](Self::poll_transmit) for its connection, and what it took is reported
-/// before the next call of anything else: a call may end the connection, and what is not reported by then counts as
-/// not taken. Where writes are completed later, use a [`Hub`] and its connections.
+/// After each input, drain [`poll_event`](Self::poll_event), check [`poll_timeout`](Self::poll_timeout), and
+/// wait. Only one ordering rule affects correctness: write only the bytes of a connection's latest
+/// [`poll_transmit`](Self::poll_transmit), and call [`handle_transmitted`](Self::handle_transmitted) before
+/// any other method. Any call may close the connection, and unreported bytes then count as unsent. For
+/// completion-based I/O, use a [`Hub`] directly.
 ///
-/// A connection that the server no longer knows is no error: whatever is said of it is ignored. A time before
-/// the latest one seen is taken for that one.
+/// Unknown connection IDs are ignored. A `now` that goes backwards is clamped.
 #[derive(Debug)]
 pub struct Server<L = Table> {
     hub: Hub<L>,
@@ -130,17 +178,17 @@ struct Peer {
 }
 
 impl Server {
-    /// A single node's server, without connections and holds.
+    /// Creates a standalone server.
     ///
     /// # Errors
-    /// [`ZeroLimit`] if one of the limits is 0.
+    /// Returns [`ZeroLimit`] if a limit is 0.
     pub fn new(now: Instant, config: ServerConfig) -> Result<Self, ZeroLimit> {
         Hub::new(now, config).map(Self::with_hub)
     }
 }
 
 impl<L: Locks> Server<L> {
-    /// A server with a hub that has no connections yet.
+    /// Creates a server from a hub that has no connections.
     #[must_use]
     pub const fn with_hub(hub: Hub<L>) -> Self {
         Self {
@@ -152,33 +200,34 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// What all connections share, to look at.
+    /// Returns the hub.
     #[must_use]
     pub const fn hub(&self) -> &Hub<L> {
         &self.hub
     }
 
-    /// Changes something of it: the secret, the certificate, the tokens, the role. What follows for connections is done at
-    /// once.
+    /// Runs `change` on the hub, for example to set the secret, certificate, tokens or role, and updates the
+    /// affected connections.
     pub fn change<R>(&mut self, now: Instant, change: impl FnOnce(&mut Hub<L>) -> R) -> R {
         let result = change(&mut self.hub);
         self.update_woken(now);
         result
     }
 
-    /// A connection was accepted, of the text wire. `nonce` is 32 bytes from the system's secure random source that are never
-    /// used again (`AU-6`). Reading starts at once.
+    /// Accepts a text-protocol connection. See [`accept_over`](Self::accept_over).
     ///
     /// # Errors
-    /// [`Refused`]: close it.
+    /// Returns [`Refused`] if the caller must close the socket.
     pub fn accept(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<ConnectionId, Refused> {
         self.accept_over(now, Wire::Text, nonce)
     }
 
-    /// The same for a peer that speaks `wire`.
+    /// Accepts a connection that uses `wire`. The caller can start reading immediately.
+    ///
+    /// `nonce` must be 32 fresh bytes from a secure random source (`AU-6`).
     ///
     /// # Errors
-    /// [`Refused`]: close it.
+    /// Returns [`Refused`] if the caller must close the socket.
     pub fn accept_over(
         &mut self,
         now: Instant,
@@ -193,24 +242,24 @@ impl<L: Locks> Server<L> {
         Ok(id)
     }
 
-    /// Bytes from a peer. Costs time in proportion to them: read at most
-    /// [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) at once.
+    /// Processes received bytes in linear time. Pass at most
+    /// [`READ_BUFFER_LEN`](crate::limits::READ_BUFFER_LEN) bytes per call.
     pub fn handle_data(&mut self, now: Instant, id: ConnectionId, data: &[u8]) {
         self.with(now, id, |hub, connection| hub.receive(now, connection, data));
     }
 
-    /// A peer's stream has ended (`TR-10`).
+    /// Reports that the client closed its side of the connection (`TR-10`).
     pub fn handle_eof(&mut self, now: Instant, id: ConnectionId) {
         self.with(now, id, |hub, connection| hub.receive_eof(now, connection));
     }
 
-    /// A transport was reset or has failed, be it in reading or in writing (`OP-7`).
+    /// Reports a reset, read error or write error (`OP-7`).
     pub fn handle_disconnected(&mut self, now: Instant, id: ConnectionId) {
         self.with(now, id, |_, connection| connection.handle_disconnected(now));
     }
 
-    /// A peer that was [overdue](ServerEvent::Overdue) was read once more, and offered what it is owed: now it is judged
-    /// by what was due when the event came.
+    /// Applies the timeouts that were due when [`ServerEvent::Overdue`] was emitted. Call it after the final
+    /// read and write.
     pub fn handle_overdue(&mut self, now: Instant, id: ConnectionId) {
         self.ignored.disable();
         self.time_out(now, id);
@@ -222,21 +271,20 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// How many bytes a peer is owed.
+    /// Returns the number of bytes buffered for sending.
     #[must_use]
     pub fn owed(&self, id: ConnectionId) -> usize {
         self.peers.get(&id).map_or(0, |peer| peer.connection.owed())
     }
 
-    /// Appends the next of what a peer is owed, at most [`MAX_BATCH`](crate::limits::MAX_BATCH) frames of it
-    /// (`FR-11`). Whether there was any. See [`Connection::poll_transmit`].
+    /// Appends pending output to `out`, and returns whether there was any. See [`Connection::poll_transmit`].
     #[must_use]
     pub fn poll_transmit(&mut self, id: ConnectionId, out: &mut Vec<u8>) -> bool {
         self.peers.get_mut(&id).is_some_and(|peer| peer.connection.poll_transmit(out))
     }
 
-    /// The transport took the first `len` bytes of the latest [`poll_transmit`](Self::poll_transmit), and none
-    /// of the others.
+    /// Reports that the transport accepted the first `len` bytes of the last
+    /// [`poll_transmit`](Self::poll_transmit). Report zero too.
     pub fn handle_transmitted(&mut self, now: Instant, id: ConnectionId, len: usize) {
         self.with(now, id, |hub, connection| {
             connection.handle_transmitted(now, len);
@@ -246,26 +294,25 @@ impl<L: Locks> Server<L> {
         });
     }
 
-    /// Whether a connection's transport is to be asked, before the next [`poll_transmit`](Self::poll_transmit), how much
-    /// of what it took is not acknowledged. See [`Connection::wants_unacknowledged`].
+    /// Returns whether to call [`handle_unacknowledged`](Self::handle_unacknowledged) before the next write.
+    /// See [`Connection::wants_unacknowledged`].
     #[must_use]
     pub fn wants_unacknowledged(&self, now: Instant, id: ConnectionId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.connection.wants_unacknowledged(now))
     }
 
-    /// So many of the bytes that a transport took are not acknowledged (`AD-6`). See
-    /// [`Connection::handle_unacknowledged`].
+    /// Reports the number of unacknowledged bytes (`AD-6`). See [`Connection::handle_unacknowledged`].
     pub fn handle_unacknowledged(&mut self, now: Instant, id: ConnectionId, len: usize) {
         self.with(now, id, |_, connection| connection.handle_unacknowledged(now, len));
     }
 
-    /// Whether a connection shall be read (`AD-5`).
+    /// Returns whether to read from the connection (`AD-5`).
     #[must_use]
     pub fn wants_read(&self, id: ConnectionId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.connection.wants_read())
     }
 
-    /// The next thing to do for the loop.
+    /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<ServerEvent> {
         let event = self.events.pop_front()?;
@@ -277,14 +324,14 @@ impl<L: Locks> Server<L> {
         Some(event)
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is to be called; `None` while there is nothing to wait for.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let connections = self.first_deadline().map(|(deadline, _)| deadline);
         self.hub.poll_timeout().into_iter().chain(connections).min()
     }
 
-    /// What [`poll_timeout`](Self::poll_timeout) is for.
+    /// Returns the reason for the next [`poll_timeout`](Self::poll_timeout), for logging.
     #[must_use]
     pub fn timeout_reason(&self) -> Option<ServerTimeoutReason> {
         let table = self.hub.poll_timeout();
@@ -297,8 +344,8 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// Does what is due at `now`. Of connections that are due it tells, by [`ServerEvent::Overdue`]. Bounded; while more
-    /// is due, [`poll_timeout`](Self::poll_timeout) is not later than `now`.
+    /// Handles a bounded batch of due timeouts, emitting [`ServerEvent::Overdue`] for connections. If more
+    /// remain, [`poll_timeout`](Self::poll_timeout) is due immediately.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.hub.handle_timeout(now);
         self.update_woken(now);
@@ -313,15 +360,15 @@ impl<L: Locks> Server<L> {
         self.deadlines.first().copied().into_iter().chain(self.ignored.first()).min()
     }
 
-    /// Begins to shut down (`TR-8`). It is over when the server [is drained](Self::is_drained): within 5 s of
-    /// flushing and 1 s of lingering.
+    /// Starts a graceful shutdown (`TR-8`). [`is_drained`](Self::is_drained) becomes true after at most 5 s
+    /// of flushing and 1 s of lingering.
     pub fn shut_down(&mut self, now: Instant) {
         self.hub.shut_down(now);
         self.update_woken(now);
         self.announce_overdue(now, usize::MAX);
     }
 
-    /// Whether no connection is left.
+    /// Returns whether all connections have closed.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.peers.is_empty()

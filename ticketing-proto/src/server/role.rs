@@ -1,18 +1,19 @@
 use alloc::boxed::Box;
 
-/// What a node is to its clients (`RD-1`, `RD-3`).
+/// A node's role as seen by clients (`RD-1`, `RD-3`).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Role {
-    /// It serves.
+    /// The node handles requests.
     #[default]
     Active,
-    /// It does not serve now.
+    /// The node rejects requests.
     NotActive,
-    /// Another node leads.
+    /// Another node is the leader (`RD-1`).
     Moved {
-        /// Where clients find it: `host:port`. What is not [an address](crate::wire::is_address) is as good as none.
+        /// The leader's client `host:port`. An [invalid address](crate::wire::is_address) is treated as no
+        /// leader.
         leader: Box<str>,
     },
-    /// It knows no leader.
+    /// The node knows of no leader (`RD-1`).
     NoLeader,
 }

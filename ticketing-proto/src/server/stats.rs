@@ -9,100 +9,99 @@ use crate::limits::LeaseSecs;
 use crate::lock::{Asked, LockStatistics, Outcome};
 use crate::wire::Reason;
 
-/// What a server went through since it started. Numbers only rise.
+/// Cumulative server statistics.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Statistics {
-    /// Acquires that were granted at once, without a wait.
+    /// Acquires granted without waiting.
     pub granted_at_once: u64,
-    /// Acquires that were granted after they had waited for their turn.
+    /// Acquires granted after waiting.
     pub granted_waiters: u64,
-    /// Acquires that ended with `T`: the lock was held all the time.
+    /// Acquires that timed out on a held lock.
     pub timed_out: u64,
-    /// Acquires that ended with `B`: there was no room (`AD-1` to `AD-4`), or the tokens were used up (`FI-6`).
+    /// Acquires rejected by an admission limit (`AD-1` to `AD-4`) or because the tokens were exhausted
+    /// (`FI-6`).
     pub busy: u64,
-    /// Requests whose connections ended without an answer, as nobody could know whether they were done (`CL-10`).
+    /// Requests with an indeterminate result (`CL-10`).
     pub unknown: u64,
-    /// Acquires whose clients have asked again while they waited: that one has the place, and these ended with `B`.
+    /// Waiters that were replaced by a retry and answered as busy.
     pub taken_over: u64,
-    /// Waiters that left their queues unanswered, with their connections (`OP-7`) or at a shutdown (`TR-8`).
+    /// Waiters removed without a reply on disconnect (`OP-7`) or shutdown (`TR-8`).
     pub waiters_left: u64,
-    /// Releases that ended a hold: `R`.
+    /// Successful releases.
     pub released: u64,
-    /// Releases of what was not held by that token, or not alone: `N`.
+    /// Releases whose token did not hold exactly the given keys.
     pub not_held: u64,
-    /// Grants that did not reach their peers and were taken back (`OP-7`). They are among the granted.
+    /// Undelivered grants that were revoked (`OP-7`). They also count as granted.
     pub grants_taken_back: u64,
-    /// Holds that ended with their leases. One counts when its end is noticed, up to some seconds later (`EX-2`).
+    /// Holds whose lease expired. The count can lag by a few seconds (`EX-2`).
     pub expired: u64,
     /// Holds that an operator has [broken](crate::lock::Oversight::break_hold).
     pub broken: u64,
-    /// How long acquires had waited that were granted after a wait.
+    /// Wait times of acquires that queued and were granted.
     pub waits: Histogram,
-    /// How long locks were held that are so no more, be it by a release, by the end of the lease or because the grant
-    /// was taken back.
+    /// Durations of holds that were released, revoked or expired.
     pub holds: Histogram,
-    /// Errors told to peers, in the order of [`Reason::ALL`]. Those that end a connection count with its end.
+    /// Errors sent to clients, indexed like [`Reason::ALL`]. A fatal error is counted when its connection
+    /// closes.
     pub errors: [u64; Reason::ALL.len()],
-    /// Connections that ended unauthenticated, in the order of [`HandshakeFailure::ALL`]. Those that a shutdown ended
-    /// are not among them.
+    /// Failed handshakes, indexed like [`HandshakeFailure::ALL`]. Excludes those interrupted by a shutdown.
     pub handshake_failures: [u64; HandshakeFailure::ALL.len()],
     /// Connections that were accepted.
     pub accepted: u64,
-    /// Connections that were closed right after accept because of the limit on connections (`AD-4`).
+    /// Connections rejected by the connection limit (`AD-4`).
     pub refused_connections: u64,
-    /// Connections that were closed right after accept because of the limit on unauthenticated ones (`AU-8`).
+    /// Connections rejected by the limit on unauthenticated connections (`AU-8`).
     pub refused_unauthenticated: u64,
-    /// Connections that were closed right after accept because of the shutdown (`TR-8`).
+    /// Connections rejected during shutdown (`TR-8`).
     pub refused_at_shutdown: u64,
-    /// Frames from peers that could be told from others, those with a wrong key or lease included; the response of the
-    /// handshake counts as one.
+    /// Frames received, including authentication responses and requests with an invalid key or lease.
     pub frames_in: u64,
-    /// Frames that transports took to the last byte; the challenge counts as one. What has been written since a
-    /// connection's latest read, wake or end is not in here yet, nor in `bytes_out`.
+    /// Frames fully written, including challenges. This field and `bytes_out` are updated on a connection's
+    /// next read, wake or close.
     pub frames_out: u64,
-    /// Bytes that transports gave, inside TLS as they came.
+    /// Bytes received, including TLS overhead.
     pub bytes_in: u64,
-    /// Bytes that transports took, inside TLS as they went.
+    /// Bytes written, including TLS overhead.
     pub bytes_out: u64,
-    /// What came over each wire, in the order of [`Wire::ALL`].
+    /// Statistics per protocol variant, indexed like [`Wire::ALL`].
     pub wires: [WireStatistics; Wire::ALL.len()],
 }
 
-/// What came over one wire.
+/// Statistics for one protocol variant.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct WireStatistics {
     /// Connections that were accepted.
     pub accepted: u64,
-    /// Connections that have ended, of those.
+    /// Accepted connections that have closed.
     pub ended: u64,
     /// Frames from peers, as in [`frames_in`](Statistics::frames_in).
     pub frames_in: u64,
 }
 
-/// Why a connection ended before it was authenticated.
+/// The reason a connection closed before authenticating.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum HandshakeFailure {
-    /// The response was wrong (`AU-4`): another secret, or none.
+    /// The client's secret was wrong or missing (`AU-4`).
     WrongSecret,
-    /// The first line was no response, or too long for one (`AU-4`).
+    /// The authentication response was malformed or too long (`AU-4`).
     Malformed,
     /// TLS failed (`TR-2`).
     Tls,
-    /// The peer spoke TLS to a server without a certificate (`AU-4`).
+    /// The client started TLS on a plaintext server (`AU-4`).
     UnexpectedTls,
-    /// It took longer than 10 s (`TR-7`).
+    /// The client did not authenticate within 10 s (`TR-7`).
     TimedOut,
-    /// The peer's stream ended (`TR-7`).
+    /// The client closed the connection during the handshake (`TR-7`).
     Ended,
-    /// The transport failed, or took nothing.
+    /// The transport failed or stalled.
     Transport,
 }
 
 impl HandshakeFailure {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 7] = [
         Self::WrongSecret,
         Self::Malformed,
@@ -113,7 +112,7 @@ impl HandshakeFailure {
         Self::Transport,
     ];
 
-    /// A word for it, as a label.
+    /// Returns the metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -168,19 +167,19 @@ impl Refusals {
 }
 
 impl Statistics {
-    /// How many errors of this reason were told.
+    /// Returns the number of errors sent with `reason`.
     #[must_use]
     pub const fn errors_of(&self, reason: Reason) -> u64 {
         self.errors[reason as usize]
     }
 
-    /// What came over this wire.
+    /// Returns the statistics for `wire`.
     #[must_use]
     pub const fn over(&self, wire: Wire) -> WireStatistics {
         self.wires[wire as usize]
     }
 
-    /// How many connections failed so before they were authenticated.
+    /// Returns the number of handshakes that failed with `failure`.
     #[must_use]
     pub const fn handshake_failures_of(&self, failure: HandshakeFailure) -> u64 {
         self.handshake_failures[failure as usize]

@@ -9,24 +9,25 @@ use super::role::Role;
 use crate::limits::{LeaseSecs, MAX_LEASE};
 use crate::wire::v3::{NO_SLOT, Place};
 
-/// What peers speak. Behind all of them are the same locks, and a token that was granted over one is good for each other.
+/// A protocol variant. All variants share the same locks and tokens.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[non_exhaustive]
 pub enum Wire {
-    /// The text wire of `conformance/SPEC.md`.
+    /// The text protocol defined in `conformance/SPEC.md`.
     #[default]
     Text,
-    /// The text wire with durations of two bytes: crate `ticketing` 0.3, Python package `ticketing` 0.3.
+    /// The text protocol with two-byte durations, used by version 0.3 of the `ticketing` crate and Python
+    /// package.
     T2,
-    /// The binary wire: crate `ticketing` 0.4.
+    /// The binary protocol, used by version 0.4 of the `ticketing` crate.
     V3,
 }
 
 impl Wire {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Text, Self::T2, Self::V3];
 
-    /// A word for it, as a label.
+    /// Returns the metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -37,22 +38,23 @@ impl Wire {
     }
 }
 
-/// How a server speaks over wires where that can be chosen.
+/// Settings for the T2 and V3 protocol variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wires {
-    /// So much before the end of its wait, whole seconds, an acquire over [`V3`](Wire::V3) is told that it was in vain.
-    /// Clients give up at that end, call what they have not heard of uncertain, and close the connection with all that is
-    /// under way on it. Less than a second.
+    /// How much earlier than its whole-second wait a [`V3`](Wire::V3) acquire times out. Must be under 1 s.
+    ///
+    /// A V3 client that has no reply at its deadline reports an indeterminate result and closes the
+    /// connection, which fails its other requests.
     pub v3_early_timeout: Duration,
-    /// The longest lease over [`T2`](Wire::T2). Who asks for a longer one gets a `T` at once: clients trust the lease that
-    /// they have asked for.
+    /// The maximum lease for [`T2`](Wire::T2). Longer requests time out immediately. They cannot be
+    /// shortened, because clients assume the lease they requested.
     pub t2_max_lease: LeaseSecs,
-    /// The nodes of the cluster that this one belongs to.
+    /// The cluster's nodes, or `None` for a standalone server.
     pub nodes: Option<Nodes>,
 }
 
 impl Default for Wires {
-    /// 100 ms, 250 s, and a server alone.
+    /// Returns a 100 ms early timeout, a 250 s maximum lease and no cluster.
     fn default() -> Self {
         let t2_max_lease = LeaseSecs::new(MAX_LEASE.as_secs() as u16).expect("250 s is a lease");
         Self { v3_early_timeout: Duration::from_millis(100), t2_max_lease, nodes: None }
@@ -62,18 +64,18 @@ impl Default for Wires {
 /// The nodes of a cluster, as clients of [`V3`](Wire::V3) and [`T2`](Wire::T2) know them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Nodes {
-    /// What the cluster is called in proofs over V3.
+    /// The cluster identifier used in V3 authentication proofs.
     pub fingerprint: [u8; 32],
-    /// The nodes in the order in which clients of V3 have them, at most 255.
+    /// Up to 255 nodes, in the order that V3 clients are configured with.
     pub nodes: Vec<NodeNames>,
 }
 
-/// What a node is called.
+/// A node's client addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeNames {
-    /// Where clients of the text wire reach it, as in [`Role::Moved`].
+    /// The text-protocol address, as in [`Role::Moved`].
     pub client: Box<str>,
-    /// Where clients of T2 reach it, if they do.
+    /// The T2 address, if any.
     pub client_t2: Option<Box<str>>,
 }
 

@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use super::{Opening, TlsError};
 
-/// A server's TLS. There is none without the feature `tls`.
+/// A server's TLS configuration. It cannot be constructed without the `tls` feature.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerTls {}
 
-/// A client's TLS. There is none without the feature `tls`.
+/// A client's TLS configuration. It cannot be constructed without the `tls` feature.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientTls {}
 

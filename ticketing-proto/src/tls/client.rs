@@ -14,18 +14,18 @@ use rustls::{ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureSchem
 use super::error::{PemInput, TlsConfigError, TlsError};
 use super::pem;
 
-/// Which authorities a client trusts.
+/// The CA certificates that a client trusts.
 #[derive(Clone, Debug)]
 pub enum Roots<'a> {
-    /// Those in this PEM, all of which must be usable: a file that somebody chose.
+    /// PEM certificates, all of which must be valid. Use this for a configured CA file.
     Pem(&'a [u8]),
-    /// Those of these that are usable: the system's, which may hold some that are not.
+    /// DER certificates, of which invalid ones are skipped. Use this for the system trust store.
     Certificates(Vec<CertificateDer<'static>>),
 }
 
-/// A client's TLS: whom it trusts, how it calls the server, and the sessions that it remembers.
+/// A client's TLS configuration: trust roots, server name and session cache.
 ///
-/// Clones share their sessions. Debug output shows nothing but the name.
+/// Clones share the cache. `Debug` shows only the server name.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
@@ -33,11 +33,11 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// A client that accepts servers with a certificate of one of these authorities, for the host that stands in
-    /// the address or for [`server_name`](Self::server_name).
+    /// Creates a configuration that verifies servers against `roots`. The certificate must match the
+    /// address's host, or [`server_name`](Self::server_name) if set.
     ///
     /// # Errors
-    /// [`TlsConfigError`]
+    /// Returns [`TlsConfigError`] if the roots are unusable.
     pub fn with_roots(roots: Roots<'_>, time: Arc<dyn TimeProvider>) -> Result<Self, TlsConfigError> {
         let mut store = RootCertStore::empty();
         match roots {
@@ -60,11 +60,11 @@ impl ClientTls {
         Ok(Self::new(Arc::new(config.with_no_client_auth())))
     }
 
-    /// A client that accepts every certificate of whoever it is. Its connections are encrypted and can be read by
-    /// anyone who answers in the server's place: this is for trying things out.
+    /// Creates a configuration that accepts any certificate. It does not protect against man-in-the-middle
+    /// attacks, so use it only for testing.
     ///
     /// # Errors
-    /// [`TlsConfigError::Unusable`]
+    /// Returns [`TlsConfigError::Unusable`] if rustls rejects the configuration.
     pub fn dangerous_without_verification(time: Arc<dyn TimeProvider>) -> Result<Self, TlsConfigError> {
         let provider = Arc::new(ring::default_provider());
         let verifier = NoVerification(provider.signature_verification_algorithms);
@@ -73,16 +73,16 @@ impl ClientTls {
         Ok(Self::new(Arc::new(config.with_no_client_auth())))
     }
 
-    /// A client with a configuration that was made elsewhere.
+    /// Wraps an existing rustls configuration.
     #[must_use]
     pub const fn new(config: Arc<ClientConfig>) -> Self {
         Self { config, server_name: None }
     }
 
-    /// The name, or IP address, that the server's certificate must hold for, instead of the host in the address.
+    /// Sets the DNS name or IP address to verify, instead of the address's host.
     ///
     /// # Errors
-    /// [`TlsConfigError::BadServerName`]
+    /// Returns [`TlsConfigError::BadServerName`] if `name` is neither.
     pub fn server_name(self, name: &str) -> Result<Self, TlsConfigError> {
         match ServerName::try_from(name) {
             Ok(parsed) => Ok(Self { server_name: Some(parsed.to_owned()), ..self }),
@@ -90,23 +90,22 @@ impl ClientTls {
         }
     }
 
-    /// A connection of rustls to the server at `host:port`, for those who bring everything else themselves. What goes
-    /// wrong with it is said by [`TlsError::of`].
+    /// Creates a raw rustls connection for `host:port`. Use [`TlsError::of`] to classify its errors.
     ///
     /// # Errors
-    /// [`TlsError::WrongName`] if the host is no name that a certificate can hold for.
+    /// Returns [`TlsError::WrongName`] if the host is not a valid server name.
     pub fn connection(&self, address: &str) -> Result<ClientConnection, TlsError> {
         let name = self.name_at(address).ok_or(TlsError::WrongName)?;
         ClientConnection::new(Arc::clone(&self.config), name).map_err(|error| TlsError::of(&error, true))
     }
 
-    /// The configuration, for those who speak another protocol to the same servers.
+    /// Returns the rustls configuration, for reuse with another protocol.
     #[must_use]
     pub const fn config(&self) -> &Arc<ClientConfig> {
         &self.config
     }
 
-    /// What the certificate of the server at `host:port` must hold for; `None` if the host is no name.
+    /// Returns the server name to verify for `host:port`, or `None` if the host is not a valid name.
     #[must_use]
     pub fn name_at(&self, address: &str) -> Option<ServerName<'static>> {
         if let Some(name) = &self.server_name {

@@ -1,70 +1,70 @@
 use alloc::boxed::Box;
 use core::fmt;
 
-/// Why a connection's TLS failed. A client has sent no request then, unless it was authenticated before.
+/// A TLS connection error. If it occurs before authentication, the client has sent no request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The first bytes are no TLS: plain text, or another protocol.
+    /// The peer sent plaintext or another protocol.
     #[error("the peer does not speak TLS")]
     NotTls,
-    /// No trusted authority has signed the server's certificate.
-    #[error("the server's certificate is not signed by a trusted authority")]
+    /// The server's certificate is not signed by a trusted CA.
+    #[error("the server's certificate is not signed by a trusted CA")]
     UnknownIssuer,
-    /// The server's certificate does not hold for the name that the client asked for.
-    #[error("the server's certificate is for another name")]
+    /// The server's certificate does not match the server name.
+    #[error("the server's certificate does not match the server name")]
     WrongName,
-    /// The server's certificate, or one of its authorities', is not valid any more.
+    /// A certificate in the server's chain has expired.
     #[error("the server's certificate has expired")]
     Expired,
-    /// It is not valid yet.
+    /// A certificate in the server's chain is not valid yet.
     #[error("the server's certificate is not valid yet")]
     NotValidYet,
-    /// It is valid, but not for a server.
-    #[error("the server's certificate is not meant for a server")]
+    /// The certificate does not allow server authentication.
+    #[error("the server's certificate does not allow server authentication (serverAuth)")]
     WrongPurpose,
-    /// It is an authority's, with the basic constraint `CA:TRUE`: it may sign others and not be shown by a server.
-    /// `openssl req -x509` makes such ones unless it is told otherwise.
-    #[error("the server's certificate is an authority's (CA:TRUE), not a server's")]
+    /// The server presented a CA certificate (`CA:TRUE`) as its own. `openssl req -x509` creates these by
+    /// default.
+    #[error("the server's certificate is a CA certificate (CA:TRUE); issue one with CA:FALSE")]
     AuthorityCertificate,
-    /// A signature is not by the key that it should be by: either the certificate names a trusted authority as its
-    /// issuer, which has not signed it, or the server does not have the certificate's key.
+    /// A signature is invalid. Either the named CA did not sign the certificate, or the server lacks its
+    /// private key.
     #[error(
-        "the server's certificate is not signed by the trusted authority that it names, or is not the server's own"
+        "invalid signature: the server's certificate was not signed by the CA it names, or does not match its key"
     )]
     BadSignature,
-    /// Anything else that is wrong with it.
-    #[error("the server's certificate can't be accepted")]
+    /// The certificate is invalid for another reason.
+    #[error("the server's certificate is invalid")]
     BadCertificate,
-    /// There is no version, cipher suite or kind of key that both sides know.
-    #[error("the peer has no TLS version, cipher suite or kind of key in common with this side")]
+    /// The peers have no TLS version, cipher suite or key type in common.
+    #[error("no TLS version, cipher suite or key type in common with the peer")]
     Incompatible,
-    /// The peer has ended the connection with an alert.
-    #[error("the peer refused: TLS alert {alert} ({})", alert_name(*alert))]
+    /// The peer sent a fatal alert.
+    #[error("the peer sent TLS alert {alert} ({})", alert_name(*alert))]
     Refused {
-        /// Its number.
+        /// The alert code.
         alert: u8,
     },
     /// A record can't be decrypted.
     #[error("a TLS record is damaged or forged")]
     BadRecord,
-    /// The peer speaks TLS, and breaks its rules.
-    #[error("the peer broke the rules of TLS")]
+    /// The peer violated the TLS protocol.
+    #[error("TLS protocol violation by the peer")]
     Malformed,
-    /// TLS 1.2 only: so much was sent that its keys may not be used any more.
-    #[error("the keys of TLS 1.2 are used up")]
+    /// The connection reached the record limit of its TLS 1.2 keys.
+    #[error("TLS 1.2 record limit reached; reconnect or use TLS 1.3")]
     KeysUsedUp,
-    /// This side has no randomness, or does not know what time it is.
-    #[error("no randomness, or no time of day, for TLS")]
+    /// The random source or the wall clock is unavailable.
+    #[error("the random source or system time is unavailable for TLS")]
     NoMeans,
-    /// Something that the others don't cover, such as a fault in a configuration that was made elsewhere.
+    /// Any other error, such as one caused by a custom rustls configuration.
     #[error("TLS failed")]
     Other,
 }
 
 impl TlsError {
-    /// Whether a client does not accept the server's certificate, so that only another certificate, or another trust,
-    /// will help.
+    /// Returns whether the client rejected the server's certificate. Retrying will not help until the
+    /// certificate or the trust roots change.
     #[must_use]
     pub const fn is_about_certificate(self) -> bool {
         matches!(
@@ -93,7 +93,7 @@ const fn alert_name(alert: u8) -> &'static str {
         45 => "certificate expired",
         46 => "certificate unknown",
         47 => "illegal parameter",
-        48 => "unknown authority",
+        48 => "unknown CA",
         49 => "access denied",
         50 => "decode error",
         51 => "decrypt error",
@@ -103,79 +103,77 @@ const fn alert_name(alert: u8) -> &'static str {
         109 => "missing extension",
         112 => "unrecognised name",
         116 => "certificate required",
-        _ => "another reason",
+        _ => "other",
     }
 }
 
-/// Why certificates and keys make no configuration.
+/// An invalid certificate, key or TLS configuration.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsConfigError {
-    /// The text is not PEM throughout.
+    /// The PEM is malformed.
     #[error("{input}: {fault}")]
     MalformedPem {
-        /// Where.
+        /// The affected input.
         input: PemInput,
-        /// What is wrong.
+        /// The syntax error.
         fault: PemFault,
     },
     /// There is no certificate.
     #[error("{input}: no `BEGIN CERTIFICATE` block")]
     NoCertificate {
-        /// Where.
+        /// The affected input.
         input: PemInput,
     },
-    /// A block of that kind holds something else, or something that can't be used.
-    #[error("{input}: certificate number {number} can't be used")]
+    /// A certificate block is invalid or unsupported.
+    #[error("{input}: certificate number {number} is invalid or unsupported")]
     BadCertificate {
-        /// Where.
+        /// The affected input.
         input: PemInput,
-        /// Which one, from 1.
+        /// The position of the certificate, starting at 1.
         number: usize,
     },
     /// There is no key.
-    #[error("the key: no `BEGIN PRIVATE KEY` block, nor one of `RSA` or `EC PRIVATE KEY`")]
+    #[error("the key has no `BEGIN PRIVATE KEY`, `BEGIN RSA PRIVATE KEY` or `BEGIN EC PRIVATE KEY` block")]
     NoPrivateKey,
     /// The key is protected by a password.
-    #[error("the key is encrypted with a password; a key without one is needed")]
+    #[error("the key is encrypted with a password; provide an unencrypted key")]
     EncryptedKey,
     /// The key is not RSA of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519.
-    #[error(
-        "the key is of no kind that can be used: RSA of 2048 to 8192 bits, ECDSA on P-256 or P-384, Ed25519"
-    )]
+    #[error("unsupported key type; use RSA of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519")]
     UnsupportedKey,
-    /// Key and certificate are of different pairs.
-    #[error("the key does not belong to the first certificate")]
+    /// The private key does not match the certificate.
+    #[error("the key does not match the first certificate in the chain")]
     KeyMismatch,
-    /// Of the certificates that were given, none can be used as an authority.
-    #[error("none of the {given} certificates that were given can be used as an authority")]
+    /// None of the certificates is usable as a trust root.
+    #[error("none of the {given} certificates is a usable CA certificate")]
     NoRoots {
-        /// How many were given.
+        /// The number of certificates supplied.
         given: usize,
     },
-    /// What a server is to be called is neither a name nor an address.
+    /// The server name is not a DNS name or IP address.
     #[error("`{name}` is neither a DNS name nor an IP address")]
     BadServerName {
         /// The name.
         name: Box<str>,
     },
-    /// A configuration that was made elsewhere can't work: its fragment size is out of range.
+    /// A custom configuration's `max_fragment_size` is out of range.
     #[error("the configuration's `max_fragment_size` is out of range")]
     BadFragmentSize,
-    /// A configuration that was made elsewhere can't work, or its provider lacks what TLS needs.
-    #[error("the TLS configuration can't be used")]
+    /// A custom configuration is invalid, or its crypto provider lacks a required algorithm.
+    #[error("the TLS configuration is invalid")]
     Unusable,
 }
 
-/// What some PEM was given for.
+/// The purpose of a PEM input.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum PemInput {
-    /// A server's own certificate, and those between it and its authority's.
+    /// The server certificate and any intermediates.
     CertificateChain,
-    /// A server's key.
+    /// The server's private key.
     Key,
-    /// The authorities that a client trusts.
+    /// The CA certificates that a client trusts.
     Roots,
 }
 
@@ -184,16 +182,16 @@ impl fmt::Display for PemInput {
         f.write_str(match self {
             Self::CertificateChain => "the certificate chain",
             Self::Key => "the key",
-            Self::Roots => "the trusted authorities",
+            Self::Roots => "the CA certificates",
         })
     }
 }
 
-/// What is wrong with some PEM.
+/// A PEM syntax error.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PemFault {
-    /// A `BEGIN` line that is not written as it should be.
+    /// A malformed `BEGIN` line.
     #[error("a malformed `BEGIN` line")]
     Begin,
     /// A block without its `END` line.

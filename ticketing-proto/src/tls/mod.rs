@@ -1,32 +1,40 @@
-//! TLS, for both roles (`TR-2`), as one more stage that bytes pass on their way: who carries them need not know.
+//! TLS for clients and servers (`TR-2`). It runs inside the state machines, so adapters only move opaque
+//! bytes.
 //!
-//! A server is given a [`ServerTls`], a client a [`ClientTls`]. Both are made from PEM or certificates with what is
-//! wrong with them as an error, or from a configuration of rustls that somebody made elsewhere. Without the
-//! crate's feature `tls` both types exist and have no values.
+//! Build a [`ServerTls`] or [`ClientTls`] from certificates or from a rustls configuration. Without the `tls`
+//! feature both types exist but cannot be constructed, so enabling the feature breaks no code. Plaintext
+//! connections pay no allocation or copy for TLS support.
 //!
-//! # What the stage promises
+//! # Delivery
 //!
-//! - Plaintext enters it only when all earlier ciphertext was taken by the transport, and a client's frames only
-//!   after the challenge was answered. From then on their bytes count as handed out (`CA-3`, `TR-10`).
-//! - A reply counts as delivered when the last byte of its TLS record was taken (`OP-7`): less than a whole record
-//!   is of no use to the peer.
-//! - The end of the stream without close_notify is an end of stream like any other (`TR-12`). This side sends one
-//!   before writing is to be shut down.
-//! - A failure sends the peer its alert, and is a [`TlsError`] here.
+//! - Frames are encrypted as late as possible: when the transport has accepted all earlier ciphertext, and on
+//!   a client only after the challenge. From then on a request counts as possibly sent (`CA-3`), and a reply
+//!   is not withdrawn at end of stream (`TR-10`).
+//! - A reply is delivered when the last byte of its TLS record is written (`OP-7`). A partial record cannot
+//!   be decrypted, so its grants are revoked on close.
+//! - End of stream is treated the same with or without `close_notify` (`TR-12`). Each side sends one before
+//!   shutting down writing, except a client closing an overdue connection (`CA-5`).
+//! - On failure, the connection sends an alert, encrypts nothing further, and reports a [`TlsError`].
+//!
+//! A server decrypts in [`Connection::open`](crate::server::Connection::open) and encrypts in
+//! `poll_transmit`, so cryptography does not need the hub's mutex. An idle connection uses 8.6 KiB, almost
+//! all of it in rustls.
 //!
 //! # Time and randomness
 //!
-//! The time by which certificates are judged comes from the `rustls::time_provider::TimeProvider` that each
-//! configuration is made with; `DefaultTimeProvider` beside it is the system's. Randomness for keys is the one thing
-//! that is not passed in: ring asks the system for it.
+//! Certificates are validated against the configuration's `rustls::time_provider::TimeProvider`. Use
+//! `DefaultTimeProvider` for the system clock. Key randomness is the only input that is not injected: ring
+//! reads it from the OS.
 //!
-//! # Versions
+//! # Versions and resumption
 //!
-//! TLS 1.3, and 1.2 for peers that have nothing newer, such as those of Windows before Server 2022. A connection with
-//! 1.2 can't renew its keys, so it ends after 2^24 records; one with 1.3 lives on.
+//! TLS 1.3 is preferred. TLS 1.2 is available for older peers, such as Windows before Server 2022. It cannot
+//! update its keys, so such a connection closes after 2^24 records, and frames that rustls then discards
+//! count as unsent.
 //!
-//! Sessions are resumed with tickets that are used once. A server remembers sessions with its certificate: after a
-//! change of certificate every client sees the new one.
+//! The server caches 4096 sessions and issues single-use tickets. It avoids stateless tickets because rustls
+//! rotates their keys on the system clock. A new certificate starts with an empty cache, so no client can
+//! resume past it.
 
 mod channel;
 mod error;

@@ -12,18 +12,18 @@ use super::pem;
 /// Sessions that a server remembers for those who come back.
 const SESSIONS: usize = 4096;
 
-/// A server's TLS: its certificate, its key, and the sessions that it remembers.
+/// A server's TLS configuration: certificate, private key and session cache.
 ///
-/// Clones share all of that, and equal each other; no two others do. Debug output shows nothing of it.
+/// Clones share this state, and only clones compare equal. `Debug` shows none of it.
 #[derive(Clone)]
 pub struct ServerTls(Arc<ServerConfig>);
 
 impl ServerTls {
-    /// A server with this certificate chain, its own certificate first, and the key that belongs to that, both in
-    /// PEM. Client certificates are not asked for (`TR-2`).
+    /// Creates a configuration from a PEM certificate chain, leaf first, and its PEM private key. Client
+    /// certificates are not requested (`TR-2`).
     ///
     /// # Errors
-    /// [`TlsConfigError`]
+    /// Returns [`TlsConfigError`] if either input is invalid or they do not match.
     pub fn from_pem(
         certificate_chain: &[u8],
         key: &[u8],
@@ -58,10 +58,10 @@ impl ServerTls {
         Self::new(Arc::new(config))
     }
 
-    /// A server with a configuration that was made elsewhere.
+    /// Wraps an existing rustls configuration.
     ///
     /// # Errors
-    /// [`TlsConfigError::BadFragmentSize`], [`TlsConfigError::Unusable`]
+    /// Returns [`TlsConfigError::BadFragmentSize`] or [`TlsConfigError::Unusable`].
     pub fn new(config: Arc<ServerConfig>) -> Result<Self, TlsConfigError> {
         match ServerConnection::new(Arc::clone(&config)) {
             Ok(_) => Ok(Self(config)),
@@ -70,7 +70,7 @@ impl ServerTls {
         }
     }
 
-    /// The configuration, for those who serve another protocol with the same certificate.
+    /// Returns the rustls configuration, for reuse with another protocol.
     #[must_use]
     pub const fn config(&self) -> &Arc<ServerConfig> {
         &self.0

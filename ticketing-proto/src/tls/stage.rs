@@ -246,7 +246,7 @@ fn last_record_type(mut records: &[u8]) -> Option<u8> {
 }
 
 impl TlsError {
-    /// What an error of rustls says. `is_first`: nothing that was understood has come before.
+    /// Classifies a rustls error. Set `is_first` if no valid TLS data preceded it.
     #[must_use]
     pub fn of(error: &rustls::Error, is_first: bool) -> Self {
         use rustls::Error;

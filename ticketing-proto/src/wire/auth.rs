@@ -1,4 +1,4 @@
-//! The handshake: challenge, response, and the secret behind them (`AU`).
+//! Challenge-response authentication with a shared secret (`AU`).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,40 +11,41 @@ use subtle::ConstantTimeEq as _;
 
 use crate::limits::MAX_FRAME_LEN;
 
-/// Random bytes behind a nonce (`AU-1`).
+/// The number of random bytes in a nonce (`AU-1`).
 pub const NONCE_LEN: usize = 32;
-/// Characters of a nonce that a server sends, and of every response: 32 bytes in base64url.
+/// The length of an encoded nonce or response: 32 bytes in base64url.
 pub const TEXT_LEN: usize = 43;
-/// The only algorithm.
+/// The only supported hash algorithm.
 pub const ALGORITHM: &str = "sha256";
 
-/// The shared secret that authenticates clients. Debug output never shows it.
+/// The shared secret that authenticates clients. `Debug` never shows it.
 ///
-/// No token is the empty secret (`AU-2`): then a server accepts any well-formed response (`AU-5`). Two secrets
-/// are compared in a time that depends on their lengths only.
+/// A server with an empty secret accepts any well-formed response (`AU-2`, `AU-5`). Comparison time depends
+/// only on the lengths.
 #[derive(Clone, Default)]
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// The secret with these bytes.
+    /// Creates a secret from bytes.
     #[must_use]
     pub fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         Self(bytes.into())
     }
 
-    /// Whether there is no secret.
+    /// Returns whether the secret is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The bytes, for whoever hands them to a process of its own. They belong in no argument, variable, log or file.
+    /// Returns the raw bytes, for example to pipe to a child process. Keep them out of arguments, environment
+    /// variables, logs and files.
     #[must_use]
     pub const fn expose(&self) -> &[u8] {
         &self.0
     }
 
-    /// The length in bytes, for those who demand a least length (`AU-9`).
+    /// Returns the length in bytes, for enforcing a minimum (`AU-9`).
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()
@@ -65,7 +66,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The text of a nonce, as it stands in the challenge.
+/// Encodes a nonce for the challenge.
 #[must_use]
 pub fn nonce_text(nonce: &[u8; NONCE_LEN]) -> [u8; TEXT_LEN] {
     base64url(nonce)
@@ -79,25 +80,25 @@ pub fn encode_challenge(nonce_text: &[u8; TEXT_LEN], out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// The response to a nonce, without its LF (`AU-2`).
+/// Computes the response to a nonce, without the LF (`AU-2`).
 #[must_use]
 pub fn respond(secret: &Secret, nonce_text: &[u8]) -> [u8; TEXT_LEN] {
     let digest = Sha256::new().chain_update(&secret.0).chain_update(nonce_text).finalize();
     base64url(&digest.into())
 }
 
-/// What a server makes of the line that answered its challenge.
+/// The result of verifying an authentication response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// The client may go on.
+    /// The client is authenticated.
     Accepted,
-    /// A response, but not the right one: `Eauth_failed`.
+    /// The response is well-formed but wrong (`Eauth_failed`).
     Wrong,
-    /// Not a response: `Ebad_request`.
+    /// The response is malformed (`Ebad_request`).
     Malformed,
 }
 
-/// Judges a response line, LF excluded (`AU-4`, `AU-5`), in constant time.
+/// Verifies a response line, without its LF, in constant time (`AU-4`, `AU-5`).
 #[must_use]
 pub fn judge(secret: &Secret, nonce_text: &[u8], line: &[u8]) -> Verdict {
     if line.len() != TEXT_LEN || !line.iter().all(|&byte| is_base64url(byte)) {
@@ -109,14 +110,14 @@ pub fn judge(secret: &Secret, nonce_text: &[u8], line: &[u8]) -> Verdict {
     }
 }
 
-/// Why a client does not answer a challenge (`AU-7`).
+/// The reason a challenge is invalid (`AU-7`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadChallenge {
-    /// More than 192 bytes without LF.
+    /// The line exceeds 192 bytes.
     #[error("the challenge has more than {MAX_FRAME_LEN} bytes before its line feed")]
     TooLong,
-    /// Another algorithm than `sha256`, or no line of two words at all.
+    /// The line does not start with `sha256` and a space.
     #[error("the challenge does not name the algorithm sha256")]
     Algorithm,
     /// The nonce is not 8 to 128 base64url characters.
@@ -124,10 +125,10 @@ pub enum BadChallenge {
     Nonce,
 }
 
-/// The nonce bytes of a challenge line, LF excluded: all behind the first space (`AU-2`, `AU-7`).
+/// Returns the nonce of a challenge line, given without its LF (`AU-2`, `AU-7`).
 ///
 /// # Errors
-/// [`BadChallenge`]; the client must not answer.
+/// Returns [`BadChallenge`] if the client must not respond.
 pub fn parse_challenge(line: &[u8]) -> Result<&[u8], BadChallenge> {
     let nonce = line
         .strip_prefix(ALGORITHM.as_bytes())
@@ -140,14 +141,12 @@ pub fn parse_challenge(line: &[u8]) -> Result<&[u8], BadChallenge> {
     }
 }
 
-/// More than 192 bytes came without an LF.
+/// The line exceeds 192 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("more than {MAX_FRAME_LEN} bytes before the line feed")]
 pub struct LineTooLong;
 
-/// Collects a handshake line of at most 192 bytes, however it was split on its way.
-///
-/// After an error it stays at that error.
+/// An incremental decoder for a handshake line of up to 192 bytes. Errors are permanent.
 #[derive(Clone, Debug)]
 pub struct LineDecoder {
     line: [u8; MAX_FRAME_LEN],
@@ -158,17 +157,17 @@ pub struct LineDecoder {
 }
 
 impl LineDecoder {
-    /// A decoder at the start of a line.
+    /// Creates an empty decoder.
     #[must_use]
     pub const fn new() -> Self {
         Self { line: [0; MAX_FRAME_LEN], len: 0, spent: false, failed: false }
     }
 
-    /// Takes bytes from the front of `input` up to the first LF, and gives the line without it; `None` when
-    /// all of the input is taken and no LF has come.
+    /// Consumes `input` through the first LF and returns the line without it, or `None` if more input is
+    /// needed.
     ///
     /// # Errors
-    /// [`LineTooLong`] at byte 193; it does not wait for the LF.
+    /// Returns [`LineTooLong`] at byte 193, without waiting for the LF.
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<&[u8]>, LineTooLong> {
         if self.spent {
             self.spent = false;
@@ -189,7 +188,7 @@ impl LineDecoder {
         Ok(lf.map(|_| self.line.get(..end).unwrap_or_default()))
     }
 
-    /// What has come of the line at hand, or of the one that was too long.
+    /// Returns the buffered part of the current or oversized line.
     #[must_use]
     pub fn part(&self) -> &[u8] {
         self.line.get(..self.len).unwrap_or_default()

@@ -7,17 +7,17 @@ use crate::scan;
 
 const LF: u8 = b'\n';
 
-/// Which way frames travel: it decides the ops and the widths of their fixed headers.
+/// The direction of a stream, which determines its opcodes and header lengths.
 pub trait Direction {
-    /// The width of the fixed header of `op`, or `None` for an unknown op.
+    /// Returns the fixed header length for `op`, or `None` for an unknown opcode.
     fn header_len(op: u8) -> Option<usize>;
 }
 
-/// Requests: what a server decodes.
+/// The client-to-server direction, which carries requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FromClient {}
 
-/// Replies: what a client decodes.
+/// The server-to-client direction, which carries replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FromServer {}
 
@@ -42,37 +42,36 @@ impl Direction for FromServer {
     }
 }
 
-/// Why a stream can't be cut into frames any further.
+/// A fatal framing error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// `FR-8`: nobody knows how long such a frame is.
+    /// The opcode is unknown, so the frame cannot be delimited (`FR-8`).
     #[error("unknown op 0x{op:02x}")]
     UnknownOp {
-        /// The byte in the op's place.
+        /// The opcode.
         op: u8,
     },
-    /// `FR-5`: byte 193 of a frame is not its LF.
+    /// The frame exceeds 192 bytes (`FR-5`).
     #[error("more than {MAX_FRAME_LEN} bytes before the line feed")]
     LineTooLong,
-    /// `FR-7`: the stream ended, or the time ran out, inside a frame.
+    /// The stream closed or timed out in the middle of a frame (`FR-7`).
     #[error("the frame ends after {len} bytes without its line feed")]
     Truncated {
-        /// How many bytes of the frame had come.
+        /// The number of bytes received of the frame.
         len: usize,
     },
 }
 
-/// One frame, cut but not understood.
-///
-/// Only a [`Decoder`] makes it, so `op` is one of its direction's, and `header` has exactly that op's width.
+/// A delimited but unparsed frame. The [`Decoder`] guarantees that `op` is valid and `header` has the right
+/// length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a, D> {
-    /// The op.
+    /// The opcode.
     pub op: u8,
     /// The fixed header.
     pub header: &'a [u8],
-    /// What stands between the fixed header and LF.
+    /// The bytes between the fixed header and the LF.
     pub body: &'a [u8],
     /// Whether no byte of the body is [odd](scan::first_odd).
     is_plain: bool,
@@ -117,10 +116,10 @@ impl<'a, D> Frame<'a, D> {
     }
 }
 
-/// Cuts a byte stream into frames (`FR-1` to `FR-5`), however it was split on its way.
+/// An incremental frame decoder (`FR-1` to `FR-5`).
 ///
-/// It holds at most one incomplete frame, in place, and allocates nothing. A frame that lies whole in the
-/// input is not copied. After an error it stays at that error: nothing behind it can be trusted (`FR-9`).
+/// It never allocates. Complete frames borrow from the input, and at most one partial frame is buffered
+/// inline. Errors are permanent (`FR-9`).
 #[derive(Clone, Debug)]
 pub struct Decoder<D> {
     /// With the LF, and so a byte more than a frame may have.
@@ -144,17 +143,17 @@ enum Fault {
 }
 
 impl<D: Direction> Decoder<D> {
-    /// A decoder at the start of a stream.
+    /// Creates an empty decoder.
     #[must_use]
     pub const fn new() -> Self {
         Self { carry: [0; MAX_FRAME_LEN + 1], len: 0, spent: false, fault: None, direction: PhantomData }
     }
 
-    /// Takes bytes from the front of `input` and gives the next frame, or `None` when all of the input is
-    /// taken and no frame is complete. Lone LFs are skipped (`FR-4`).
+    /// Consumes and returns the next frame of `input`, or `None` if more input is needed. Skips lone LFs
+    /// (`FR-4`).
     ///
     /// # Errors
-    /// [`DecodeError::UnknownOp`] at the op's byte, [`DecodeError::LineTooLong`] at byte 193.
+    /// Returns [`DecodeError::UnknownOp`] at the opcode, or [`DecodeError::LineTooLong`] at byte 193.
     #[inline(always)]
     pub fn next<'a, 'input: 'a>(
         &'a mut self,
@@ -190,16 +189,16 @@ impl<D: Direction> Decoder<D> {
         if self.len == 0 { self.next_in_place(input) } else { self.next_carried(input) }
     }
 
-    /// Whether the stream stands inside a frame (`FR-6`: its clock runs).
+    /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
     #[must_use]
     pub const fn is_mid_frame(&self) -> bool {
         self.len > 0 && !self.spent
     }
 
-    /// The end of the stream, or of the patience with it (`FR-7`). A frame is never completed by it.
+    /// Reports end of stream or a timeout (`FR-7`). This never completes a frame.
     ///
     /// # Errors
-    /// [`DecodeError::Truncated`] inside a frame, or the error at which the decoder stands.
+    /// Returns [`DecodeError::Truncated`] for a partial frame, or the decoder's earlier error.
     pub fn finish(&mut self) -> Result<(), DecodeError> {
         if self.fault.is_none() && self.is_mid_frame() {
             self.fault = Some(Fault::Truncated);

@@ -1,10 +1,9 @@
-//! Bytes and messages, nothing else: framing (`FR`), fields (`FI`), reasons (`ER`) and the handshake (`AU`).
+//! Protocol encoding: framing (`FR`), fields (`FI`), errors (`ER`) and authentication (`AU`).
 //!
-//! The messages ([`Request`], [`Reply`]) are apart from their encoding: they borrow from wherever they were
-//! read and know no bytes. [`Decoder`] cuts frames out of a stream, `parse` makes messages of them, `encode`
-//! appends messages to a buffer.
+//! [`Decoder`] splits a stream into frames. [`Request`] and [`Reply`] parse frames without copying, and
+//! encode messages into a buffer. See the [crate docs](crate#fuzzing) for how to fuzz the parser.
 //!
-//! That is the text wire. [`t2`] and [`v3`] are what other clients speak.
+//! This module implements the text protocol. [`t2`] and [`v3`] implement the other variants.
 #![warn(clippy::indexing_slicing, clippy::unwrap_used, clippy::arithmetic_side_effects)]
 
 pub mod auth;

@@ -12,18 +12,18 @@ pub enum Reason {
     BadRequest,
     /// `ER-4`: more than 192 bytes before LF.
     LineTooLong,
-    /// `ER-5`: not a key (`FI-4`). The connection stays open.
+    /// `ER-5`: an invalid key (`FI-4`). The connection stays open.
     BadKey,
-    /// `ER-6`: not a lease (`FI-2`). The connection stays open.
+    /// `ER-6`: an invalid lease (`FI-2`). The connection stays open.
     BadLease,
-    /// `ER-7`: the node does not serve now.
+    /// `ER-7`: the node is inactive.
     NotActive,
     /// `ER-8`: the node knows no leader.
     NoLeader,
 }
 
 impl Reason {
-    /// All of them, in the order of their ids.
+    /// All reasons, in clause order.
     pub const ALL: [Self; 8] = [
         Self::AuthFailed,
         Self::BadOp,
@@ -35,7 +35,7 @@ impl Reason {
         Self::NoLeader,
     ];
 
-    /// The text on the wire.
+    /// Returns the reason as sent on the wire.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,7 +50,7 @@ impl Reason {
         }
     }
 
-    /// The reason with this text.
+    /// Parses a reason, or returns `None` if it is unknown.
     #[must_use]
     pub fn from_bytes(text: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.as_str().as_bytes() == text)

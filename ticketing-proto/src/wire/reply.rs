@@ -5,86 +5,86 @@ use super::{Frame, FromServer, Reason};
 use crate::id::{Owner, Token};
 use crate::key::{InvalidKey, KeyRef};
 
-/// What a server answers, or says unasked.
+/// A reply or notification from the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply<'a> {
-    /// `A`: the lock is held, by this token.
+    /// `A`: the lock was granted.
     Acquired {
         /// The fencing token.
         token: Token,
-        /// As it was asked.
+        /// The owner ID from the request.
         owner: Owner,
-        /// As it was asked.
+        /// The key from the request.
         key: KeyRef<'a>,
     },
-    /// `T`: certain that the request was not and will not be granted (`OP-4`).
+    /// `T`: the wait expired. The request will never be granted (`OP-4`).
     TimedOut {
-        /// As it was asked.
+        /// The owner ID from the request.
         owner: Owner,
-        /// As it was asked.
+        /// The key from the request.
         key: KeyRef<'a>,
     },
-    /// `B`: a gate is closed; as certain as `T`.
+    /// `B`: the server is at capacity. The request will never be granted.
     Busy {
-        /// As it was asked.
+        /// The owner ID from the request.
         owner: Owner,
-        /// As it was asked.
+        /// The key from the request.
         key: KeyRef<'a>,
     },
-    /// `R`: the hold is over now.
+    /// `R`: the lock was released.
     Released {
-        /// As it was asked.
+        /// The token from the request.
         token: u64,
-        /// As it was asked.
+        /// The key from the request.
         key: KeyRef<'a>,
     },
-    /// `N`: there was no such hold.
+    /// `N`: the token does not hold the lock.
     NotHeld {
-        /// As it was asked.
+        /// The token from the request.
         token: u64,
-        /// As it was asked.
+        /// The key from the request.
         key: KeyRef<'a>,
     },
-    /// `M`: ask the leader, at this address (`RD-1`).
+    /// `M`: a redirect to the leader (`RD-1`).
     Moved {
-        /// `host:port`
+        /// The leader's `host:port`.
         leader: &'a str,
     },
     /// `L`: the leader has changed (`RD-3`).
     LeaderChanged {
-        /// `host:port`, or `None` when none is known.
+        /// The leader's `host:port`, or `None` if no leader is known.
         leader: Option<&'a str>,
     },
-    /// `E`
+    /// `E`: an error.
     Error(Reason),
 }
 
-/// A frame whose bounds are intact but that no server may send (`FR-10`).
+/// The reason a correctly framed reply is invalid (`FR-10`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MalformedReply {
-    /// A grant with token 0, or a release that was confirmed for it.
-    #[error("token 0; a token is 1 or more")]
+    /// A grant or a successful release has token 0.
+    #[error("invalid token 0; tokens start at 1")]
     ZeroToken,
     /// An owner of 0.
-    #[error("owner 0; an owner is 1 or more")]
+    #[error("invalid owner 0; owners start at 1")]
     ZeroOwner,
-    /// Not a key.
+    /// A key is invalid.
     #[error(transparent)]
     BadKey(#[from] InvalidKey),
     /// The body of an `M` or `L` is not an address.
-    #[error("a leader's address that is not host:port")]
+    #[error("the leader address is not host:port")]
     BadAddress,
     /// The body of an `E` is none of the eight reasons.
-    #[error("an unknown reason in an E frame")]
+    #[error("unknown reason in an error frame")]
     UnknownReason,
 }
 
 impl<'a> Reply<'a> {
-    /// Understands a frame that a [`Decoder<FromServer>`](super::Decoder) cut.
+    /// Parses a frame from a [`Decoder<FromServer>`](super::Decoder).
     ///
     /// # Errors
-    /// [`MalformedReply`]
+    /// Returns [`MalformedReply`] if a field is invalid.
     pub fn parse(frame: Frame<'a, FromServer>) -> Result<Self, MalformedReply> {
         let body = frame.body;
         let owner = |value| Owner::new(value).ok_or(MalformedReply::ZeroOwner);
@@ -107,7 +107,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The token and the owner of an `A`, whatever its key is. `None` for other frames, and where one of them is 0.
+    /// Returns the token and owner of a grant, even if its key is invalid. Returns `None` for other frames,
+    /// or if either value is 0.
     #[must_use]
     pub fn grant_of(frame: Frame<'a, FromServer>) -> Option<(Token, Owner)> {
         let [token, owner] = header_words(frame.header);
@@ -181,8 +182,10 @@ fn address(body: &[u8]) -> Result<&str, MalformedReply> {
     if is_address(text) { Ok(text) } else { Err(MalformedReply::BadAddress) }
 }
 
-/// Whether a text is `host:port` as it stands in `M` and `L` frames (`CC-2`): a host without blanks and
-/// control characters (an IPv6 literal in brackets), a decimal port from 1 to 65535, at most 191 bytes.
+/// Returns whether `text` is a valid `host:port` for `M` and `L` frames (`CC-2`).
+///
+/// The host has no spaces or control characters, and an IPv6 literal is bracketed. The port is a decimal from
+/// 1 to 65535. The total length is at most 191 bytes.
 #[must_use]
 pub fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };

@@ -6,60 +6,60 @@ use crate::id::Owner;
 use crate::key::{InvalidKey, KeyRef};
 use crate::limits::{Lease, Wait};
 
-/// What a client asks.
+/// A request from a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Request<'a> {
-    /// `A`
+    /// `A`: acquires a lock.
     Acquire(Acquire<'a>),
-    /// `R`
+    /// `R`: releases a lock.
     Release(Release<'a>),
 }
 
-/// Asks for a lock.
+/// An acquire request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Acquire<'a> {
-    /// How long it may queue.
+    /// The maximum time in the queue.
     pub wait: Wait,
-    /// How long the hold shall last.
+    /// The requested lease.
     pub lease: Lease,
-    /// What the reply will carry.
+    /// The correlation ID, echoed in the reply.
     pub owner: Owner,
-    /// Which lock.
+    /// The lock's key.
     pub key: KeyRef<'a>,
 }
 
-/// Gives a lock back.
+/// A release request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Release<'a> {
-    /// The token as it was sent: it may be 0, which is no hold's token (`OP-5`).
+    /// The token as received. It may be 0, which matches no hold (`OP-5`).
     pub token: u64,
-    /// Which lock.
+    /// The lock's key.
     pub key: KeyRef<'a>,
 }
 
-/// A frame whose bounds are intact but that is not a request. Judged in the order of the variants (`ER`).
+/// The reason a correctly framed request is invalid. Fields are checked in variant order (`ER`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// `FI-3`: fatal for the connection.
-    #[error("owner 0; an owner is 1 or more")]
+    /// The owner is 0 (`FI-3`). The server closes the connection.
+    #[error("invalid owner 0; owners start at 1")]
     ZeroOwner,
-    /// `FI-2`: the connection stays open.
-    #[error("a lease of {secs} s; a lease has 1 to 250 s")]
+    /// The lease is out of range (`FI-2`). The connection stays open.
+    #[error("invalid lease of {secs} s; use 1 to 250 s")]
     BadLease {
-        /// The byte.
+        /// The requested lease in seconds.
         secs: u8,
     },
-    /// `FI-4`: the connection stays open.
+    /// The key is invalid (`FI-4`). The connection stays open.
     #[error(transparent)]
     BadKey(#[from] InvalidKey),
 }
 
 impl RequestError {
-    /// What the server answers.
+    /// Returns the error that the server sends.
     #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
@@ -69,7 +69,7 @@ impl RequestError {
         }
     }
 
-    /// Whether the connection ends with it (`FR-9`).
+    /// Returns whether the server closes the connection (`FR-9`).
     #[must_use]
     pub const fn is_fatal(self) -> bool {
         matches!(self, Self::ZeroOwner)
@@ -77,7 +77,7 @@ impl RequestError {
 }
 
 impl DecodeError {
-    /// What the server answers; the connection ends with it (`FR-9`).
+    /// Returns the error that the server sends before closing the connection (`FR-9`).
     #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
@@ -89,10 +89,10 @@ impl DecodeError {
 }
 
 impl<'a> Request<'a> {
-    /// Understands a frame that a [`Decoder<FromClient>`](super::Decoder) cut.
+    /// Parses a frame from a [`Decoder<FromClient>`](super::Decoder).
     ///
     /// # Errors
-    /// [`RequestError`]; the first that applies.
+    /// Returns the first [`RequestError`] that applies.
     #[inline(always)]
     pub fn parse(frame: Frame<'a, FromClient>) -> Result<Self, RequestError> {
         match *frame.header {

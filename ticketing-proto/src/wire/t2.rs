@@ -1,11 +1,11 @@
-//! The text wire T2, as a server speaks it: its durations have two bytes. All else is the [text wire](super), byte for byte.
-//! `conformance/WIRES.md` describes it.
+//! The server side of T2, which is the [text protocol](super) with two-byte durations. See
+//! `conformance/WIRES.md`.
 
 use super::{Direction, Frame, Release};
 use crate::key::{InvalidKey, KeyRef};
 use crate::limits::LeaseSecs;
 
-/// Requests: what a server decodes.
+/// The client-to-server direction, which carries requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FromClient {}
 
@@ -19,46 +19,46 @@ impl Direction for FromClient {
     }
 }
 
-/// What a client asks.
+/// A request from a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Request<'a> {
-    /// `A`
+    /// `A`: acquires a lock.
     Acquire(Acquire<'a>),
-    /// `R`
+    /// `R`: releases a lock.
     Release(Release<'a>),
 }
 
-/// Asks for a lock.
+/// An acquire request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acquire<'a> {
-    /// How long it may queue, in seconds; 0: for ever.
+    /// The maximum time in the queue, in seconds. 0 waits indefinitely.
     pub wait: u16,
-    /// How long the hold shall last.
+    /// The requested lease.
     pub lease: LeaseSecs,
-    /// What the reply will carry, 0 included. The same one again is the same acquire again.
+    /// The correlation ID, which may be 0. Repeating it retries the same acquire.
     pub owner: u64,
-    /// Which lock.
+    /// The lock's key.
     pub key: KeyRef<'a>,
 }
 
-/// A frame whose bounds are intact but that can't be served. Its client waits for an answer all the same.
+/// A correctly framed but invalid request, which still needs a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Refused<'a> {
-    /// Whether it is an acquire, or else a release.
+    /// `true` for an acquire, `false` for a release.
     pub is_acquire: bool,
-    /// The owner, or the token.
+    /// The owner of an acquire, or the token of a release.
     pub id: u64,
-    /// What stands in the key's place.
+    /// The unvalidated key bytes.
     pub key: &'a [u8],
-    /// What is wrong with the key; `None`: the lease is 0.
+    /// The key error, or `None` if the lease is 0.
     pub fault: Option<InvalidKey>,
 }
 
 impl<'a> Request<'a> {
-    /// Understands a frame that a [`Decoder<FromClient>`](super::Decoder) cut.
+    /// Parses a frame from a [`Decoder<FromClient>`](super::Decoder).
     ///
     /// # Errors
-    /// [`Refused`]
+    /// Returns [`Refused`] if the key or lease is invalid.
     pub fn parse(frame: Frame<'a, FromClient>) -> Result<Self, Refused<'a>> {
         let refused = |is_acquire, id, fault| Refused { is_acquire, id, key: frame.body, fault };
         match *frame.header {

@@ -250,7 +250,7 @@ fn a_timeout_tells_whether_a_server_was_reached() {
     // None has failed yet, then one has, then the system has said why.
     let mut rig = Rig::new(&["a:1"]);
     for (connect_error, failure, text) in [
-        (None, None, "none has answered yet"),
+        (None, None, "no response yet"),
         (None, Some(Failure::Lost), "the connection was lost or could not be made"),
         (Some(refused), Some(Failure::Lost), refused),
     ] {
@@ -264,7 +264,7 @@ fn a_timeout_tells_whether_a_server_was_reached() {
         let error = rig.error(id);
         let unreached = error.unreached().expect("nobody was reached");
         assert_eq!((unreached.connect_error.as_deref(), unreached.failure), (connect_error, failure));
-        let expected = format!("timed out, as no server could be reached ({text}); nothing is held");
+        let expected = format!("timed out: no server could be reached ({text}); nothing is held");
         assert_eq!(error.to_string(), expected);
         assert!(error.is_certain());
     }
@@ -295,7 +295,7 @@ fn a_timeout_tells_whether_a_server_serves() {
         rig.pass(secs(1));
         let error = rig.error(id);
         assert!(error.unreached().is_some_and(Unreached::is_unserved), "{error:?}");
-        assert_eq!(error.to_string(), "timed out, as no server grants locks now; nothing is held");
+        assert_eq!(error.to_string(), "timed out: no server is granting locks; nothing is held");
     }
 }
 

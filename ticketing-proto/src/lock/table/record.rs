@@ -146,29 +146,31 @@ impl Record {
 }
 
 impl<J: Journal> Table<J> {
-    /// Somebody keeps on record for how long holds may outlive this server, and what is on record is that those of its
-    /// earlier life last for `earlier` at the most (`FI-8`). From now on no client hears of a longer lease before
-    /// [that is on record](Self::handle_recorded).
+    /// Enables persistence of the maximum lease duration, which determines the quarantine after a crash
+    /// (`FI-8`).
+    ///
+    /// `earlier` is the value persisted before this start. Grants with a longer lease are withheld until
+    /// [`handle_recorded`](Self::handle_recorded) covers them.
     pub fn keep_record(&mut self, now: Instant, earlier: Duration) {
         let now = self.leases.advance_clock(now);
         self.record = Record::new(now, earlier);
         self.sweep = Sweep::At(now + EXPIRY_SWEEP);
     }
 
-    /// Goes on with the holds of the server's earlier life, which are all that it had (`FI-8`), and leaves there what it had. To be
-    /// called behind [`keep_record`](Self::keep_record), before anybody is served.
+    /// Restores the complete set of holds saved before a restart (`FI-8`), and swaps the previous state into
+    /// `with`. Call it after [`keep_record`](Self::keep_record) and before serving requests.
     pub fn go_on_with(&mut self, now: Instant, with: &mut Inheritance) {
         self.restart(now, with);
         self.record.earlier_until = Instant::ORIGIN;
     }
 
-    /// What is to be on record next, in whole seconds, if [there is something](crate::lock::Locks::has_entry).
+    /// Returns the maximum lease duration to persist next, in whole seconds, if it needs to change.
     #[must_use]
     pub fn to_record(&self) -> Option<Duration> {
         self.record.wanted()
     }
 
-    /// This is on record now, durably.
+    /// Reports that `longest` was durably persisted.
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {
         self.advance_clock(now);
         for answer in self.record.changed(longest) {
@@ -177,8 +179,8 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// It cannot be put on record, where leases up to this certainly are: whoever wants longer ones gets `B`, and so does
-    /// everybody who comes for them before they are [on record](Self::handle_recorded).
+    /// Reports that persisting failed and only `on_record` is durable. Acquires with a longer lease fail with
+    /// `Busy` until [`handle_recorded`](Self::handle_recorded) covers them.
     pub fn handle_not_recorded(&mut self, now: Instant, on_record: Duration) {
         self.handle_recorded(now, on_record);
         // Each key goes to its next waiter, who may want too much as well: some of them are refused with the next try.

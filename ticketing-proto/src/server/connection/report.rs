@@ -29,14 +29,15 @@ impl Connection {
         Some(self.delivery.take_finished()).filter(|&count| count > 0).map(Report::Finished)
     }
 
-    /// So many of its requests waited in queues and have left them: they will have no answer.
+    /// Reports that `count` waiters left their queues and will get no reply. Only call this on a connection
+    /// without a hub.
     pub fn waiters_left(&mut self, now: Instant, count: usize) {
         let now = self.advance_clock(now);
         self.delivery.waiters_left(u32::try_from(count).unwrap_or(u32::MAX));
         self.refresh(now);
     }
 
-    /// Whether the hub has to hear of something: [`Hub::update`](crate::server::Hub::update).
+    /// Returns whether to call [`Hub::update`](crate::server::Hub::update).
     #[must_use]
     pub fn wants_update(&self) -> bool {
         self.has_left || self.delivery.has_reports()

@@ -9,58 +9,58 @@ use crate::server::stats::Statistics;
 use crate::time::Instant;
 
 impl<L: Locks> Hub<L> {
-    /// Whether [`shut_down`](Self::shut_down) was called.
+    /// Returns whether [`shut_down`](Self::shut_down) was called.
     #[must_use]
     pub const fn is_shutting_down(&self) -> bool {
         self.shut_down_at.is_some()
     }
 
-    /// How many connections there are, those included that are about to end.
+    /// Returns the number of connections, including closing ones.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.peers.len()
     }
 
-    /// How many connections are not authenticated (`AU-8`).
+    /// Returns the number of unauthenticated connections (`AU-8`).
     #[must_use]
     pub const fn unauthenticated(&self) -> usize {
         self.peers.unauthenticated()
     }
 
-    /// The connections behind this one, or all, in the order of their ids, each with whether it is authenticated. Take no
-    /// more than there is time for.
+    /// Iterates in ID order over the connections after `id`, or over all for `None`, with whether each is
+    /// authenticated. Limit the items taken if the hub is shared.
     pub fn connections_behind(&self, id: Option<ConnectionId>) -> impl Iterator<Item = (ConnectionId, bool)> {
         self.peers.behind(id)
     }
 
-    /// The locks, to look at.
+    /// Returns the lock backend.
     #[must_use]
     pub const fn locks(&self) -> &L {
         &self.locks
     }
 
-    /// How full the locks are.
+    /// Returns the usage of each admission limit.
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.locks.usage()
     }
 
-    /// How many tokens may still be given (`FI-6`).
+    /// Returns the number of fencing tokens that can still be issued (`FI-6`).
     #[must_use]
     pub fn tokens_left(&self) -> u64 {
         self.locks.tokens_left()
     }
 
-    /// What it has seen since it was made.
+    /// Returns the cumulative statistics.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.statistics.with_locks(self.locks.statistics())
     }
 
-    /// Whether an acquire of a free lock would be granted at `now`.
+    /// Checks whether an acquire of a free key would be granted at `now`.
     ///
     /// # Errors
-    /// Why it would not.
+    /// Returns [`NotReady`] with the reason it would not.
     pub fn readiness(&self, now: Instant) -> Result<(), NotReady> {
         let Usage { acquires, keys, .. } = self.usage();
         Err(match &self.role {

@@ -10,11 +10,11 @@ use crate::wire::auth::Secret;
 
 /// The length in bytes of a client's proof that it knows the secret.
 pub const PROOF_LEN: usize = 32;
-/// What a client hears whose proof is right.
+/// The reply to a valid proof.
 pub const WELCOME: u8 = 1;
-/// What a client hears whose proof is wrong. It never comes back.
+/// The reply to an invalid proof. Clients do not reconnect after it.
 pub const REJECTION: u8 = 0;
-/// What a server alone is called in proofs: SHA-256 of `ticketing/single/v3`.
+/// The fingerprint of a standalone server: the SHA-256 of `ticketing/single/v3`.
 pub const SINGLE_FINGERPRINT: [u8; 32] = [
     0xff, 0x4d, 0x46, 0x98, 0xae, 0x53, 0xed, 0xe3, 0x82, 0xf9, 0x68, 0x85, 0xda, 0xde, 0xba, 0x24, 0x3d,
     0x2d, 0x12, 0x4d, 0xed, 0x96, 0x7b, 0x33, 0x69, 0x08, 0xd0, 0x03, 0x99, 0xc8, 0x7b, 0x97,
@@ -24,21 +24,21 @@ const MAGIC: &[u8; 8] = b"TCKCLI3\0";
 const VERSION: [u8; 2] = 3_u16.to_be_bytes();
 const DOMAIN: &[u8; 16] = b"TCK/CLIENT/AUTH3";
 
-/// Where a client has come to, as it was told to expect it.
+/// The server identity that a client's proof is bound to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Place {
-    /// A server alone.
+    /// A standalone server.
     Single,
-    /// One node of several.
+    /// A cluster node.
     Node {
-        /// Its place in the list of nodes that clients have, from 0 on.
+        /// The node's zero-based index in the clients' node list.
         slot: u8,
-        /// What the cluster is called in proofs.
+        /// The cluster identifier used in V3 authentication proofs.
         fingerprint: [u8; 32],
     },
 }
 
-/// What a server says first. The client's proof is made for it alone.
+/// The server's challenge. A proof is valid for only one greeting.
 #[derive(Clone, Debug)]
 pub struct Greeting {
     place: Place,
@@ -46,7 +46,7 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// A greeting with a nonce that is never used again.
+    /// Creates a greeting. `nonce` must never be reused.
     #[must_use]
     pub const fn new(place: Place, nonce: [u8; 16]) -> Self {
         Self { place, nonce }
@@ -57,7 +57,7 @@ impl Greeting {
         matches!(self.place, Place::Node { .. })
     }
 
-    /// Appends its 28 bytes.
+    /// Appends the 28-byte encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let (mode, slot, _) = self.parts();
         out.extend_from_slice(MAGIC);
@@ -66,14 +66,15 @@ impl Greeting {
         out.extend_from_slice(&self.nonce);
     }
 
-    /// The proof of a client that knows the secret. The empty secret is one like others: clients without a secret prove that.
+    /// Computes the client's proof. Clients without a secret use the empty one, which gets no special
+    /// treatment.
     #[must_use]
     pub fn proof(&self, secret: &Secret) -> [u8; PROOF_LEN] {
         let (mode, slot, fingerprint) = self.parts();
         hmac(secret.expose(), &[DOMAIN, &VERSION, &[mode], &fingerprint, &[slot], &self.nonce])
     }
 
-    /// Whether a proof is right, in constant time.
+    /// Verifies a proof in constant time.
     #[must_use]
     pub fn accepts(&self, secret: &Secret, proof: &[u8; PROOF_LEN]) -> bool {
         self.proof(secret).ct_eq(proof).into()

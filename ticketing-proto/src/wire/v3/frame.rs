@@ -5,47 +5,46 @@ use super::MAX_FRAME_LEN;
 /// What stands before a frame's body: the op, and the body's length.
 const HEAD_LEN: usize = 3;
 
-/// Why nothing more of a stream can be understood. There is no word for it on this wire: the connection ends.
+/// A fatal framing error. V3 has no reply for it, so the server closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Malformed {
-    /// No request begins so.
+    /// The opcode is unknown.
     #[error("unknown op 0x{op:02x}")]
     UnknownOp {
-        /// The byte in the op's place.
+        /// The opcode.
         op: u8,
     },
-    /// A frame can't have that length.
-    #[error("a frame of {len} bytes behind its length; that op has at least {least}, and no frame more than {most}", most = MAX_FRAME_LEN - HEAD_LEN)]
+    /// The frame length is out of range.
+    #[error("invalid frame length {len}; this op requires {least} to {most} bytes", most = MAX_FRAME_LEN - HEAD_LEN)]
     Length {
-        /// As it says itself.
+        /// The declared length.
         len: u16,
-        /// What stands before the keys.
+        /// The minimum length, which is that of the fields before the keys.
         least: u16,
     },
-    /// An answer could not be told from others.
-    #[error("a request with the id 0; an id is 1 or more")]
+    /// The request ID is 0.
+    #[error("invalid request ID 0; IDs start at 1")]
     ZeroId,
-    /// The stream ended, or the time ran out, inside a frame.
+    /// The stream closed or timed out in the middle of a frame.
     #[error("the frame ends after {len} bytes")]
     Truncated {
-        /// How many bytes of the frame had come.
+        /// The number of bytes received of the frame.
         len: usize,
     },
 }
 
-/// One request, cut but not understood. Only a [`Decoder`] makes it: the op is one that there is, and what stands before
-/// the keys is whole.
+/// A delimited but unparsed request. The [`Decoder`] guarantees a valid opcode and complete fixed fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
     pub(super) op: u8,
     pub(super) body: &'a [u8],
 }
 
-/// Cuts a client's bytes into frames, however they were split on their way.
+/// An incremental decoder for request frames.
 ///
-/// A frame that lies whole in the input is not copied. One that does not is kept in memory of its own, for as long as it
-/// takes: a quiet connection has none. After an error it stays at that error.
+/// Complete frames borrow from the input. A buffer is allocated only while a frame is partial. Errors are
+/// permanent.
 #[derive(Clone, Default, Debug)]
 pub struct Decoder {
     carry: Vec<u8>,
@@ -55,17 +54,16 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream.
+    /// Creates an empty decoder.
     #[must_use]
     pub const fn new() -> Self {
         Self { carry: Vec::new(), spent: false, error: None }
     }
 
-    /// Takes bytes from the front of `input` and gives the next frame, or `None` when all of the input is taken and no frame
-    /// is complete.
+    /// Consumes and returns the next frame of `input`, or `None` if more input is needed.
     ///
     /// # Errors
-    /// [`Malformed`], as soon as it is known: an op at its byte, a length at its second one.
+    /// Returns [`Malformed`] as soon as an invalid opcode or length is read.
     #[inline]
     pub fn next<'a, 'input: 'a>(
         &'a mut self,
@@ -118,16 +116,16 @@ impl Decoder {
         self.carry.extend_from_slice(piece);
     }
 
-    /// Whether the stream stands inside a frame.
+    /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
     #[must_use]
     pub const fn is_mid_frame(&self) -> bool {
         !self.carry.is_empty() && !self.spent
     }
 
-    /// The end of the stream, or of the patience with it. A frame is never completed by it.
+    /// Reports end of stream or a timeout. This never completes a frame.
     ///
     /// # Errors
-    /// [`Malformed::Truncated`] inside a frame, or the error at which the decoder stands.
+    /// Returns [`Malformed::Truncated`] for a partial frame, or the decoder's earlier error.
     pub fn finish(&mut self) -> Result<(), Malformed> {
         if self.error.is_none() && self.is_mid_frame() {
             self.error = Some(Malformed::Truncated { len: self.carry.len() });

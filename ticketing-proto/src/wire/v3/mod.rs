@@ -1,5 +1,5 @@
-//! The binary wire V3, as a server speaks it: a proof by HMAC, then frames with their length in front, each with an id
-//! that its answer carries. `conformance/WIRES.md` describes it.
+//! The server side of the binary V3 protocol: HMAC authentication, then length-prefixed frames with request
+//! IDs. See `conformance/WIRES.md`.
 
 mod auth;
 mod frame;
@@ -11,7 +11,7 @@ pub use frame::{Decoder, Frame, Malformed};
 pub use reply::{ErrorCode, Reply};
 pub use request::{Acquire, Refused, Release, Request};
 
-/// The greatest length of a frame in bytes: a release of 16 keys of 128 bytes each.
+/// The maximum frame length in bytes: a release of 16 keys of 128 bytes each.
 pub const MAX_FRAME_LEN: usize = 2084;
-/// In place of a node's number: none is known, or there is only one node.
+/// The node index for an unknown leader or a standalone server.
 pub const NO_SLOT: u8 = 255;

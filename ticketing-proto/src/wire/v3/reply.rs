@@ -2,18 +2,18 @@ use alloc::vec::Vec;
 
 use crate::id::Token;
 
-/// Why a request is not served.
+/// The reason a request was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ErrorCode {
-    /// A key is none (`FI-4`).
+    /// A key is invalid (`FI-4`).
     BadKey = 1,
-    /// A lease outside of 1 to 250 s.
+    /// The lease is outside 1 to 250 s.
     BadLease = 2,
-    /// The node does not serve now. Nothing was done.
+    /// The node is inactive. The request was not executed.
     NotActive = 3,
-    /// The node knows no leader. Nothing was done.
+    /// No leader is known. The request was not executed.
     NoLeader = 4,
-    /// A set has 1 to 16 keys in ascending order.
+    /// The set does not have 1 to 16 keys in ascending order.
     BadKeySet = 5,
     /// The token holds other keys.
     OtherKeys = 6,
@@ -21,70 +21,70 @@ pub enum ErrorCode {
     BadToken = 7,
 }
 
-/// What a server says behind the handshake.
+/// A reply or notification from the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// `A`: the key is held.
+    /// `A`: the lock was granted.
     Acquired {
-        /// The request's.
+        /// The request ID.
         id: u64,
         /// The fencing token.
         token: Token,
     },
-    /// `S`: the keys of the set are held.
+    /// `S`: all keys of the set were granted.
     AcquiredSet {
-        /// The request's.
+        /// The request ID.
         id: u64,
-        /// The fencing token, one for all.
+        /// The fencing token of the whole set.
         token: Token,
     },
-    /// `R`
+    /// `R`: the lock was released.
     Released {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `G`
+    /// `G`: the set was released.
     ReleasedSet {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `N`
+    /// `N`: the token does not hold the lock.
     NotHeld {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `T`
+    /// `T`: the wait expired. The request will never be granted (`OP-4`).
     TimedOut {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `B`
+    /// `B`: the server is at capacity. The request will never be granted.
     Busy {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `I`: nobody can know whether the request was done (`CL-10`).
+    /// `I`: the result is indeterminate (`CL-10`).
     Unknown {
-        /// The request's.
+        /// The request ID.
         id: u64,
     },
-    /// `M`: nothing was done, and that node leads.
+    /// `M`: a redirect to the leader. The request was not executed.
     Moved {
-        /// The request's.
+        /// The request ID.
         id: u64,
-        /// The leader's.
+        /// The leader's node index.
         slot: u8,
     },
-    /// `E`
+    /// `E`: an error.
     Error {
-        /// The request's.
+        /// The request ID.
         id: u64,
-        /// Why.
+        /// The reason a request was rejected.
         code: ErrorCode,
     },
-    /// `L`, which answers nothing: that node leads, or nobody knows of one.
+    /// `L`: an unsolicited notification that the leader has changed.
     LeaderChanged {
-        /// The leader's, or [`NO_SLOT`](super::NO_SLOT).
+        /// The leader's node index, or [`NO_SLOT`](super::NO_SLOT) if unknown.
         slot: u8,
     },
 }

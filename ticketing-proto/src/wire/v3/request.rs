@@ -7,57 +7,58 @@ use crate::limits::{Lease, Wait};
 /// The most keys of a set.
 const MAX_KEYS: usize = 16;
 
-/// What a client asks. `K` is what it asks for: a key, or a set of them.
+/// A request from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request<'a> {
-    /// `A`
+    /// `A`: acquires a lock.
     Acquire(Acquire<KeyRef<'a>>),
-    /// `R`
+    /// `R`: releases a lock.
     Release(Release<KeyRef<'a>>),
-    /// `S`: up to 16 keys, as they came.
+    /// `S`: acquires up to 16 keys, listed in the order received.
     AcquireSet(Acquire<Vec<KeyRef<'a>>>),
-    /// `G`
+    /// `G`: releases a set of keys.
     ReleaseSet(Release<Vec<KeyRef<'a>>>),
 }
 
-/// Asks for locks.
+/// An acquire request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acquire<K> {
-    /// What the answer carries: not 0.
+    /// The nonzero request ID, echoed in the reply.
     pub id: u64,
-    /// How long it may queue.
+    /// The maximum time in the queue.
     pub wait: Wait,
-    /// How long the hold shall last.
+    /// The requested lease.
     pub lease: Lease,
-    /// Which locks.
+    /// The keys to acquire.
     pub keys: K,
 }
 
-/// Gives locks back.
+/// A release request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Release<K> {
-    /// What the answer carries: not 0.
+    /// The nonzero request ID, echoed in the reply.
     pub id: u64,
-    /// The token, not 0.
+    /// The nonzero fencing token.
     pub token: u64,
-    /// Which locks.
+    /// The keys to release.
     pub keys: K,
 }
 
-/// A request that can't be served, and is answered so.
+/// A correctly framed but invalid request, which still needs a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// What the answer carries.
+    /// The request ID.
     pub id: u64,
-    /// Why.
+    /// The reason a request was rejected.
     pub code: ErrorCode,
 }
 
 impl<'a> Request<'a> {
-    /// Understands a frame. What is wrong with it is judged in the order of its fields, but for the keys, which come last.
+    /// Parses a frame, validating the fields in order and the keys last. An invalid field yields
+    /// `Ok(Err(_))`.
     ///
     /// # Errors
-    /// [`Malformed`] if it can't even be refused.
+    /// Returns [`Malformed`] if no reply is possible.
     #[inline]
     pub fn parse(frame: Frame<'a>) -> Result<Result<Self, Refused>, Malformed> {
         let (id, fields) = word(frame.body);
