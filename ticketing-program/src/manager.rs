@@ -1,11 +1,14 @@
-//! What a server tells the service manager that has started it, if one has: the protocol of `sd_notify(3)`.
+//! Service manager notifications (`sd_notify(3)`).
 
 use std::env;
+use std::ffi::OsStr;
 use std::fmt;
+use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::thread;
 use std::time::Duration;
 
-use sd_notify::{NotifyState, notify, watchdog_enabled};
+use sd_notify::{NotifyState, watchdog_enabled};
 use ticketing_proto::lock::Usage;
 use ticketing_proto::server::NotReady;
 use tracing::warn;
@@ -15,39 +18,42 @@ use crate::thread::start_thread;
 
 /// How often a manager hears of a server, at least.
 const PAUSE: Duration = Duration::from_secs(5);
+const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
-/// The service manager, or nobody: then nothing is told.
+/// Sends `sd_notify(3)` messages to the service manager, if there is one.
 #[derive(Clone, Copy, Debug)]
 pub struct Manager {
     is_there: bool,
 }
 
-/// What a look at a server shows.
+/// A status snapshot of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// Whether it grants locks.
+    /// Whether the server is granting locks.
     pub readiness: Result<(), NotReady>,
-    /// How full it is.
+    /// Current usage of the admission limits.
     pub usage: Usage,
-    /// How many connections there are.
+    /// The number of open connections.
     pub connections: usize,
 }
 
 impl Manager {
-    /// Whom the environment names.
+    /// Detects the service manager from `NOTIFY_SOCKET`: a path or, on Linux, an abstract `@name`.
     #[must_use]
     pub fn find() -> Self {
-        Self { is_there: env::var_os("NOTIFY_SOCKET").is_some() }
+        Self { is_there: env::var_os(NOTIFY_SOCKET).is_some() }
     }
 
-    /// The server serves: it listens, though it may not grant locks yet. A manager that had to wait for that might lose its
-    /// patience and start the server again, which would then wait again.
+    /// Sends `READY=1` and starts a thread that sends status updates and watchdog pings.
     ///
-    /// From now on `look` is called every few seconds, on a thread of its own, until it has nothing to show. It is to come
-    /// back only if the server is alive: where the manager has a watchdog, it ends a server that has nothing to show.
+    /// Call this as soon as the server listens, even if it is not granting locks yet. Otherwise the manager's
+    /// start timeout could restart the server, which would also restart its quarantine.
+    ///
+    /// The thread calls `look` every 5 s, or at half the watchdog timeout if that is shorter, until it
+    /// returns `None`. `look` should block while the server is unresponsive, so that the watchdog fires.
     ///
     /// # Errors
-    /// If there is no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn ready(self, look: impl Fn() -> Option<Look> + Send + 'static) -> Result<(), Failure> {
         self.send(&[NotifyState::Ready]);
         if !self.is_there {
@@ -64,35 +70,51 @@ impl Manager {
         start_thread("manager", watch)
     }
 
-    /// Tells that the server reads its files again, for as long as `read` takes.
+    /// Sends `RELOADING=1`, calls `read`, then sends `READY=1`.
     pub fn reloading(self, read: impl FnOnce()) {
         match NotifyState::monotonic_usec_now() {
             Ok(now) => self.send(&[NotifyState::Reloading, now]),
-            Err(error) => warn!(%error, "the service manager is not told of a reload"),
+            Err(error) => warn!(%error, "failed to notify the service manager of the reload"),
         }
         read();
         self.send(&[NotifyState::Ready]);
     }
 
-    /// The server has begun to end.
+    /// Sends `STOPPING=1`.
     pub fn stopping(self) {
         self.send(&[NotifyState::Stopping]);
     }
 
     fn send(self, states: &[NotifyState<'_>]) {
         if self.is_there
-            && let Err(error) = notify(states)
+            && let Some(socket) = env::var_os(NOTIFY_SOCKET)
+            && let Err(error) = notify(&socket, states)
         {
-            warn!(%error, "the service manager cannot be told");
+            warn!(%error, socket = %socket.display(), "failed to notify the service manager");
         }
     }
+}
+
+/// Sends one notification. `sd_notify::notify` would treat an abstract socket name as a path.
+fn notify(socket: &OsStr, states: &[NotifyState<'_>]) -> io::Result<()> {
+    let message: String = states.iter().map(|state| format!("{state}\n")).collect();
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &socket_address(socket)?).map(drop)
+}
+
+fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(socket)
 }
 
 impl fmt::Display for Look {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.readiness {
-            Ok(()) => f.write_str("Grants locks")?,
-            Err(why) => write!(f, "Grants no locks: {why}")?,
+            Ok(()) => f.write_str("Ready")?,
+            Err(why) => write!(f, "Not ready: {why}")?,
         }
         let Usage { keys, waiters, .. } = self.usage;
         write!(f, "; {} held, {} waiting, {} connections", keys.used, waiters.used, self.connections)

@@ -1,7 +1,8 @@
 //! What an operator's service manager hears, and what the log tells when it is asked for more.
 
 use std::fs::File;
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use nix::sys::signal::Signal;
 
@@ -38,7 +39,7 @@ fn a_service_manager_hears_of_start_life_reload_and_end() {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, 60, 1, "k");
     assert!(wire.acquired("k").1.is_some());
-    manager.hears("STATUS=Grants locks; 1 held, 0 waiting, 1 connections");
+    manager.hears("STATUS=Ready; 1 held, 0 waiting, 1 connections");
     manager.hears("WATCHDOG=1");
     server.signal(Signal::SIGHUP);
     let reload = manager.hears("RELOADING=1");
@@ -48,6 +49,18 @@ fn a_service_manager_hears_of_start_life_reload_and_end() {
     server.signal(Signal::SIGTERM);
     manager.hears("STOPPING=1");
     assert!(server.child.wait().expect("it ends").success());
+}
+
+#[test]
+fn an_abstract_notify_socket_receives_notifications() {
+    let name = format!("ticketing-test-{:x}", fastrand::u64(..));
+    let address = SocketAddr::from_abstract_name(&name).expect("a short name");
+    let socket = UnixDatagram::bind_addr(&address).expect("a socket");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let mut command = quiet_serve();
+    command.args(["--listen", "127.0.0.1:0"]).env("NOTIFY_SOCKET", format!("@{name}"));
+    let _server = Server::spawn(command);
+    assert_eq!(Manager(socket).hears("READY=1"), "READY=1\n");
 }
 
 #[test]
