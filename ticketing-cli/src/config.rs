@@ -26,7 +26,7 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
         let line = text.lines().nth(lines_before).unwrap_or_default();
         let key = line.split_once('=').map_or(String::new(), |(key, _)| format!(", {}", key.trim()));
         let (number, why) = (1 + lines_before, error.message());
-        Failure::usage(format_args!("the configuration file {shown} is wrong in line {number}{key}: {why}"))
+        Failure::usage(format_args!("invalid configuration file {shown}, line {number}{key}: {why}"))
     })
 }
 
@@ -81,11 +81,13 @@ impl Visitor<'_> for Name<'_> {
         let option = option.ok_or_else(|| {
             let known = ServeArgs::augment_args(Command::new("serve"));
             let is_flag = known.get_arguments().any(|argument| argument.get_long() == Some(name));
-            let advice = if is_flag { format!(" of files: give it by --{name}") } else { String::new() };
-            E::custom(format_args!("`{name}` is no option{advice}"))
+            match is_flag {
+                true => E::custom(format_args!("`{name}` is not allowed in the file; pass --{name} instead")),
+                false => E::custom(format_args!("unknown option `{name}`; see `ticketing serve --help`")),
+            }
         })?;
         if self.source.has(option) {
-            return Err(E::custom(format_args!("`{}` is there twice", option.name)));
+            return Err(E::custom(format_args!("`{}` is set twice; remove one entry", option.name)));
         }
         Ok(option)
     }
@@ -160,7 +162,11 @@ impl<'de> Visitor<'de> for Value<'_> {
         while let Some(text) = texts.next_element::<String>()? {
             self.add(&text)?;
         }
-        if self.source.has(self.option) { Ok(()) } else { Err(A::Error::custom("it names nothing")) }
+        if self.source.has(self.option) {
+            Ok(())
+        } else {
+            Err(A::Error::custom("expected at least one address"))
+        }
     }
 }
 
@@ -223,7 +229,7 @@ mod tests {
     #[test]
     fn an_unknown_name_or_a_bad_value_is_an_error_that_names_it() {
         assert!(error("max-kyes = 5").contains("max-kyes"));
-        assert!(error("node = 1").contains("`node` is no option of files: give it by --node"));
+        assert!(error("node = 1").contains("`node` is not allowed in the file; pass --node"));
         assert!(error("[limits]\nkeys = 5").contains("limits"));
         let zero = error("max-keys = 0");
         assert!(zero.contains("max-keys") && zero.contains("0 is not a whole number from 1"), "{zero}");
@@ -232,11 +238,11 @@ mod tests {
         }
         assert!(error("listen = [\"localhost:1\"]").contains("localhost:1"));
         assert!(error("listen = 5").contains("a string or an array of strings"));
-        assert!(error("listen = []").contains("it names nothing"));
+        assert!(error("listen = []").contains("expected at least one address"));
         assert!(error("log-format = \"xml\"").contains("xml"));
         assert!(error("log-level = [\"info\"]").contains("a string"));
         assert!(error("allow-no-secret = \"true\"").contains("true or false"));
-        assert!(error("token-file = \"a\"\nsecret-file = \"b\"").contains("`secret-file` is there twice"));
+        assert!(error("token-file = \"a\"\nsecret-file = \"b\"").contains("`secret-file` is set twice"));
     }
 
     /// A line of a file: right, nearly right, or noise.

@@ -51,7 +51,9 @@ fn argument(option: &'static ServerOption) -> Arg {
         .aliases(option.earlier_name)
         .value_name(option.value_name().unwrap_or("BOOL"))
         .value_parser(parser)
-        .help(format!("{} [env: {variable}]{default}", option.help));
+        .help_heading(option.group)
+        .help(format!("{}{default}", option.summary))
+        .long_help(format!("{} [env: {variable}]{default}", option.help));
     match option.form() {
         Form::List => argument.action(ArgAction::Append),
         Form::Switch => argument.num_args(0..=1).require_equals(true).default_missing_value("true"),

@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use nix::sys::signal::Signal;
 use ticketing_program::admin::{Admin, Clustered};
-use ticketing_program::{
-    Credentials, LogHandle, Look, Manager, Settings, make_room, print_line, ready_line, resolve,
-};
+use ticketing_program::{Credentials, LogHandle, Look, Manager, Settings, print_line, ready_line, resolve};
 use ticketing_tokio::{Server, ServerHandle};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{self, SignalKind, signal};
@@ -33,6 +31,7 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
         (Some(path), Some(node)) => Some(Place::read(path, node, args.listen_peers, &mut settings)?),
         _ => None,
     };
+    settings.reserve_descriptors(place.as_ref().map_or(0, Place::descriptors))?;
     if settings.is_check {
         settings.check_and_report("ticketing", |settings| match place {
             Some(place) => place.check(settings),
@@ -41,7 +40,6 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
         return Ok(0);
     }
     let log = settings.start_log()?;
-    make_room(settings.limits.connections);
     let runtime = started(&mut Builder::new_multi_thread())?;
     // What a node does for one entry are many small steps in a row: on one thread none of them waits until another processor
     // wakes up. And the handshakes of a thousand clients do not keep a leader from being heard.
@@ -52,7 +50,7 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
         let beyond_limit = signal(SignalKind::from_raw(Signal::SIGXFSZ as i32));
         beyond_limit
             .map(drop)
-            .map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
         match place {
             None => serve_alone(&settings, &log).await,
             Some((place, runtime)) => {
@@ -70,7 +68,7 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
 
 fn started(runtime: &mut Builder) -> Result<Runtime, Failure> {
     let runtime = runtime.enable_all().build();
-    runtime.map_err(|error| Failure::internal(format_args!("no runtime: {error}")))
+    runtime.map_err(|error| Failure::internal(format_args!("failed to start the async runtime: {error}")))
 }
 
 async fn serve_alone(settings: &Settings, log: &LogHandle) -> Result<u8, Failure> {
@@ -107,7 +105,7 @@ async fn until_the_end(
     serving: impl Future<Output = io::Result<()>>,
     before: impl AsyncFnOnce(),
 ) -> Result<u8, Failure> {
-    let signals = |error| Failure::internal(format_args!("signals cannot be taken: {error}"));
+    let signals = |error| Failure::internal(format_args!("failed to install signal handlers: {error}"));
     let mut term = signal(SignalKind::terminate()).map_err(signals)?;
     let mut int = signal(SignalKind::interrupt()).map_err(signals)?;
     let hangup = signal(SignalKind::hangup()).map_err(signals)?;
@@ -134,7 +132,7 @@ async fn until_the_end(
     let ended = tokio::select! {
         ended = &mut serving => ended,
         signal = told() => {
-            info!(%signal, "told to end; a second signal ends it at once");
+            info!(%signal, "shutdown requested; a second signal exits immediately");
             manager.stopping();
             let ending = async {
                 before().await;
@@ -189,7 +187,7 @@ async fn read_again(
             });
         });
         if let Err(panic) = reading.await {
-            error!(error = %panic, "new certificate, key and secret can't be used; the old ones stay");
+            error!(error = %panic, "reload failed; keeping the current credentials");
         }
     }
 }

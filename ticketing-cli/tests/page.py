@@ -87,7 +87,7 @@ class Page:
 
 
 def token(page):
-    for given, seen in [("another token", "refuses"), (TOKEN, "")]:
+    for given, seen in [("another token", "rejected"), (TOKEN, "")]:
         page.until("a question for the token", page.at("token").is_displayed)
         page.press(given, Keys.ENTER)
         page.says("token-fault", seen)
@@ -114,15 +114,15 @@ def break_a_lock(page, server, waiting):
     page.at("order").send_keys(Keys.TAB, Keys.NULL)
     page.until("the first key has the focus", lambda: page.browser.switch_to.active_element.text == "job/17")
     page.press(Keys.ENTER)
-    page.says("lock-waiting", "1 waits for it")
+    page.says("lock-waiting", "1 waiter")
     page.at("ask-break").send_keys(Keys.ENTER)
     page.press("Ada", Keys.TAB)
     page.press("its host is gone", Keys.ENTER)
-    page.says("done", "job/17 is broken")
+    page.says("done", "Broke the lock job/17")
     assert waiting.read(1) == b"A", "who waits gets the lock"
     def told():
         lines = server.log.read_text().splitlines(keepends=True)
-        return [line for line in lines if "has broken a lock" in line and line.endswith("\n")]
+        return [line for line in lines if "lock broken by an operator" in line and line.endswith("\n")]
 
     page.until("the log's line", told)
     [line] = told()
@@ -131,7 +131,7 @@ def break_a_lock(page, server, waiting):
 
 def restart(page, server):
     server.stop()
-    page.says("trouble", "What you see is as it was at ")
+    page.says("trouble", "Showing data from ")
     server.start()
     page.until("news", lambda: not page.at("trouble").is_displayed())
     page.says("keys", "0")
@@ -156,7 +156,7 @@ def main():
             if page:
                 page.browser.quit()
             server.process.kill()
-    print("The page lets an operator in, finds and breaks a lock, and outlives the server.")
+    print("Web UI: sign-in, search, breaking a lock and reconnecting passed.")
 
 
 if __name__ == "__main__":

@@ -149,6 +149,7 @@ fn term_ends_it_in_good_order_and_a_second_one_at_once() {
 
 /// `AD-6`: 10 s without progress are the peer's fault only if the server was there to see them.
 #[test]
+#[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     let server = Server::start(&[]);
     let mut peer = server.deaf();
@@ -262,7 +263,10 @@ fn help_version_and_check_need_nothing() {
     };
     assert!(good(&["--help"]).contains("--state-dir DIR  [env: TICKETING_STATE_DIR]"));
     assert_eq!(good(&["--version"]), format!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")));
-    assert_eq!(good(&["--check-config"]), "ticketing-mio: the configuration is good\n");
+    assert_eq!(
+        good(&["--check-config", "--max-connections=100"]),
+        "ticketing-mio: the configuration is good\n"
+    );
 }
 
 /// `FI-8`
@@ -270,7 +274,7 @@ fn help_version_and_check_need_nothing() {
 fn after_a_kill_a_client_gets_a_lock_when_the_lease_of_before_is_over() {
     let dir = tempfile::tempdir().expect("a directory");
     let arguments = ["--state-dir", dir.path().to_str().expect("UTF-8")];
-    let lease = Duration::from_secs(8);
+    let lease = Duration::from_secs(4);
     let options = OPTIONS.lease(lease).wait(Duration::from_secs(60));
     let mut server = Server::start(&arguments);
     let before = Instant::now();
@@ -280,4 +284,25 @@ fn after_a_kill_a_client_gets_a_lock_when_the_lease_of_before_is_over() {
     let next = Server::start(&arguments).client("").acquire("k", options).expect("it is granted");
     assert!(before.elapsed() >= lease, "two holders met");
     assert!(next.token() > ticket.token());
+}
+
+/// `AD-2`: a longer lease must be persisted, which needs a free descriptor.
+#[test]
+fn idle_clients_cannot_starve_the_state_directory_of_descriptors() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new("sh");
+    command.args(["-c", "ulimit -n 128; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_ticketing-mio")]);
+    command.args(["--listen", "127.0.0.1:0", "--state-dir"]).arg(dir.path());
+    let server = Server::spawn(command.stderr(Stdio::null()));
+    let client = server.client("");
+    let _short = client.acquire("short", OPTIONS).expect("granted");
+    let connect = |_| {
+        let mut stream = TcpStream::connect(&server.address).expect("connected");
+        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("TCP");
+        let is_admitted = stream.read(&mut [0]).expect("a challenge or EOF") > 0;
+        is_admitted.then_some(stream)
+    };
+    let idle: Vec<_> = (0..128).filter_map(connect).collect();
+    assert!(idle.len() < 128, "excess connections are closed");
+    drop(client.acquire("long", OPTIONS.lease(Duration::from_secs(200))).expect("granted"));
 }

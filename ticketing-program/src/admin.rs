@@ -1,8 +1,26 @@
-//! The endpoint for operators: health, metrics, who holds and who waits, and breaking a lock; and a page for browsers that
-//! shows all that. By HTTP, on a thread of its own, for any server that is [`Overseen`].
+//! The HTTP admin API and web UI: health checks, metrics, lock inspection and cluster management.
 //!
-//! No request keeps the server's lock while it renders or writes. Each has a connection of its own, of which there are so
-//! many at most, for so long at most: who reads slowly keeps nobody waiting but those like it.
+//! [`Admin`] serves any server that implements [`Overseen`]. The other types define the JSON bodies, and the
+//! CLI parses responses with them. Durations are in seconds, and timestamps are RFC 3339 in UTC.
+//!
+//! # Isolation and limits
+//!
+//! The API has its own thread and runtime. It holds the server's mutex only to take a snapshot, and renders
+//! responses after releasing it. Each connection carries one request and is closed after 20 s. At most 64 are
+//! served concurrently, so slow readers can delay only other admin requests.
+//!
+//! # Access control
+//!
+//! If an admin token is set, every route requires it except `/livez`, `/readyz` and the static files of the
+//! web UI. Cross-origin browser requests are rejected based on `Origin` and `Sec-Fetch-Site`. Without a
+//! token, `Host` must be an IP address or `localhost`, which prevents DNS rebinding.
+//!
+//! # Web UI
+//!
+//! The UI is plain HTML, CSS and JavaScript, embedded in the binary without a build step. It subscribes to
+//! `/api/events` with `fetch`, because `EventSource` cannot send a token. Every second, the server sends the
+//! same complete snapshot to up to 16 subscribers. A slow subscriber skips events instead of building a
+//! backlog, and is disconnected after 20 s without progress. A hidden tab gives up its subscription.
 
 mod cluster;
 mod diagnostics;
@@ -37,11 +55,12 @@ use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
+pub(crate) use process::record_start_time;
 pub use schema::{
     Break, Broken, Connection, Connections, Fault, Gate, Lock, LockDetails, Locks, Status, Totals, Waiter,
 };
 
-/// The endpoint, which serves as long as the process lives.
+/// A handle to the admin API, which runs until the process exits.
 #[derive(Clone, Debug)]
 pub struct Admin {
     state: Arc<State>,
@@ -64,22 +83,25 @@ struct Credentials {
 }
 
 impl Admin {
-    /// Serves operators of `server` on this address, with the token and the certificate that were read; and of the cluster, if
-    /// the server is that of a `node`.
+    /// Starts the admin API for `server` on `address`, with the admin token and certificate from `loaded`.
+    ///
+    /// Pass `node` to enable the cluster routes and metrics.
     ///
     /// # Errors
-    /// If the address can't be listened on, or the system has no thread.
+    /// Fails if the address cannot be bound, or the thread or runtime cannot be started.
     pub fn start(
         address: SocketAddr,
         loaded: &Loaded,
         server: Arc<dyn Overseen>,
         node: Option<Arc<dyn Clustered>>,
     ) -> Result<Self, Failure> {
+        record_start_time();
         let failed = |error: io::Error| {
             Failure::new(
                 SYSTEM,
                 format_args!(
-                    "no endpoint for operators on {address}, which --admin, TICKETING_ADMIN or the configuration file names: {error}"
+                    "failed to start the admin API on {address}: {error}; check --admin, TICKETING_ADMIN \
+                     or the configuration file"
                 ),
             )
         };
@@ -96,15 +118,16 @@ impl Admin {
         let serve = move || {
             runtime.spawn(live::run(Arc::clone(&serving)));
             if let Err(error) = runtime.block_on(serve::serve(listener, serving)) {
-                error!(%error, "the endpoint for operators has ended");
+                error!(%error, "the admin API has stopped");
             }
         };
         start_thread("admin", serve)?;
-        info!(%address, "serving operators");
+        // With port 0, scripts find the port by matching `serving operators address=`.
+        info!(%address, "admin API serving operators");
         Ok(Self { state })
     }
 
-    /// Connections that come from now on get this certificate, and must know this token.
+    /// Replaces the certificate and admin token for new connections.
     pub fn reload(&self, loaded: &Loaded) {
         *self.state.credentials.write().unwrap_or_else(PoisonError::into_inner) =
             Arc::new(Credentials::new(loaded));
@@ -130,6 +153,10 @@ impl State {
         let known = node.as_ref().map_or(0, |node| node.status.last_token);
         overview.last_token = overview.last_token.max(known);
         (overview, node)
+    }
+
+    fn diagnostics(&self) -> Option<Diagnostics> {
+        self.node.as_ref()?.diagnostics()
     }
 
     fn credentials(&self) -> Arc<Credentials> {

@@ -1,4 +1,4 @@
-//! What a server program proves itself with and asks of its clients, and reads again while it runs.
+//! Loads and reloads the server's secret, admin token, certificate and key.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::openness::openness;
 use crate::secret::{self, ADMIN_TOKEN, SECRET, SecretSource};
 
-/// Where a server's secret, certificate and key are.
+/// The sources of a server's secret, admin token, certificate and key.
 #[derive(Clone, Default, Debug)]
 pub struct Credentials {
     secret: SecretSource,
@@ -19,28 +19,28 @@ pub struct Credentials {
     admin_token: SecretSource,
 }
 
-/// What was read of a server's credentials. It can be served with.
+/// Credentials that have been loaded and validated.
 #[derive(Default, Debug)]
 pub struct Loaded {
-    /// With it every connection is inside TLS (`TR-2`).
+    /// The TLS configuration. If set, every connection must use TLS (`TR-2`).
     pub tls: Option<ServerTls>,
-    /// What clients must know.
+    /// The secret that clients authenticate with. Empty if there is none.
     pub secret: Secret,
-    /// What operators must know.
+    /// The bearer token of the admin API. Empty if there is none.
     pub admin_token: Secret,
-    /// Until when the certificate is valid, in seconds since 1970.
+    /// The certificate's expiry time, in seconds since the Unix epoch.
     pub certificate_end: Option<u64>,
-    /// Why clients refuse the certificate, if they do.
+    /// The reason why clients will reject the certificate, if any.
     pub refusal: Option<String>,
-    /// What is not as it should be and keeps nobody out.
+    /// Problems that do not prevent serving, such as a world-readable key file.
     pub warnings: Vec<String>,
 }
 
 impl Credentials {
-    /// The secret from this source, and TLS with both files or neither.
+    /// Creates credentials from a secret source and, for TLS, a certificate file and a key file.
     ///
     /// # Errors
-    /// If there is one file without the other.
+    /// Fails if only one of `certificate` and `key` is given.
     pub fn new(
         secret: SecretSource,
         certificate: Option<PathBuf>,
@@ -50,10 +50,10 @@ impl Credentials {
             (None, None) => None,
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (Some(_), None) => {
-                return Err(Failure::usage("there is a TLS certificate and no key; give it by --tls-key"));
+                return Err(Failure::usage("--tls-cert requires --tls-key"));
             }
             (None, Some(_)) => {
-                return Err(Failure::usage("there is a TLS key and no certificate; give it by --tls-cert"));
+                return Err(Failure::usage("--tls-key requires --tls-cert"));
             }
         };
         Ok(Self { secret, tls, admin_token: SecretSource::None })
@@ -64,11 +64,11 @@ impl Credentials {
         Self { admin_token: file.map_or(SecretSource::None, SecretSource::File), ..self }
     }
 
-    /// Reads all. It blocks.
+    /// Loads and validates the credentials. Blocks on file I/O.
     ///
     /// # Errors
-    /// If a file can't be read or holds what can't be used, the secret is too short for a server (`AU-9`), or there
-    /// are files for TLS and the program was built without it.
+    /// Fails if a file is unreadable or invalid, the secret or admin token is shorter than 16 bytes (`AU-9`),
+    /// or TLS is configured without the `tls` feature.
     pub fn read(&self) -> Result<Loaded, Failure> {
         let secret = self.secret.read(SECRET)?;
         secret::check_for_server(SECRET, &secret)?;
@@ -84,10 +84,11 @@ impl Credentials {
         Ok(loaded)
     }
 
-    /// Reads all again, and has `reload` put it to use. If any of it can't be used, or clients would refuse the
-    /// certificate, the log says why, and nothing changes. It blocks.
+    /// Reloads the credentials and passes them to `reload`. Blocks on file I/O.
+    ///
+    /// If loading fails or clients would reject the certificate, logs the error and does not call `reload`.
     pub fn read_again(&self, reload: impl FnOnce(Loaded)) {
-        let refused = |why: String| error!(error = %why, "new certificate, key and secret can't be used; the old ones stay");
+        let refused = |why: String| error!(error = %why, "reload failed; keeping the current credentials");
         match self.read() {
             Ok(Loaded { refusal: Some(why), .. }) => refused(why),
             Ok(loaded) => {
@@ -96,7 +97,7 @@ impl Credentials {
                 }
                 let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
                 reload(loaded);
-                info!(tls = has_tls, secret = has_secret, "certificate, key and secret were read again");
+                info!(tls = has_tls, secret = has_secret, "credentials reloaded");
             }
             Err(Failure { message, .. }) => refused(message),
         }
@@ -113,7 +114,9 @@ impl Credentials {
         loaded.certificate_end = judged.end;
         loaded.refusal = judged.fault.map(|fault| format!("{shown}: {fault}"));
         let chain = judged.chain_faults.into_iter();
-        loaded.warnings.extend(chain.map(|(number, fault)| format!("{shown}, number {number}: {fault}")));
+        loaded
+            .warnings
+            .extend(chain.map(|(number, fault)| format!("{shown}, certificate {number}: {fault}")));
         Ok(())
     }
 
@@ -121,7 +124,9 @@ impl Credentials {
     fn read_tls(&self, _: &mut Loaded) -> Result<(), Failure> {
         match self.tls {
             None => Ok(()),
-            Some(_) => Err(Failure::usage("this program was built without TLS")),
+            Some(_) => Err(Failure::usage(
+                "--tls-cert: this binary was built without TLS; rebuild with `--features tls`",
+            )),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
-/// Shows text with everything escaped that is not plainly visible: control characters, line and paragraph
-/// separators, direction marks.
+/// Displays untrusted text safely by escaping non-printable characters, including control characters, line
+/// and paragraph separators, and direction marks.
 pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {

@@ -3,49 +3,49 @@
 use std::fmt;
 use std::io::{self, Write as _};
 
-/// The command line, the environment, or the configuration is wrong.
+/// Exit code for an invalid command line, environment or configuration.
 pub const USAGE: u8 = 64;
-/// Something went wrong that should not.
+/// Exit code for an internal error.
 pub const INTERNAL: u8 = 70;
-/// The system refused: an address in use, a state directory that is locked or cannot be written.
+/// Exit code for an OS error, such as an address in use or a locked or unwritable state directory.
 pub const SYSTEM: u8 = 71;
 
-/// The exit code for an end by a signal, as shells count it.
+/// Returns the shell's exit code for termination by `signal`: 128 plus the signal number.
 #[must_use]
 pub fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-/// An end before the work is done: what to say on stderr, and the exit code.
+/// A fatal error with its exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The exit code.
     pub code: u8,
-    /// What to say.
+    /// The message to print to stderr.
     pub message: String,
 }
 
 impl Failure {
-    /// An end with this code.
+    /// Creates a failure with the given exit code.
     pub fn new(code: u8, message: impl fmt::Display) -> Self {
         Self { code, message: message.to_string() }
     }
 
-    /// An end because of what the program was given.
+    /// Creates a failure with the exit code [`USAGE`].
     pub fn usage(message: impl fmt::Display) -> Self {
         Self::new(USAGE, message)
     }
 
-    /// An end that should not be.
+    /// Creates a failure with the exit code [`INTERNAL`].
     pub fn internal(message: impl fmt::Display) -> Self {
         Self::new(INTERNAL, message)
     }
 }
 
-/// Writes on stdout what the program was asked for.
+/// Writes a command's result to stdout and flushes it.
 ///
 /// # Errors
-/// If it can't be written.
+/// Fails with [`SYSTEM`] if stdout cannot be written.
 pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout
@@ -54,7 +54,7 @@ pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
         .map_err(|error| Failure::new(SYSTEM, format_args!("standard output cannot be written: {error}")))
 }
 
-/// Prints a line on stdout that is not what the program is for. Who started the server may not care to read it.
+/// Prints an informational line to stdout, ignoring write errors.
 pub fn print_line(text: fmt::Arguments<'_>) {
     drop(writeln!(io::stdout(), "{text}"));
 }

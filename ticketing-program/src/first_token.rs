@@ -11,8 +11,9 @@ const BUILD_DATE: &str = env!("TICKETING_BUILD_DATE");
 
 /// A start made of the time and randomness: practically never the same twice, and no promise of order (`FI-7`).
 pub(crate) fn from_clock() -> Result<u64, Failure> {
-    let random = getrandom::u64()
-        .map_err(|error| Failure::internal(format_args!("no randomness from the system: {error}")))?;
+    let random = getrandom::u64().map_err(|error| {
+        Failure::internal(format_args!("failed to get random bytes from the OS: {error}"))
+    })?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let built = BUILD_DATE.parse().unwrap_or(0);
     from_parts(now, built, random).map_err(Failure::usage)
@@ -21,8 +22,8 @@ pub(crate) fn from_clock() -> Result<u64, Failure> {
 fn from_parts(now: u64, built: u64, random: u64) -> Result<u64, String> {
     if now < built {
         return Err(format!(
-            "the host's clock is wrong: it shows {now} s since 1970, and this program was built at {built} s; set the \
-             clock, or give --first-token a number above every token that was ever granted"
+            "the system clock (Unix time {now}) is earlier than this binary's build time ({built}); set \
+             the clock, or set --first-token above every token ever granted"
         ));
     }
     Ok(TokenRange::fresh(Duration::from_secs(now), random).next.value())

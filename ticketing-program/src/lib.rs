@@ -1,19 +1,23 @@
-//! What makes a program of a server, on Unix: its options and where their values come from, the secret, the certificate
-//! and the tokens, what is checked before it starts, its log, and how it says that it failed.
+//! Building blocks for Ticketing server binaries on Unix: options, credentials, the state directory, logging,
+//! service manager notifications and the admin API.
+//!
+//! `ticketing serve` and `ticketing-mio` are both built on this crate. They share one option table,
+//! [`OPTIONS`], from which each derives its flags and help. [`resolve`] applies the same precedence rules for
+//! both, so an option added to the table is available in both binaries.
 //!
 //! ```
 //! use ticketing_program::{ServerOption, Source, resolve};
 //!
-//! // What the command line says, however it was read.
+//! // Record the flags that the argument parser found.
 //! let mut arguments = Source::default();
 //! let listen = ServerOption::find("listen").expect("every server has this option");
 //! arguments.add(listen, "127.0.0.1:7000", "--listen");
 //!
-//! // It counts before the environment, which counts before a file; here both are empty.
+//! // Flags override the environment, which overrides the file. Both are empty here.
 //! let settings = resolve(&arguments, |_| None, &Source::default()).map_err(|failure| failure.message)?;
 //! assert_eq!(settings.listen, ["127.0.0.1:7000".parse()?]);
-//! // A server of any runtime is made with this.
-//! let config = settings.server_config().map_err(|failure| failure.message)?;
+//! // Pass `config` to the server of any adapter, and call `life.end` after a clean shutdown.
+//! let (config, life) = settings.server_config().map_err(|failure| failure.message)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg(unix)]
@@ -22,6 +26,7 @@
 #[cfg(feature = "admin")]
 pub mod admin;
 mod credentials;
+mod descriptors;
 mod escape;
 mod failure;
 mod first_token;
@@ -37,6 +42,8 @@ mod thread;
 mod values;
 
 pub use credentials::{Credentials, Loaded};
+#[expect(deprecated, reason = "part of the released API")]
+pub use descriptors::make_room;
 pub use escape::Escaped;
 pub use failure::{Failure, INTERNAL, SYSTEM, USAGE, by_signal, print_line, report};
 pub use log::{Json, Log, LogFormat, LogHandle};
@@ -46,7 +53,7 @@ pub use secret::{
     ADMIN_TOKEN, SECRET, SECRET_FILE_VARIABLE, SECRET_VARIABLE, SECRET_VARIABLES, SecretSource,
     SecretVariables, secret_source,
 };
-pub use settings::{Life, NodeStart, Settings, make_room, ready_line};
+pub use settings::{Life, NodeStart, Settings, ready_line};
 pub use sources::{Source, resolve};
 pub use thread::start_thread;
 pub use values::{switch, words};

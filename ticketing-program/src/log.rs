@@ -28,13 +28,13 @@ const FLUSH: Duration = Duration::from_millis(500);
 /// From the weightiest lines to the least weighty.
 const LEVELS: [Level; 5] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE];
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -57,7 +57,10 @@ enum Job {
     Flush(Arc<AtomicBool>, Thread),
 }
 
-/// The log. Install it with `tracing::subscriber::set_global_default`.
+/// A non-blocking `tracing` subscriber. Install it with `tracing::subscriber::set_global_default`.
+///
+/// A background thread writes the lines. New lines are dropped while 1024 are queued, and write errors are
+/// ignored, so a stalled or closed stderr never stops the server. Untrusted text is escaped.
 pub struct Log {
     format: LogFormat,
     /// Its index in `LEVELS`.
@@ -65,7 +68,7 @@ pub struct Log {
     queue: SyncSender<Job>,
 }
 
-/// What can be done with the log while it runs.
+/// A handle for flushing a [`Log`] and changing its level.
 #[derive(Clone, Debug)]
 pub struct LogHandle {
     queue: SyncSender<Job>,
@@ -75,7 +78,7 @@ pub struct LogHandle {
 }
 
 impl LogHandle {
-    /// Waits until stderr has what was logged, half a second at most.
+    /// Waits up to 500 ms for queued lines to be written.
     pub fn flush(&self) {
         let is_done = Arc::new(AtomicBool::new(false));
         let job = Job::Flush(Arc::clone(&is_done), thread::current());
@@ -87,13 +90,13 @@ impl LogHandle {
         }
     }
 
-    /// The least weighty lines that are logged now.
+    /// Returns the current minimum log level.
     #[must_use]
     pub fn level(&self) -> Level {
         level_of(&self.level)
     }
 
-    /// Logs lines from this weight on.
+    /// Sets the minimum log level.
     pub fn set_level(&self, level: Level) {
         let index = LEVELS.iter().position(|&known| known == level).unwrap_or_default();
         self.level.store(index, Ordering::Relaxed);
@@ -102,13 +105,13 @@ impl LogHandle {
         info!(%level, "log level");
     }
 
-    /// Logs lines of one weight less, if there is one.
+    /// Makes the log one level more verbose, up to `TRACE`.
     pub fn log_more(&self) {
         let index = self.level.load(Ordering::Relaxed) + 1;
         self.set_level(LEVELS.get(index).copied().unwrap_or(Level::TRACE));
     }
 
-    /// Logs as much as at the start.
+    /// Restores the initial log level.
     pub fn log_as_before(&self) {
         self.set_level(self.first_level);
     }
@@ -119,10 +122,10 @@ fn level_of(index: &AtomicUsize) -> Level {
 }
 
 impl Log {
-    /// A log that writes to stderr.
+    /// Creates a log that writes to stderr.
     ///
     /// # Errors
-    /// If there is no thread for it.
+    /// Fails if the writer thread cannot be spawned.
     pub fn to_stderr(format: LogFormat, level: Level) -> Result<(Self, LogHandle), Failure> {
         Self::start(format, level, io::stderr())
     }
@@ -308,7 +311,7 @@ fn json_line(now: SystemTime, level: Level, fields: &Fields) -> String {
     line
 }
 
-/// A JSON string in which everything that is not plainly visible is escaped.
+/// Displays text as a JSON string, with all non-printable characters escaped.
 pub struct Json<'a>(pub &'a str);
 
 impl fmt::Display for Json<'_> {

@@ -16,7 +16,7 @@ pub(crate) fn openness(path: &Path, holds: &str) -> Option<String> {
     is_open.then(|| {
         let shown = path.display();
         format!(
-            "{shown} holds the {holds} and is open to others (mode {:04o}); chmod 600 closes it",
+            "{holds} file {shown} is accessible to other users (mode {:04o}); restrict it with chmod 600",
             mode & 0o7777
         )
     })

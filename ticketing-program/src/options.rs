@@ -1,4 +1,4 @@
-//! The options of a server program, the same for each: one table.
+//! The option table that all server binaries share.
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -10,32 +10,38 @@ use ticketing_proto::server::Wire;
 use crate::settings::Settings;
 use crate::values::{admin_address, first_token, lease, limit, listen_addresses, part_of_second, switch};
 
-/// An option of a server program. `max-keys` is the flag `--max-keys`, the variable `TICKETING_MAX_KEYS` and, where a
-/// program reads a file of configuration, the key `max-keys` there.
+/// A server option.
+///
+/// The name determines all spellings: `max-keys` is the flag `--max-keys`, the environment variable
+/// `TICKETING_MAX_KEYS` and the configuration file key `max-keys`.
 #[derive(Debug)]
 pub struct ServerOption {
-    /// Its name.
+    /// The name, without leading dashes.
     pub name: &'static str,
-    /// An earlier name of it. It still works, and help does not show it.
+    /// A former name that is still accepted but hidden from help.
     pub earlier_name: Option<&'static str>,
-    /// What it does, for help: one paragraph, without a stop at the end.
+    /// The heading under which help lists the option.
+    pub group: &'static str,
+    /// The one-line description for `-h`.
+    pub summary: &'static str,
+    /// The description for `--help`: one paragraph without a final period.
     pub help: &'static str,
     takes: Takes,
     default: Option<&'static str>,
 }
 
-/// How a value is written.
+/// The type of an option's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// A text.
+    /// A string.
     Text,
-    /// Texts, separated by commas or whitespace. Several of a source add up.
+    /// Strings separated by commas or whitespace. Repeated values from one source accumulate.
     List,
-    /// A path. In a file it is relative to the directory that the file is in.
+    /// A path. In a configuration file, it is relative to the file's directory.
     Path,
-    /// A whole number.
+    /// An integer.
     Number,
-    /// `true` or `false`; a flag needs no value to mean true.
+    /// A boolean. A flag without a value means `true`.
     Switch,
 }
 
@@ -66,12 +72,27 @@ pub(crate) const SECRET_FILE: &str = "secret-file";
 /// The option that no file has: it is about this one start.
 const CHECK_CONFIG: &str = "check-config";
 
-/// All options, in the order in which help shows them.
+/// All server options, in the order of the help output.
 pub const OPTIONS: &[ServerOption] = &[
+    ServerOption {
+        name: CHECK_CONFIG,
+        earlier_name: None,
+        group: "Configuration",
+        summary: "Validate the configuration and exit",
+        help: "Run the startup checks and exit without changing anything. Covers the options, credentials, \
+               system clock, open file limit and state directory, and warns about world-accessible secret \
+               and key files. Also fails on certificate problems that a starting server only logs, such as \
+               expiry. Does not check whether an address or the state directory is in use",
+        takes: Takes::Switch(|draft| &mut draft.settings.is_check),
+        default: None,
+    },
     ServerOption {
         name: "listen",
         earlier_name: None,
-        help: "An address to listen on, IPv4 or IPv6; repeated, or with commas, for several. Port 0 takes a free one",
+        group: "Listeners",
+        summary: "Address for client connections",
+        help: "IPv4 or IPv6 address for client connections. Repeat the option or use commas for several \
+               addresses. Port 0 selects a free port",
         takes: Takes::List("ADDR", |draft, text| {
             draft.listen.extend(listen_addresses(text)?);
             Ok(())
@@ -79,88 +100,62 @@ pub const OPTIONS: &[ServerOption] = &[
         default: Some("127.0.0.1:5225"),
     },
     ServerOption {
-        name: "listen-v3",
-        earlier_name: None,
-        help: "The same for clients of the binary wire V3: the crate ticketing 0.4. All clients share their locks, whichever \
-               wire they speak. Without --listen, a server that is not a node of a cluster then listens for these alone",
-        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::V3, text)),
-        default: None,
-    },
-    ServerOption {
-        name: "listen-t2",
-        earlier_name: None,
-        help: "The same for clients of the text wire T2: the crate ticketing 0.3, and ticketing 0.3 for Python",
-        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::T2, text)),
-        default: None,
-    },
-    ServerOption {
-        name: "t2-max-lease",
-        earlier_name: None,
-        help: "The longest lease of clients of T2, in seconds, at most 65535. Who asks for a longer one is told at once that \
-               the wait is over, and the log says so. With --state-dir, a start after a crash waits for the longest lease \
-               that was in use",
-        takes: Takes::Number(|draft, text| {
-            draft.settings.wires.t2_max_lease = lease(text)?;
-            Ok(())
-        }),
-        default: Some("250"),
-    },
-    ServerOption {
-        name: "v3-early-timeout",
-        earlier_name: None,
-        help: "By how many milliseconds, 0 to 999, clients of V3 are told earlier than they have asked for that their wait \
-               was in vain. Those who do not know it in time give up their connection, and all that is under way on it: \
-               where answers take longer than this, more is needed",
-        takes: Takes::Number(|draft, text| {
-            draft.settings.wires.v3_early_timeout = part_of_second(text)?;
-            Ok(())
-        }),
-        default: Some("100"),
-    },
-    ServerOption {
         name: SECRET_FILE,
         earlier_name: Some("token-file"),
-        help: "A file with the secret that clients must have",
+        group: "Security",
+        summary: "File with the client secret",
+        help: "File with the secret that clients authenticate with (at least 16 bytes)",
         takes: Takes::Path("FILE", |draft| &mut draft.secret_file),
         default: None,
     },
     ServerOption {
         name: "tls-cert",
         earlier_name: None,
-        help: "A file of PEM with the certificate of the server, and those between it and its authority's: with it and \
-               --tls-key, every connection is inside TLS",
+        group: "Security",
+        summary: "PEM certificate chain; enables TLS",
+        help: "PEM file with the server certificate and any intermediate certificates. With --tls-key, \
+               requires TLS on all client and admin connections",
         takes: Takes::Path("FILE", |draft| &mut draft.tls_cert),
         default: None,
     },
     ServerOption {
         name: "tls-key",
         earlier_name: None,
-        help: "A file of PEM with the key that belongs to the certificate, without a password",
+        group: "Security",
+        summary: "PEM private key",
+        help: "PEM file with the certificate's unencrypted private key",
         takes: Takes::Path("FILE", |draft| &mut draft.tls_key),
         default: None,
     },
     ServerOption {
         name: "allow-no-secret",
         earlier_name: Some("allow-no-token"),
-        help: "Listen beyond loopback without a secret: everybody who can reach the server may use it",
+        group: "Security",
+        summary: "Allow non-loopback addresses without a secret",
+        help: "Allow listening on non-loopback addresses without a secret. Anyone who can reach the server \
+               can then acquire and release locks",
         takes: Takes::Switch(|draft| &mut draft.settings.allow_no_secret),
         default: None,
     },
     ServerOption {
         name: "state-dir",
         earlier_name: None,
-        help: "A directory that remembers which tokens were used and which locks may be held, so that tokens rise across \
-               restarts, and nobody is granted what holders of before may still use. One server at a \
-               time uses it. Without it a server starts at a point made of the time and randomness: practically never \
-               the same token twice, and no promise of order",
+        group: "State",
+        summary: "Directory for persistent state",
+        help: "Directory for persistent state. It keeps fencing tokens increasing across restarts and \
+               prevents granting a lock that may still be held. Only one server can use it at a time. \
+               Without it, the first token is derived from the clock and a random number: tokens are very \
+               unlikely to repeat, but their order across restarts is not guaranteed",
         takes: Takes::Path("DIR", |draft| &mut draft.settings.state_dir),
         default: None,
     },
     ServerOption {
         name: "first-token",
         earlier_name: None,
-        help: "The first token to grant, in place of the point made of the time; with a state directory, or in a cluster, \
-               at least this one",
+        group: "State",
+        summary: "Lowest fencing token to grant",
+        help: "First fencing token to grant, instead of one derived from the clock. With existing state or \
+               in a cluster, this is a lower bound",
         takes: Takes::Number(|draft, text| {
             draft.settings.first_token = Some(first_token(text)?.get());
             Ok(())
@@ -170,67 +165,91 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "no-quarantine",
         earlier_name: None,
-        help: "Grant locks at once after a crash, though holders of before may still use them. Without it a server with a state \
-               directory waits for as long as the longest lease that was in use. After a stop in good order it goes on with the \
-               locks that were held",
+        group: "State",
+        summary: "Do not wait for old leases after a crash (unsafe)",
+        help: "Grant locks immediately after a crash, even though earlier holders may still be using them. \
+               By default, a server with --state-dir first waits for the longest lease that was in use. \
+               After a clean shutdown it restores its holds and does not need to wait",
         takes: Takes::Switch(|draft| &mut draft.settings.no_quarantine),
         default: None,
     },
     ServerOption {
         name: "max-connections",
         earlier_name: None,
-        help: "Connections; one beyond is closed right after accept",
+        group: "Limits",
+        summary: "Client connections",
+        help: "Limit on client connections, including unauthenticated and closing ones. Excess connections \
+               are closed immediately. The server raises its open file limit to fit. If the hard limit is \
+               too low, it lowers this value and logs a warning, to reserve descriptors for storage, peers \
+               and the admin API",
         takes: Takes::Limit(|limits| &mut limits.connections),
         default: None,
     },
     ServerOption {
         name: "max-unauthenticated",
         earlier_name: None,
-        help: "Connections that are not authenticated yet; one beyond is closed right after accept",
+        group: "Limits",
+        summary: "Pending handshakes",
+        help: "Limit on unauthenticated connections. Excess connections are closed immediately",
         takes: Takes::Limit(|limits| &mut limits.unauthenticated),
         default: None,
     },
     ServerOption {
         name: "max-keys",
         earlier_name: None,
-        help: "Keys held. At 90 % of it, as of the next two, new ones are refused as busy until it falls below 75 %",
+        group: "Limits",
+        summary: "Held keys",
+        help: "Limit on held keys. When usage reaches 90% of the limit, acquires of new keys fail with \
+               `busy` until usage drops below 75%. The same thresholds apply to --max-acquires and \
+               --max-waiters",
         takes: Takes::Limit(|limits| &mut limits.keys),
         default: None,
     },
     ServerOption {
         name: "max-acquires",
         earlier_name: None,
-        help: "Acquires in flight, waiters included",
+        group: "Limits",
+        summary: "Acquires in flight",
+        help: "Limit on acquires in flight, including waiters",
         takes: Takes::Limit(|limits| &mut limits.acquires),
         default: None,
     },
     ServerOption {
         name: "max-waiters",
         earlier_name: None,
-        help: "Waiters of all keys",
+        group: "Limits",
+        summary: "Waiters in total",
+        help: "Limit on waiters across all keys",
         takes: Takes::Limit(|limits| &mut limits.waiters),
         default: None,
     },
     ServerOption {
         name: "max-waiters-per-key",
         earlier_name: None,
-        help: "Waiters of one key",
+        group: "Limits",
+        summary: "Waiters per key",
+        help: "Limit on waiters for one key",
         takes: Takes::Limit(|limits| &mut limits.waiters_per_key),
         default: None,
     },
     ServerOption {
         name: "max-acquires-per-connection",
         earlier_name: None,
-        help: "Acquires in flight of one connection",
+        group: "Limits",
+        summary: "Acquires per connection",
+        help: "Limit on acquires in flight on one connection",
         takes: Takes::Limit(|limits| &mut limits.acquires_per_connection),
         default: None,
     },
     ServerOption {
         name: "admin",
         earlier_name: None,
-        help: "An address for operators, by HTTP: health, metrics, who holds and who waits, and breaking a lock; with \
-               --tls-cert inside TLS. A port alone is one of 127.0.0.1. Whoever reaches it may use it, unless there is \
-               a token; beyond loopback there must be one. Not in each build of ticketing-mio",
+        group: "Admin API",
+        summary: "Address for the admin API, metrics and web UI",
+        help: "Address for the HTTP admin API and web UI, which serve health checks and metrics and can \
+               list and break locks. A bare port binds to 127.0.0.1. Uses TLS if --tls-cert is set. \
+               Without --admin-token-file, requests are not authenticated and the address must be \
+               loopback. ticketing-mio must be built with the `admin` feature",
         takes: Takes::Text("ADDR", |draft, text| {
             draft.settings.admin = Some(admin_address(text)?);
             Ok(())
@@ -240,15 +259,68 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "admin-token-file",
         earlier_name: None,
-        help: "A file with the token that operators must have, as `Authorization: Bearer TOKEN`, of 16 bytes or more. \
-               /livez and /readyz need none",
+        group: "Admin API",
+        summary: "File with the admin bearer token",
+        help: "File with the admin token (at least 16 bytes). Requests must send it as `Authorization: \
+               Bearer TOKEN`, except for /livez and /readyz",
         takes: Takes::Path("FILE", |draft| &mut draft.admin_token_file),
         default: None,
     },
     ServerOption {
+        name: "listen-v3",
+        earlier_name: None,
+        group: "Legacy protocols",
+        summary: "Address for V3 clients (ticketing 0.4)",
+        help: "Address for clients of the binary V3 protocol (the ticketing 0.4 crate), in the format of \
+               --listen. Clients of all protocols share the same locks. If this option or --listen-t2 is \
+               set, a standalone server does not use the default of --listen",
+        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::V3, text)),
+        default: None,
+    },
+    ServerOption {
+        name: "listen-t2",
+        earlier_name: None,
+        group: "Legacy protocols",
+        summary: "Address for T2 clients (ticketing 0.3)",
+        help: "Address for clients of the text T2 protocol (ticketing 0.3 for Rust and Python), in the \
+               format of --listen",
+        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::T2, text)),
+        default: None,
+    },
+    ServerOption {
+        name: "t2-max-lease",
+        earlier_name: None,
+        group: "Legacy protocols",
+        summary: "Maximum T2 lease in seconds",
+        help: "Maximum lease for T2 clients, in seconds (1 to 65535). A request for a longer lease times \
+               out immediately and is logged. With --state-dir, longer leases also lengthen the quarantine \
+               after a crash",
+        takes: Takes::Number(|draft, text| {
+            draft.settings.wires.t2_max_lease = lease(text)?;
+            Ok(())
+        }),
+        default: Some("250"),
+    },
+    ServerOption {
+        name: "v3-early-timeout",
+        earlier_name: None,
+        group: "Legacy protocols",
+        summary: "Send V3 timeouts N ms early",
+        help: "Send V3 timeout responses this many milliseconds early (0 to 999). A V3 client that gets no \
+               response by its deadline closes the connection and loses all requests in flight. Increase \
+               this value if responses take longer to arrive",
+        takes: Takes::Number(|draft, text| {
+            draft.settings.wires.v3_early_timeout = part_of_second(text)?;
+            Ok(())
+        }),
+        default: Some("100"),
+    },
+    ServerOption {
         name: "log-format",
         earlier_name: None,
-        help: "How log lines on stderr look: text, or json, one object a line",
+        group: "Logging",
+        summary: "text or json",
+        help: "Format of the log on stderr: text, or json for one object per line",
         takes: Takes::Text("FORMAT", |draft, text| {
             draft.settings.log_format = text.parse()?;
             Ok(())
@@ -258,69 +330,62 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "log-level",
         earlier_name: None,
-        help: "The least weighty lines that are logged: error, warn, info, debug or trace",
+        group: "Logging",
+        summary: "error, warn, info, debug or trace",
+        help: "Minimum log level: error, warn, info, debug or trace",
         takes: Takes::Text("LEVEL", |draft, text| {
             let level = text.parse().ok().filter(|_| text.chars().all(|letter| letter.is_ascii_lowercase()));
             draft.settings.log_level =
-                level.ok_or_else(|| format!("`{text}` is none of error, warn, info, debug, trace"))?;
+                level.ok_or_else(|| format!("`{text}` is not one of error, warn, info, debug, trace"))?;
             Ok(())
         }),
         default: Some("info"),
     },
-    ServerOption {
-        name: CHECK_CONFIG,
-        earlier_name: None,
-        help: "Check what can be checked without serving or changing anything (options, files, secret, certificate and \
-               key, the host's clock, the state directory), and exit. A certificate that clients refuse fails, as one \
-               that has expired; a file with a secret or a key that is open to others is warned of. Only serving shows \
-               whether an address is free and the state directory is not in use",
-        takes: Takes::Switch(|draft| &mut draft.settings.is_check),
-        default: None,
-    },
 ];
 
-/// For help: how a server program starts.
+/// Help text that describes the server's startup output.
 pub const READY: &str =
-    "Prints one line on stdout when it is ready, with the addresses it listens on; logs go to stderr.";
+    "When ready, the server prints its listen addresses on one line to stdout. Logs go to stderr.";
 
-/// For help: how a server program ends, and what it does at other signals. Paragraphs.
+/// Help text that describes signal handling, as unwrapped paragraphs.
 pub const ENDING: &str = "\
-TERM or INT ends it in good order: it stops accepting, lets its clients know, and exits with 0 within 6 s; a second one \
-ends it at once. Holds live in memory: with a state directory the next start goes on with them, and without one it forgets them.
+SIGTERM or SIGINT starts a clean shutdown: the server stops accepting connections, notifies its clients and \
+exits with code 0 within 6 s. A second signal exits immediately. With --state-dir, the next start restores \
+the held locks; without it, they are lost.
 
-HUP has it read the files of certificate, key and secret again, from the paths it was started with: connections that \
-come from then on get what is in them, those that exist live on. If any of it can't be used, or clients would refuse \
-the certificate, the log says why and all of the old stays.
+SIGHUP reloads the certificate, key, secret and admin token from their files. New connections use the new \
+credentials, and existing client connections stay open. If a file is invalid or clients would reject the \
+certificate, the server logs the error and keeps all current credentials.
 
-USR1 has it log more: what becomes of each lock from debug on. USR2 has it log as much as at its start. A service manager \
-that is told of such things (systemd's Type=notify) hears when it is ready, reads its files again and ends, and how it is.";
+SIGUSR1 makes the log one level more verbose; debug and trace include individual lock events. SIGUSR2 \
+restores the initial level. Under systemd (Type=notify), the server reports readiness, reloads, shutdown and \
+status.";
 
-/// For help, behind the options: about the secret, and the exit codes. In lines for a narrow terminal.
+/// Help text on the secret and the exit codes, wrapped to 80 columns.
 pub const NOTES: &str = "\
-The secret is never an argument. It is in the file of --secret-file or
-TICKETING_SECRET_FILE, or in the variable TICKETING_SECRET itself. One line end
-(LF or CR LF) at the end of the file is not part of it; of the variable every
-byte counts. It has 16 bytes or more. Without a secret a server listens on
-loopback only, unless --allow-no-secret says otherwise: it then serves everybody
-who can reach it.
+The secret cannot be passed as an argument. Name a file with --secret-file or
+TICKETING_SECRET_FILE, or put the secret itself in TICKETING_SECRET. It must be
+at least 16 bytes long. One trailing newline (LF or CRLF) is stripped from the
+file; the variable is used as is. Without a secret, the server only listens on
+loopback addresses unless --allow-no-secret is set.
 
 Exit codes:
-  0      it was told to end, and has
-  64     wrong options, configuration, secret, certificate or key; or the state
-         directory is not the one that this node of a cluster has had
-  70     an error that should not be
-  71     the system refused: an address is in use, the state directory is
-         locked or cannot be written, or the word on a check cannot
-  128+n  it was ended at once, by a second signal n";
+  0      clean shutdown, or --check-config passed
+  64     invalid options, configuration, secret, certificate or key, or a state
+         directory that does not belong to this cluster node
+  70     internal error
+  71     OS error: address in use, state directory locked or unusable, open file
+         limit too low, or stdout not writable
+  128+n  shutdown interrupted by a second signal n";
 
 impl ServerOption {
-    /// The option of this name, or of this earlier name.
+    /// Looks up an option by its current or former name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         OPTIONS.iter().find(|option| option.name == name || option.earlier_name == Some(name))
     }
 
-    /// Its environment variable.
+    /// Returns the name of the option's environment variable.
     #[must_use]
     pub fn variable(&self) -> String {
         variable(self.name)
@@ -331,7 +396,7 @@ impl ServerOption {
         [self.name].into_iter().chain(self.earlier_name).map(variable)
     }
 
-    /// How its value is written.
+    /// Returns the type of the option's value.
     #[must_use]
     pub const fn form(&self) -> Form {
         match self.takes {
@@ -343,7 +408,7 @@ impl ServerOption {
         }
     }
 
-    /// What help calls its value; a flag for a switch needs none.
+    /// Returns the value's placeholder in help, or `None` for a switch.
     #[must_use]
     pub const fn value_name(&self) -> Option<&'static str> {
         match self.takes {
@@ -353,7 +418,7 @@ impl ServerOption {
         }
     }
 
-    /// What holds without it, for help, where that can be said in a word.
+    /// Returns the default value to show in help, if any.
     #[must_use]
     pub fn default(&self) -> Option<String> {
         match self.takes {
@@ -362,16 +427,16 @@ impl ServerOption {
         }
     }
 
-    /// Whether a file of configuration may have it.
+    /// Returns whether the option is allowed in a configuration file.
     #[must_use]
     pub fn is_of_files(&self) -> bool {
         self.name != CHECK_CONFIG
     }
 
-    /// Whether a value can be used, as far as the value alone can tell.
+    /// Validates a value on its own, without reading files or other options.
     ///
     /// # Errors
-    /// What is wrong, for people.
+    /// Returns a message that explains why the value is invalid.
     pub fn check(&self, value: &OsStr) -> Result<(), String> {
         self.set(&mut Draft::default(), value)
     }

@@ -12,18 +12,20 @@ use ticketing_proto::wire::auth::Secret;
 use crate::failure::Failure;
 use crate::openness::openness;
 
-/// The variable with the secret itself.
+/// The environment variable that contains the secret.
 pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
-/// The variable with the path of the secret's file.
+/// The environment variable that contains the path of the secret file.
 pub const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
-/// All variables that lead to the secret: those two and their earlier names, which still count where neither of the
-/// new ones is set. A program that starts another one for somebody else takes them out of its environment.
+/// All environment variables that supply the secret: the two current names, then their former names.
+///
+/// The former names apply only if neither current one is set. Remove all four from the environment before
+/// running a user's command.
 pub const SECRET_VARIABLES: [&str; 4] =
     [SECRET_VARIABLE, SECRET_FILE_VARIABLE, "TICKETING_TOKEN", "TICKETING_TOKEN_FILE"];
-/// What clients must know, as errors call it.
+/// The name of the client secret in error messages.
 pub const SECRET: &str = "secret";
-/// What operators must know, as errors call it.
-pub const ADMIN_TOKEN: &str = "token for operators";
+/// The name of the admin token in error messages.
+pub const ADMIN_TOKEN: &str = "admin token";
 /// The least length in bytes that a server accepts.
 const MIN_SERVER_SECRET: usize = 16;
 /// The greatest length in bytes of a secret file: more is surely not a secret.
@@ -32,7 +34,7 @@ const MAX_SECRET_FILE: u64 = 4096;
 /// A variable that is set: its name and its value.
 type Variable = (&'static str, OsString);
 
-/// The two variables, as they are set or not, under their own names or under the earlier ones.
+/// The values of the [`SECRET_VARIABLES`] that apply.
 #[derive(Default)]
 pub struct SecretVariables {
     secret: Option<Variable>,
@@ -40,13 +42,13 @@ pub struct SecretVariables {
 }
 
 impl SecretVariables {
-    /// As the process was given them.
+    /// Reads the variables from the process environment.
     #[must_use]
     pub fn from_env() -> Self {
         Self::from_lookup(|name| env::var_os(name))
     }
 
-    /// As `lookup` has the environment's variables.
+    /// Reads the variables through `lookup`.
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
         let variable = |name| lookup(name).map(|value| (name, value));
         let [secret, file, old_secret, old_file] = SECRET_VARIABLES.map(variable);
@@ -58,23 +60,25 @@ impl SecretVariables {
     }
 }
 
-/// Where a secret is.
+/// The source of a secret.
 #[derive(Clone, Default, Debug)]
 pub enum SecretSource {
-    /// There is none.
+    /// No secret is configured.
     #[default]
     None,
-    /// The environment, which does not change any more.
+    /// The value of an environment variable, fixed at startup.
     Variable(Secret),
-    /// A file, which may change.
+    /// A file, which is read again on reload.
     File(PathBuf),
 }
 
 impl SecretSource {
-    /// The secret; without a source, the empty secret. An error says `what` it is. It blocks.
+    /// Returns the secret, which is empty if none is configured. Blocks on file I/O.
+    ///
+    /// `what` names the secret in error messages.
     ///
     /// # Errors
-    /// If the file can't be read, or has no secret.
+    /// Fails if the file is unreadable, empty or larger than 4096 bytes.
     pub fn read(&self, what: &str) -> Result<Secret, Failure> {
         match self {
             Self::None => Ok(Secret::default()),
@@ -83,7 +87,7 @@ impl SecretSource {
         }
     }
 
-    /// What to say of it if it is a file that others than its owner and its group may read or change.
+    /// Returns a warning if the source is a world-readable or world-writable file.
     #[must_use]
     pub fn warning(&self, what: &str) -> Option<String> {
         match self {
@@ -93,11 +97,13 @@ impl SecretSource {
     }
 }
 
-/// Finds where the secret is: `--secret-file` beats the environment, which beats `configured`, the file of a
-/// configuration. Who names a source gets a secret from it or an error, never none.
+/// Selects the source of the secret.
+///
+/// `flag` (`--secret-file`) overrides the environment, which overrides `configured`, the path from the
+/// configuration file. An empty source is an error; it never disables authentication.
 ///
 /// # Errors
-/// If a variable that is named has nothing, or both are set.
+/// Fails if there is no `flag` and a variable is empty or both variables are set.
 pub fn secret_source(
     flag: Option<&Path>,
     variables: SecretVariables,
@@ -106,13 +112,13 @@ pub fn secret_source(
     let file = match (flag, variables.secret, variables.file) {
         (Some(path), _, _) => Some(path.to_owned()),
         (None, Some((secret, _)), Some((file, _))) => {
-            return Err(Failure::usage(format_args!("{secret} and {file} are both set; set one of them")));
+            return Err(Failure::usage(format_args!("{secret} and {file} are both set; unset one of them")));
         }
         (None, Some((name, secret)), None) => {
             return non_empty(secret.into_vec(), name, SECRET).map(SecretSource::Variable);
         }
         (None, None, Some((name, path))) if path.is_empty() => {
-            return Err(Failure::usage(format_args!("{name} is set to nothing; name a file or unset it")));
+            return Err(Failure::usage(format_args!("{name} is empty; set it to a path or unset it")));
         }
         (None, None, Some((_, path))) => Some(PathBuf::from(path)),
         (None, None, None) => configured.map(Path::to_owned),
@@ -125,7 +131,7 @@ pub(crate) fn check_for_server(what: &str, secret: &Secret) -> Result<(), Failur
     match secret.len() {
         0 | MIN_SERVER_SECRET.. => Ok(()),
         len => Err(Failure::usage(format_args!(
-            "the {what} has {len} bytes; a server takes one of {MIN_SERVER_SECRET} bytes or more"
+            "the {what} is too short ({len} bytes); use {MIN_SERVER_SECRET} bytes or more"
         ))),
     }
 }
@@ -133,12 +139,12 @@ pub(crate) fn check_for_server(what: &str, secret: &Secret) -> Result<(), Failur
 fn read(path: &Path, what: &str) -> Result<Secret, Failure> {
     let shown = path.display();
     let mut secret = Vec::new();
-    File::open(path).and_then(|file| file.take(MAX_SECRET_FILE + 1).read_to_end(&mut secret)).map_err(
-        |error| Failure::usage(format_args!("the file {shown} with the {what} cannot be read: {error}")),
-    )?;
+    File::open(path)
+        .and_then(|file| file.take(MAX_SECRET_FILE + 1).read_to_end(&mut secret))
+        .map_err(|error| Failure::usage(format_args!("{what} file {shown} cannot be read: {error}")))?;
     if secret.len() as u64 > MAX_SECRET_FILE {
         return Err(Failure::usage(format_args!(
-            "the file {shown} has more than {MAX_SECRET_FILE} bytes; it holds the {what} and nothing else"
+            "{shown} is larger than {MAX_SECRET_FILE} bytes; the file must contain only the {what}"
         )));
     }
     strip_line_end(&mut secret);
@@ -158,7 +164,7 @@ fn strip_line_end(secret: &mut Vec<u8>) {
 fn non_empty(secret: Vec<u8>, source: &str, what: &str) -> Result<Secret, Failure> {
     if secret.is_empty() {
         return Err(Failure::usage(format_args!(
-            "{source} holds an empty {what}; to do without one, name no source of it"
+            "{source} contains an empty {what}; provide one, or remove the setting to run without it"
         )));
     }
     Ok(Secret::new(secret))
@@ -260,6 +266,6 @@ mod tests {
         let unusable = found(&[("TICKETING_TOKEN_FILE", "/nonexistent")]).expect_err("there is no such file");
         assert!(unusable.message.contains("/nonexistent"), "{}", unusable.message);
         let empty = found(&[("TICKETING_TOKEN", "")]).expect_err("it is set to nothing");
-        assert!(empty.message.starts_with("TICKETING_TOKEN holds"), "{}", empty.message);
+        assert!(empty.message.starts_with("TICKETING_TOKEN contains"), "{}", empty.message);
     }
 }

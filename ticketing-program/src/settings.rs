@@ -1,4 +1,4 @@
-//! What a server program is to do.
+//! The resolved server configuration and its startup checks.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use ticketing_host::server::{Earlier, ServerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::{DEFAULT_PORT, Limits};
@@ -21,41 +20,38 @@ use crate::first_token;
 use crate::log::{Log, LogFormat, LogHandle};
 use crate::state::{self, Legacy, StateDir, has_node_log};
 
-/// Descriptors that are not connections.
-const OTHER_DESCRIPTORS: u64 = 64;
-
-/// What a server program is to do, as its sources say.
+/// The server configuration, as produced by [`resolve`](crate::resolve).
 #[derive(Debug)]
 pub struct Settings {
-    /// Where to listen.
+    /// The listen addresses for clients.
     pub listen: Vec<SocketAddr>,
-    /// Whether somebody has said so, and it is not the default.
+    /// Whether `listen` was set explicitly.
     pub is_listen_given: bool,
-    /// Where to listen for clients of other wires.
+    /// The listen addresses for the V3 and T2 protocols.
     pub listen_over: Vec<(Wire, SocketAddr)>,
-    /// How to speak over those.
+    /// The settings of those protocols.
     pub wires: Wires,
-    /// The secret, and TLS if there is any.
+    /// The credentials loaded at startup.
     pub loaded: Loaded,
-    /// Where they are, to be read again.
+    /// The sources of the credentials, for reloading.
     pub credentials: Credentials,
-    /// Whether strangers are welcome: without a secret, beyond loopback (`AU-9`).
+    /// Whether non-loopback addresses are allowed without a secret (`AU-9`).
     pub allow_no_secret: bool,
-    /// The directory that remembers which tokens were used (`FI-8`).
+    /// The directory for persistent state (`FI-8`).
     pub state_dir: Option<PathBuf>,
-    /// The first token to grant; with a state directory, at least this one.
+    /// The first token to grant. With existing state, this is a lower bound.
     pub first_token: Option<u64>,
-    /// Whether locks are granted though holders of an earlier life may still use them (`FI-8`).
+    /// Whether to grant locks after a crash without waiting for earlier leases to expire (`FI-8`).
     pub no_quarantine: bool,
-    /// What is admitted.
+    /// The admission limits.
     pub limits: Limits,
-    /// Where operators find the server.
+    /// The listen address of the admin API, if enabled.
     pub admin: Option<SocketAddr>,
-    /// How log lines look.
+    /// The log format.
     pub log_format: LogFormat,
-    /// The least weighty lines that are logged.
+    /// The minimum log level.
     pub log_level: Level,
-    /// Whether to [check](Self::check_and_report) what can be checked without serving, and to end then.
+    /// Whether to [validate the configuration](Self::check_and_report) and exit.
     pub is_check: bool,
 }
 
@@ -90,14 +86,12 @@ impl Settings {
         match self.admin {
             Some(address) if !is_loopback(&address) && self.loaded.admin_token.is_empty() => {
                 return Err(Failure::usage(format_args!(
-                    "{address} is not a loopback address and there is no token for operators: everybody who can reach \
-                     it could break every lock; give one by --admin-token-file"
+                    "admin address {address} is not loopback, so anyone who can reach it could break \
+                     locks; set --admin-token-file"
                 )));
             }
             None if !self.loaded.admin_token.is_empty() => {
-                return Err(Failure::usage(
-                    "there is a token for operators and no address; give it by --admin",
-                ));
+                return Err(Failure::usage("--admin-token-file requires --admin"));
             }
             _ => {}
         }
@@ -105,28 +99,29 @@ impl Settings {
         Ok(self)
     }
 
-    /// Checks that nobody is served at these addresses, and at those for other wires, who should not be.
+    /// Checks that `listen` and the V3 and T2 addresses do not expose a server that has no secret.
     ///
     /// # Errors
-    /// If one is beyond loopback and there is no secret, which nobody has allowed (`AU-9`).
+    /// Fails on a non-loopback address unless there is a secret or `allow_no_secret` is set (`AU-9`).
     pub fn check_open(&self, listen: &[SocketAddr]) -> Result<(), Failure> {
         let may_be_open = !self.loaded.secret.is_empty() || self.allow_no_secret;
         let others = self.listen_over.iter().map(|(_, address)| address);
         match listen.iter().chain(others).find(|address| !is_loopback(address)) {
             Some(address) if !may_be_open => Err(Failure::usage(format_args!(
-                "{address} is not a loopback address and there is no secret: everybody who can reach it could take \
-                 and release every lock; give a secret by --secret-file, or say --allow-no-secret"
+                "listen address {address} is not loopback and no secret is set, so anyone who can reach it \
+                 could acquire and release locks; set --secret-file, or pass --allow-no-secret"
             ))),
             _ => Ok(()),
         }
     }
 
-    /// Checks what [`server_config`](Self::server_config) needs, without changing anything. Whether another server
-    /// uses the state directory is not looked at: a configuration can be checked while it is served.
+    /// Runs the checks of [`server_config`](Self::server_config) without changing anything.
+    ///
+    /// Does not lock the state directory, so it works while a server is running.
     ///
     /// # Errors
-    /// If clients would refuse the certificate, the host's clock is wrong, all tokens are used up, or the state
-    /// directory can't be used.
+    /// Fails if clients would reject the certificate, the system clock is wrong, the tokens are exhausted, or
+    /// the state directory is unusable.
     pub fn check_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
         match (&self.state_dir, self.first_token) {
@@ -140,20 +135,23 @@ impl Settings {
         self.loaded.refusal.as_ref().map_or(Ok(()), |refusal| Err(Failure::usage(refusal)))
     }
 
-    /// The same as [`check_files`](Self::check_files) for a cluster's node, whose log is not looked at.
+    /// Runs the checks of [`node_start`](Self::node_start) without changing anything. Does not read the Raft
+    /// log.
     ///
     /// # Errors
-    /// As there.
+    /// See [`check_files`](Self::check_files).
     pub fn check_node_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
-        self.state_dir.as_deref().map_or(Ok(()), state::check_for_node)
+        let next = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
+        self.bootstrap_token(next).map(drop)
     }
 
-    /// What a program does with `--check-config`: it `checks`, as by [`check_files`](Self::check_files), and says what came of
-    /// it, with warnings on stderr. `program` is its name.
+    /// Implements `--check-config`: prints warnings to stderr, runs `checks` and reports success on stdout.
+    ///
+    /// `program` is the name of the binary. A standalone server passes [`check_files`](Self::check_files).
     ///
     /// # Errors
-    /// What the check found; or if the good news can't be written.
+    /// Fails if `checks` fails or stdout cannot be written.
     pub fn check_and_report(
         &self,
         program: &str,
@@ -167,44 +165,42 @@ impl Settings {
         report(format_args!("{program}: the configuration is good\n"))
     }
 
-    /// Starts the log on stderr, for the whole process, and says what a look at the log should show.
+    /// Installs the global logger on stderr and logs any configuration warnings.
     ///
     /// # Errors
-    /// If there is a log already, or no thread for it.
+    /// Fails if a global subscriber is already installed or the log thread cannot be spawned.
     pub fn start_log(&self) -> Result<LogHandle, Failure> {
+        #[cfg(feature = "admin")]
+        crate::admin::record_start_time();
         let (log, handle) = Log::to_stderr(self.log_format, self.log_level)?;
         tracing::subscriber::set_global_default(log).map_err(Failure::internal)?;
         if let Some(refusal) = &self.loaded.refusal {
-            error!(error = %refusal, "clients will refuse this server's certificate");
+            error!(error = %refusal, "clients will reject this server's certificate");
         }
         for warning in &self.loaded.warnings {
             warn!("{warning}");
         }
         if self.loaded.secret.is_empty() {
-            info!("there is no secret: whoever reaches the server may use it");
+            info!("no secret is set; clients are not authenticated");
         }
         if let Some(admin) = self.admin.filter(|admin| !is_loopback(admin) && self.loaded.tls.is_none()) {
-            warn!(%admin, "operators' tokens come in plain text: whoever can listen in may use them; --tls-cert helps");
+            warn!(%admin, "the admin token is sent unencrypted; set --tls-cert and --tls-key");
         }
         Ok(handle)
     }
 
-    /// Where the tokens of a new cluster begin that this node founds with others (`CL-18`): as `--first-token` says, behind
-    /// those of the server that has had the state directory alone, or at a point made of the time. That server can't be
-    /// started as long as this lives.
+    /// Determines the first token for a node that bootstraps a cluster (`CL-18`).
+    ///
+    /// The token is at least `--first-token`, and above those of a standalone server that used the state
+    /// directory. If neither applies, it is derived from the clock. The standalone server cannot start while
+    /// the returned value is alive.
     ///
     /// # Errors
-    /// If the host's clock is wrong and the node has not run yet, all tokens are used up, or the state directory can't be used.
+    /// Fails if the system clock is wrong on the node's first start, the tokens are exhausted, or the state
+    /// directory is unusable.
     pub fn node_start(&self) -> Result<NodeStart, Failure> {
-        let path = self.state_dir.as_deref();
-        let legacy = path.map_or(Ok(None), Legacy::open)?;
-        let first = match (&legacy, self.first_token) {
-            (Some(legacy), given) => Some(legacy.next.max(given.unwrap_or_default())),
-            (None, Some(given)) => Some(given),
-            // Most likely it has a cluster, and needs none.
-            (None, None) if path.is_some_and(has_node_log) => first_token::from_clock().ok(),
-            (None, None) => Some(first_token::from_clock()?),
-        };
+        let legacy = self.state_dir.as_deref().map_or(Ok(None), Legacy::open)?;
+        let first = self.bootstrap_token(legacy.as_ref().map(|legacy| legacy.next))?;
         let leases = |legacy: &Legacy| if self.no_quarantine { Duration::ZERO } else { legacy.leases };
         Ok(NodeStart {
             first_token: first.map(token).transpose()?,
@@ -214,10 +210,20 @@ impl Settings {
         })
     }
 
-    /// What the server of a cluster's node is told. The cluster counts the tokens.
+    /// Returns the first token of a new cluster, given the next token of a former standalone server.
+    fn bootstrap_token(&self, standalone_next: Option<u64>) -> Result<Option<u64>, Failure> {
+        match standalone_next.max(self.first_token) {
+            Some(first) => Ok(Some(first)),
+            // A node with a log has most likely joined a cluster and needs no first token.
+            None if self.state_dir.as_deref().is_some_and(has_node_log) => Ok(first_token::from_clock().ok()),
+            None => first_token::from_clock().map(Some),
+        }
+    }
+
+    /// Returns the server configuration for a cluster node. The cluster allocates the tokens.
     ///
     /// # Errors
-    /// None that should be.
+    /// Fails only on an internal error.
     pub fn node_server_config(&self) -> Result<ServerConfig, Failure> {
         let tokens = TokenRange { next: token(1)?, last: token(u64::MAX)? };
         let mut config = ServerConfig::new(self.loaded.secret.clone(), tokens);
@@ -234,12 +240,13 @@ impl Settings {
         config.wires = self.wires.clone();
     }
 
-    /// What the server is told, with the tokens that it may grant, and for how long nothing is granted (`FI-8`). The state
-    /// directory, if there is one, is locked for as long as either lives. [`Life::end`] is for a server that has ended in
-    /// good order.
+    /// Returns the configuration for a standalone server, including its token range and quarantine (`FI-8`).
+    ///
+    /// The state directory, if any, stays locked until both returned values are dropped. Call [`Life::end`]
+    /// after a clean shutdown.
     ///
     /// # Errors
-    /// If the host's clock is wrong, all tokens are used up, or the state directory can't be used.
+    /// Fails if the system clock is wrong, the tokens are exhausted, or the state directory is unusable.
     pub fn server_config(&self) -> Result<(ServerConfig, Life), Failure> {
         let secret = self.loaded.secret.clone();
         let (mut config, life) = match &self.state_dir {
@@ -258,7 +265,7 @@ impl Settings {
                 let first = dir.first(self.first_token)?;
                 let last = dir.reserve(first).map_err(|error| {
                     let shown = path.display();
-                    Failure::new(SYSTEM, format_args!("no tokens can be reserved in {shown}: {error}"))
+                    Failure::new(SYSTEM, format_args!("failed to reserve tokens in {shown}: {error}"))
                 })?;
                 let tokens = TokenRange { next: token(first)?, last: token(last)? };
                 let dir = Arc::new(Mutex::new(dir));
@@ -271,48 +278,48 @@ impl Settings {
     }
 }
 
-/// Where the tokens of a cluster's node begin.
+/// The token bounds and quarantine with which a cluster node starts.
 #[derive(Debug)]
 pub struct NodeStart {
-    /// The first token, if it founds a cluster. `None`: the clock is wrong, so it can't.
+    /// The first token of a new cluster. `None` if the clock is wrong, which prevents bootstrapping.
     pub first_token: Option<Token>,
-    /// What `--first-token` says: no lower token is granted, also in a cluster that exists.
+    /// The value of `--first-token`: a lower bound on tokens that also applies to an existing cluster.
     pub least_token: Option<Token>,
-    /// There was a server alone in the state directory, and its locks may be in use for so long.
+    /// If a standalone server used the state directory, how long its locks may still be held.
     pub earlier_leases: Option<Duration>,
     _lock: Option<File>,
 }
 
-/// The life of a server, as its state directory sees it.
-#[must_use = "the next life waits for the longest lease unless it is told of a good end"]
+/// Records in the state directory how this run of the server ends.
+#[must_use = "unless `end` is called, the next start waits for the longest lease"]
 pub struct Life(Option<Arc<Mutex<StateDir>>>);
 
 impl Life {
-    /// The server could not begin to serve: the next start finds what this one has found.
+    /// Restores the previous state after a failed start. Call this only if no client was served.
     pub fn not_begun(self) {
         if let Some(dir) = self.0 {
             dir.lock().unwrap_or_else(PoisonError::into_inner).restore();
         }
     }
 
-    /// The server has ended in good order, and leaves this to its next life: its holds, or the time for which it must grant nothing.
-    /// The log says how that went.
+    /// Persists the remaining holds, or the time the next start must wait, after a clean shutdown. Logs the
+    /// outcome.
     pub fn end(self, left: impl FnOnce() -> Option<Left>) {
         let Some(dir) = self.0 else { return };
         let Some(left) = left() else { return };
         let secs = left.longest.as_secs() + u64::from(left.longest.subsec_nanos() > 0);
         match dir.lock().unwrap_or_else(PoisonError::into_inner).end(&left) {
-            Ok(()) if secs == 0 => info!("ended; no lock is held"),
+            Ok(()) if secs == 0 => info!("shutdown complete; no locks are held"),
             Ok(()) if left.holds.is_some() => {
-                info!(secs, "ended; locks are held for so long, and the next start goes on with them");
+                info!(secs, "shutdown complete; the next start restores the held locks");
             }
-            Ok(()) => info!(secs, "ended; locks may be held for so long, and the next start waits for them"),
-            Err(error) => error!(%error, "that the server has ended in good order cannot be put on record"),
+            Ok(()) => info!(secs, "shutdown complete; the next start waits for earlier leases to expire"),
+            Err(error) => error!(%error, "failed to persist the state at shutdown"),
         }
     }
 }
 
-/// The line with which a server program says that it is ready, and where.
+/// Formats the `ready on` line, which lists the server's listen addresses.
 #[must_use]
 pub fn ready_line(program: &str, addresses: &[SocketAddr], others: &[(Wire, SocketAddr)]) -> String {
     let others = others.iter().map(|(wire, address)| format!("{address} ({})", wire.as_str()));
@@ -325,17 +332,5 @@ fn is_loopback(address: &SocketAddr) -> bool {
 }
 
 fn token(value: u64) -> Result<Token, Failure> {
-    Token::new(value).ok_or_else(|| Failure::internal("a token of 0"))
-}
-
-/// Raises the limit of descriptors as far as so many connections need and the system allows.
-pub fn make_room(connections: u32) {
-    let needed = u64::from(connections).saturating_add(OTHER_DESCRIPTORS);
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    // None: there is no limit.
-    let (soft, hard) = (current.unwrap_or(u64::MAX), maximum.unwrap_or(u64::MAX));
-    let raised = Rlimit { current: Some(needed.min(hard)), maximum };
-    if soft < needed && setrlimit(Resource::Nofile, raised).is_err() || hard < needed {
-        warn!(connections, descriptors = hard, "the system allows fewer descriptors than connections");
-    }
+    Token::new(value).ok_or_else(|| Failure::internal("internal error: fencing token is 0"))
 }

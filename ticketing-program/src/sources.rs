@@ -9,7 +9,7 @@ use crate::options::{Draft, OPTIONS, SECRET_FILE, ServerOption};
 use crate::secret::{SecretVariables, secret_source};
 use crate::settings::Settings;
 
-/// What one source says: a command line, the environment, or a file.
+/// The option values from one source: the command line, the environment or a configuration file.
 #[derive(Clone, Default, Debug)]
 pub struct Source {
     values: Vec<Value>,
@@ -24,13 +24,15 @@ struct Value {
 }
 
 impl Source {
-    /// It also says this. `name` is how it names the option: `--max-keys`, `TICKETING_MAX_KEYS`. What it says of an
-    /// option later counts in place of what it has said before, but for [lists](crate::Form::List).
+    /// Adds a value. It replaces an earlier value of the option, except that [lists](crate::Form::List)
+    /// accumulate.
+    ///
+    /// `name` is the spelling to use in errors, such as `--max-keys` or `TICKETING_MAX_KEYS`.
     pub fn add(&mut self, option: &'static ServerOption, text: impl Into<OsString>, name: impl Into<String>) {
         self.values.push(Value { option, text: text.into(), name: name.into() });
     }
 
-    /// Whether it says anything of an option.
+    /// Returns whether this source sets `option`.
     #[must_use]
     pub fn has(&self, option: &ServerOption) -> bool {
         self.of(option).next().is_some()
@@ -53,12 +55,13 @@ impl Source {
     }
 }
 
-/// Lays the command line over the environment, that over the file, and that over the defaults; then reads the secret,
-/// certificate and key, and checks what can be checked without the state directory. `variable` looks up the
-/// environment.
+/// Merges the option sources, loads the credentials and validates the result.
+///
+/// The order of precedence is `arguments`, the environment (read through `variable`), `file`, then the
+/// defaults. Does not access the state directory.
 ///
 /// # Errors
-/// If a value is wrong that counts, or what is read can't be used: with what is wrong, and in which source.
+/// Fails if an effective value or a credential is invalid. The message names the source of the value.
 pub fn resolve(
     arguments: &Source,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -162,12 +165,12 @@ mod tests {
         assert_eq!(error(&[("max-keys", "0")], &[]), format!("--max-keys: {rule}"));
         assert_eq!(error(&[], &[("TICKETING_MAX_KEYS", "0")]), format!("TICKETING_MAX_KEYS: {rule}"));
         assert!(error(&[("listen", "localhost:1")], &[]).starts_with("--listen: `localhost:1` is not an IP"));
-        assert_eq!(error(&[("listen", " , ")], &[]), "--listen: it names nothing");
+        assert_eq!(error(&[("listen", " , ")], &[]), "--listen: expected at least one address");
         assert_eq!(
             error(&[("allow-no-secret", "maybe")], &[]),
             "--allow-no-secret: `maybe` is neither true nor false"
         );
-        assert!(error(&[("log-level", "INFO")], &[]).contains("none of error"));
+        assert!(error(&[("log-level", "INFO")], &[]).contains("not one of error"));
         assert!(error(&[("log-format", "xml")], &[]).contains("neither text nor json"));
         assert!(error(&[], &[("TICKETING_SECRET", "")]).contains("empty secret"));
         assert!(error(&[], &[("TICKETING_SECRET", "short")]).contains("16 bytes"));
@@ -202,7 +205,7 @@ mod tests {
         assert!(error(&[token], &[]).contains("--admin"));
         assert!(error(&[("admin", "localhost:5226")], &[]).contains("neither a port nor an IP address"));
         std::fs::write(&path, "short").expect("a file");
-        assert!(error(&[("admin", "5226"), token], &[]).contains("the token for operators has"));
+        assert!(error(&[("admin", "5226"), token], &[]).contains("the admin token is too short"));
     }
 
     #[test]

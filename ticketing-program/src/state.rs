@@ -1,7 +1,8 @@
-//! The state directory: what a server has to know of its earlier lives (`FI-8`).
+//! The state directory of a standalone server (`FI-8`).
 //!
-//! It holds a file `lock`, which is locked while a server uses the directory, and a file `tokens`, which says in four
-//! lines which tokens may have been granted, and for how long holds may last when the server has ended:
+//! # Files
+//!
+//! `lock` is locked with `flock` while a server uses the directory. `tokens` is the state file:
 //!
 //! ```text
 //! ticketing state 2
@@ -10,18 +11,33 @@
 //! check 91f6c5b0a1d2e3f4
 //! ```
 //!
-//! The last line has the first 8 bytes of the SHA-256 of those before. The first version of the file had the second line
-//! alone. It is never changed in place: a new one is written, made durable and put in its place, so that it is whole
-//! whenever the server or the machine ends. Each change is durable before anybody relies on it, and no clock is asked:
-//! leases count from the start of the next life.
+//! - `tokens` is the end of the reserved range. A block of 2^20 tokens is persisted before any of them is
+//!   granted.
+//! - `leases` is the quarantine: how long the next run must grant nothing, counted from its own start. It is
+//!   a duration, so a wrong wall clock cannot shorten it. While the server runs, it is the longest lease of
+//!   the last few minutes. After a clean shutdown, it is the longest remaining lease.
+//! - `check` is the first 8 bytes of the SHA-256 of the preceding lines.
 //!
-//! A server that has ended in good order also leaves its holds in a file `holds`, behind the number of the last token in `tokens`.
-//! The next life takes them over. It reserves tokens before it serves anybody, so the two numbers never agree again.
+//! Format 1 has only the `tokens` line, and implies the protocol's maximum lease.
+//!
+//! `holds` is written only at a clean shutdown. It contains the `tokens` value (8 bytes, big-endian), then
+//! the holds and their remaining leases in the encoding of cluster snapshots. If the two token values match,
+//! the next run restores the holds instead of waiting. Every run reserves tokens before it serves, so holds
+//! from an older run never match.
+//!
+//! # Durability
+//!
+//! Files are replaced atomically: write `tokens.new`, fsync, rename, fsync the directory. Opening the
+//! directory syncs its files and its ancestors, because whichever process created them may not have done so.
+//!
+//! Writes are rare, and an ordinary grant costs one comparison. A grant with a lease longer than `leases`
+//! takes effect immediately, but its response waits until the new value is durable. Other requests do not
+//! wait. If the write fails, the server revokes the grant and responds with `busy`.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -105,27 +121,22 @@ pub(crate) struct StateDir {
 impl StateDir {
     /// Makes the directory if need be, takes its lock, and reads what is on record.
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        Self::open_on(path, Box::new(System))
+    }
+
+    fn open_on(path: &Path, mut disk: Box<dyn Disk>) -> Result<Self, Failure> {
         match DirBuilder::new().mode(0o700).create(path) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(unusable(path, "cannot be made", &error)),
+            Err(error) => return Err(unusable(path, "cannot be created", &error)),
         }
         check_is_no_nodes(path)?;
         let dir = File::open(path).map_err(|error| unusable(path, "cannot be opened", &error))?;
         let lock = lock(path)?;
-        let state = read(path)?;
+        let state = read_durable(path, &mut *disk)?;
         let leases = state.map_or(0, |state| state.leases);
         let path = path.to_owned();
-        Ok(Self {
-            path,
-            dir,
-            _lock: lock,
-            found: state,
-            state,
-            leases,
-            is_over: false,
-            disk: Box::new(System),
-        })
+        Ok(Self { path, dir, _lock: lock, found: state, state, leases, is_over: false, disk })
     }
 
     /// The first token to grant: behind all that may have been granted before, and not below `given`.
@@ -182,7 +193,7 @@ impl StateDir {
     /// with what was on record before: nobody has relied on more.
     fn put(&mut self, state: State) -> io::Result<()> {
         if self.is_over {
-            return Err(io::Error::other("the server has ended"));
+            return Err(io::Error::other("the server has shut down"));
         }
         self.write(state.written().as_bytes())?;
         // From here on until the end it may be either.
@@ -206,6 +217,53 @@ impl StateDir {
     }
 }
 
+/// Reads the state file, and makes sure that what was read survives a power failure.
+fn read_durable(path: &Path, disk: &mut dyn Disk) -> Result<Option<State>, Failure> {
+    let state = read(path)?;
+    sync_existing(path, disk).map_err(|error| unusable(path, "cannot be synced", &error))?;
+    Ok(state)
+}
+
+/// Syncs the state files, the directory, and its ancestors on the same file system.
+fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
+    use io::ErrorKind::{NotFound, PermissionDenied};
+
+    for name in [STATE, HOLDS] {
+        match File::open(path.join(name)) {
+            Ok(file) => disk.sync(&file)?,
+            // Nothing relies on a file that cannot be read.
+            Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let dir = File::open(path)?;
+    disk.sync(&dir)?;
+    let mut child = dir.metadata()?;
+    // `..` resolves relative paths and symbolic links to the real parent.
+    let mut ancestor = path.join("..");
+    loop {
+        let parent = match File::open(&ancestor) {
+            Ok(parent) => parent,
+            // fsync needs read permission, which a service may lack above its own directory.
+            Err(error) if error.kind() == PermissionDenied => {
+                #[cfg(target_os = "linux")]
+                rustix::fs::syncfs(&dir)?;
+                #[cfg(not(target_os = "linux"))]
+                rustix::fs::sync();
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        let metadata = parent.metadata()?;
+        if metadata.dev() != child.dev() || metadata.ino() == child.ino() {
+            return Ok(());
+        }
+        disk.sync(&parent)?;
+        child = metadata;
+        ancestor.push("..");
+    }
+}
+
 /// Locks a directory, for as long as the file is open.
 fn lock(path: &Path) -> Result<File, Failure> {
     let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK));
@@ -214,7 +272,12 @@ fn lock(path: &Path) -> Result<File, Failure> {
         Ok(()) => Ok(lock),
         Err(Errno::WOULDBLOCK) => {
             let shown = path.display();
-            Err(Failure::new(SYSTEM, format_args!("the state directory {shown} is in use by another server")))
+            Err(Failure::new(
+                SYSTEM,
+                format_args!(
+                    "the state directory {shown} is in use by another server; stop it or change --state-dir"
+                ),
+            ))
         }
         Err(errno) => Err(unusable(path, "cannot be locked", &errno)),
     }
@@ -227,7 +290,7 @@ fn unusable(path: &Path, what: &str, error: &dyn fmt::Display) -> Failure {
 impl Record for StateDir {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         let next = self.state.map_or(0, |state| state.tokens).checked_add(1);
-        let last = self.reserve(next.ok_or_else(|| io::Error::other("all tokens are used up"))?)?;
+        let last = self.reserve(next.ok_or_else(|| io::Error::other("fencing tokens are exhausted"))?)?;
         Token::new(last).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
@@ -278,7 +341,7 @@ impl State {
         match versioned.split_once('\n') {
             Some((CURRENT, _)) => {}
             Some((version, _)) if version.parse::<u32>().is_ok() => {
-                return Err(format!("is of version {version}, which this program does not know"));
+                return Err(format!("has format version {version}, which requires a newer binary"));
             }
             _ => return Err(damaged()),
         }
@@ -294,7 +357,7 @@ impl State {
 }
 
 fn damaged() -> String {
-    "is damaged".to_owned()
+    "is corrupt".to_owned()
 }
 
 /// The last line, of those before it.
@@ -309,7 +372,7 @@ fn first(path: &Path, state: Option<State>, given: Option<u64>) -> Result<u64, F
     let Some(State { tokens, .. }) = state else { return given.map_or_else(first_token::from_clock, Ok) };
     match tokens.checked_add(1) {
         Some(next) => Ok(next.max(given.unwrap_or_default())),
-        None => Err(Failure::usage(format_args!("all tokens are used up in {}", path.display()))),
+        None => Err(Failure::usage(format_args!("the fencing tokens in {} are exhausted", path.display()))),
     }
 }
 
@@ -317,22 +380,35 @@ fn first(path: &Path, state: Option<State>, given: Option<u64>) -> Result<u64, F
 /// using it.
 pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
     check_is_no_nodes(path)?;
-    check_for_node(path)?;
+    check_access(path, 1)?;
     first(path, read(path)?, given).map(drop)
 }
 
-/// The same for the directory of a cluster's node, whose log is not looked at.
-pub(crate) fn check_for_node(path: &Path) -> Result<(), Failure> {
-    let parent = || path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let (written, what) =
-        if path.exists() { (path, "be written") } else { (parent().unwrap_or(Path::new(".")), "be made") };
-    let system = |error: &dyn fmt::Display| {
-        Failure::new(SYSTEM, format_args!("the state directory {} cannot {what}: {error}", path.display()))
+/// Like [`check`], for a cluster node. Returns the next token of a former standalone server, if any.
+pub(crate) fn check_for_node(path: &Path) -> Result<Option<u64>, Failure> {
+    // Unlike a standalone server, a node creates missing parent directories.
+    check_access(path, usize::MAX)?;
+    read(path)?.map(|state| first(path, Some(state), None)).transpose()
+}
+
+/// Checks that the directory is usable, or could be created along with at most `max_missing - 1` parents.
+fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
+    let anchored = Path::new(".").join(path);
+    let missing = anchored.ancestors().take_while(|dir| dir.symlink_metadata().is_err()).count();
+    let existing = anchored.ancestors().nth(missing.min(max_missing)).unwrap_or(path);
+    let (what, needed) = match missing {
+        0 => ("cannot be written", Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK),
+        _ => ("cannot be created", Access::WRITE_OK | Access::EXEC_OK),
     };
-    if !fs::metadata(written).map_err(|error| system(&error))?.is_dir() {
-        return Err(system(&io::Error::from(io::ErrorKind::NotADirectory)));
+    let failed = |error: io::Error| unusable(path, what, &error);
+    if !fs::metadata(existing).map_err(failed)?.is_dir() {
+        return Err(failed(io::ErrorKind::NotADirectory.into()));
     }
-    access(written, Access::WRITE_OK | Access::EXEC_OK).map_err(|errno| system(&errno))
+    access(existing, needed).map_err(|errno| failed(errno.into()))?;
+    match File::options().write(true).open(path.join(LOCK)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+        _ => Ok(()),
+    }
 }
 
 /// Refuses the directory of a cluster's node: a server alone would grant what the cluster's clients hold.
@@ -342,7 +418,7 @@ fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
     }
     let shown = path.display();
     Err(Failure::usage(format_args!(
-        "the state directory {shown} belongs to a node of a cluster, which is started with --cluster and --node"
+        "the state directory {shown} belongs to a cluster node; start it with --cluster and --node"
     )))
 }
 
@@ -364,7 +440,7 @@ impl Legacy {
             return Ok(None);
         }
         let lock = lock(path)?;
-        let state = read(path)?;
+        let state = read_durable(path, &mut System)?;
         let leases = Duration::from_secs(state.map_or(0, |state| state.leases));
         Ok(Some(Self { next: first(path, state, None)?, leases, lock }))
     }
@@ -389,8 +465,9 @@ fn read(path: &Path) -> Result<Option<State>, Failure> {
         Failure::new(
             SYSTEM,
             format_args!(
-                "{shown} {fault}: which tokens were used is not known, nor which locks are; wait until the last leases \
-                 are over ({longest} s, if no longer ones were allowed), remove the file, and give --first-token a number above every token that was ever granted"
+                "{shown} {fault}, so the granted tokens and held locks are unknown; to start without it, \
+                 wait for all leases to expire ({longest} s unless longer ones were allowed), remove the \
+                 file, and set --first-token above every token ever granted"
             ),
         )
     })

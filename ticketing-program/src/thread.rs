@@ -5,15 +5,15 @@ use std::thread::Builder;
 
 use crate::failure::Failure;
 
-/// Starts a thread that nobody waits for.
+/// Spawns a named, detached thread.
 ///
 /// # Errors
-/// If the system has none.
+/// Fails if the OS cannot create the thread.
 pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
     // What starts a thread is large, and needed once this way.
     fn start(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         Builder::new().name(name.to_owned()).spawn(run).map(drop)
     }
     start(name, Box::new(run))
-        .map_err(|error| Failure::internal(format_args!("there is no thread `{name}`: {error}")))
+        .map_err(|error| Failure::internal(format_args!("failed to spawn thread `{name}`: {error}")))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ticketing_proto::limits::{DEFAULT_PORT, LeaseSecs};
 
-/// The words of a list: separated by commas or whitespace.
+/// Splits a list at commas and whitespace, skipping empty items.
 pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|character: char| character == ',' || character.is_whitespace())
         .filter(|word| !word.is_empty())
@@ -21,7 +21,8 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().or_else(|_| bare.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT))).map_err(
         |_| {
             format!(
-                "`{text}` is not an IP address with a port, as 127.0.0.1:5225, [::1]:5225 or 0.0.0.0:5225"
+                "`{text}` is not an IP address and port, such as 127.0.0.1:5225, [::1]:5225 or \
+                 0.0.0.0:5225"
             )
         },
     )
@@ -33,7 +34,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
 /// What is wrong, for people.
 pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     let addresses = words(text).map(listen_address).collect::<Result<Vec<_>, _>>()?;
-    if addresses.is_empty() { Err("it names nothing".to_owned()) } else { Ok(addresses) }
+    if addresses.is_empty() { Err("expected at least one address".to_owned()) } else { Ok(addresses) }
 }
 
 /// An address for operators: an IP address with a port, or a port of 127.0.0.1.
@@ -43,16 +44,14 @@ pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
 pub(crate) fn admin_address(text: &str) -> Result<SocketAddr, String> {
     let loopback = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
     text.parse().or_else(|_| text.parse().map(loopback)).map_err(|_| {
-        format!(
-            "`{text}` is neither a port nor an IP address with one, as 5226, 127.0.0.1:5226 or [::1]:5226"
-        )
+        format!("`{text}` is neither a port nor an IP address and port, such as 5226 or 127.0.0.1:5226")
     })
 }
 
-/// Whether something is so: `true` or `false`, as people write them.
+/// Parses a boolean, ignoring case: `true`, `1`, `yes` or `on`; `false`, `0`, `no` or `off`.
 ///
 /// # Errors
-/// What is wrong, for people.
+/// Returns a message that names the invalid value.
 pub fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Ok(true),

@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_cluster::{
-    ClusterConfig, MembersError, Node, NodeAddresses, NodeConfig, NodeHandle, Role, Security, SecurityFiles,
-    StartError, Status, Storage, Survey, drive,
+    ClusterConfig, MembersError, Node, NodeAddresses, NodeConfig, NodeHandle, PeerTlsError, Role, Security,
+    SecurityFiles, StartError, Status, Storage, Survey, Surveyed, drive,
 };
-use ticketing_program::admin::{Asked, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
+use ticketing_program::admin::{
+    Asked, Cluster, Clustered, Diagnosed, Diagnostics, Member, NodeStatus, NodeView, NotDone, Order,
+};
 use ticketing_program::{Credentials, Loaded, LogHandle, SecretSource, Settings, ready_line};
 use ticketing_tokio::{ClusterServer, Token, Wire};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
@@ -24,6 +26,14 @@ use crate::exit::{self, Failure};
 
 /// How long a node that ends waits until its disk has all of the log. One that hangs would keep it for ever.
 const STOP: Duration = Duration::from_secs(10);
+/// Limit on concurrent `/api/cluster` requests, each of which opens peer connections.
+const CLUSTER_REQUESTS: usize = 4;
+/// Descriptors for Raft log segments and snapshots.
+const STORAGE_DESCRIPTORS: usize = 32;
+/// Descriptors for unauthenticated peer connections, which the node limits to this number.
+const HANDSHAKE_DESCRIPTORS: usize = 32;
+/// Descriptors for the long-lived connections to and from one peer.
+const PEER_DESCRIPTORS: usize = 4;
 
 /// Which node of which cluster a server is to be.
 pub(super) struct Place {
@@ -52,23 +62,46 @@ impl Place {
         let cluster = ClusterConfig::read(path).map_err(|error| wrong(error.to_string()))?;
         let is_named = |known: &&NodeAddresses| known.peer == node || node.parse() == Ok(known.id);
         let Some(node) = cluster.nodes.iter().find(is_named).cloned() else {
-            return Err(wrong(format!("--node {node:?}: it has no node with that `id` or `peer`")));
+            return Err(wrong(format!("--node {node:?} matches no `id` or `peer` in the file")));
         };
         check_wires(&cluster, settings).map_err(wrong)?;
         let is_open = matches!(cluster.security, Security::Secret(_)) && !cluster.unencrypted_network;
         if let Some(address) = listen_peers.filter(|address| is_open && !address.ip().is_loopback()) {
             return Err(wrong(format!(
-                "--listen-peers {address}: with a secret alone, peers speak unencrypted, which is for one host; use [tls], or \
-                 say `unencrypted-network = true` if nobody else reaches that network"
+                "--listen-peers {address}: without [tls], peer traffic is unencrypted and restricted to \
+                 loopback; configure [tls], or set `unencrypted-network = true` on a trusted network"
             )));
         }
-        let directory = settings.state_dir.clone().ok_or_else(|| {
-            Failure::usage("a node of a cluster keeps its log on disk: say by --state-dir in which directory")
-        })?;
-        let Loaded { certificate_end, refusal, warnings, .. } = judge(&cluster.security_files)?;
+        let directory = settings
+            .state_dir
+            .clone()
+            .ok_or_else(|| Failure::usage("a cluster node requires --state-dir for its Raft log"))?;
+        let Loaded { certificate_end, mut refusal, warnings, .. } = judge(&cluster.security_files)?;
         settings.loaded.warnings.extend(warnings);
+        if let (Security::Tls(tls), SecurityFiles::Tls { certificate, .. }) =
+            (&cluster.security, &cluster.security_files)
+            && let Err(error) = tls.check(&node.peer)
+        {
+            let message = format!("{}: {error}", certificate.display());
+            match error {
+                // This host's clock may be wrong, so the node still starts.
+                PeerTlsError::OutsideValidity(_) => refusal = refusal.or(Some(message)),
+                // The certificate is unused until a second node is added.
+                _ if cluster.nodes.len() == 1 => settings.loaded.warnings.push(message),
+                _ => return Err(Failure::usage(message)),
+            }
+        }
         let storage = Storage::Directory(directory);
         Ok(Self { cluster, node, listen_peers, storage, certificate_end, refusal })
+    }
+
+    /// Returns the number of file descriptors to reserve for storage and peers.
+    pub(super) fn descriptors(&self) -> u64 {
+        // Leave room for a replacement node that the file does not list yet.
+        let nodes = self.cluster.nodes.len() + 1;
+        // Every node forwards its status requests to the leader, which then connects to every member.
+        let requests = CLUSTER_REQUESTS * nodes * nodes;
+        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + PEER_DESCRIPTORS * nodes + requests) as u64
     }
 
     /// Checks what can be checked without serving, the node's log included.
@@ -100,7 +133,7 @@ impl Place {
             let is_name = name.parse::<SocketAddr>().is_err() && !name.starts_with("localhost:");
             let address = name.to_socket_addrs().ok().and_then(|mut found| found.next());
             if let Some(address) = address.filter(|found| is_name && found.ip().is_loopback()) {
-                warn!(%name, %address, "on this machine the name means an address that no other one reaches; {option} helps");
+                warn!(%name, %address, "the name resolves to loopback, which other hosts cannot reach; set {option}");
             }
         }
     }
@@ -139,11 +172,11 @@ fn check_wires(cluster: &ClusterConfig, settings: &Settings) -> Result<(), Strin
     let listens = |wire| settings.listen_over.iter().any(|&(other, _)| other == wire);
     let count = cluster.nodes.len();
     if listens(Wire::V3) && count != 3 && count != 5 {
-        return Err(format!("--listen-v3: clients of V3 know clusters of 3 or 5 nodes, and it has {count}"));
+        return Err(format!("--listen-v3: V3 clients require 3 or 5 nodes, but the file lists {count}"));
     }
     match cluster.nodes.iter().find(|node| node.client_t2.is_none()) {
         Some(node) if listens(Wire::T2) => {
-            Err(format!("--listen-t2: node {} has no client-t2, so clients can't be sent there", node.id))
+            Err(format!("--listen-t2: node {} has no client-t2 address for redirects; add one", node.id))
         }
         _ => Ok(()),
     }
@@ -159,11 +192,13 @@ pub(super) async fn serve(
     let id = place.node.id;
     let system = |error: &dyn std::fmt::Display| Failure::new(exit::SYSTEM, error);
     let client = place.node.client.clone();
-    let listen = place.listen(settings).map_err(|error| system(&format_args!("{client}: {error}")))?;
+    let listen = place.listen(settings).map_err(|error| {
+        system(&format_args!("failed to resolve client address {client}: {error}; fix it or set --listen"))
+    })?;
     settings.check_open(&listen)?;
     place.warn_of_loopback(settings);
     if let Some(refusal) = &place.refusal {
-        error!(error = %refusal, "other nodes will refuse this node's certificate");
+        error!(error = %refusal, "peers will reject this node's certificate");
     }
     // For as long as the node runs: a server alone that had its directory must not.
     let start = settings.node_start()?;
@@ -179,23 +214,28 @@ pub(super) async fn serve(
     let (server, lead) = bound.map_err(|error| system(&error))?;
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;
     let node = node.map_err(not_started)?;
-    info!(node = id, "the node has started");
+    info!(node = id, "node started");
 
     let (handle, role) = (server.handle(), node.role());
     let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
-    let shown =
-        Arc::new(Shown { node: node.handle(), runtime: runtime.clone(), v3_fingerprint, certificate_end });
+    let shown = Arc::new(Shown {
+        node: node.handle(),
+        runtime: runtime.clone(),
+        requests: Arc::new(Semaphore::new(CLUSTER_REQUESTS)),
+        v3_fingerprint,
+        certificate_end,
+    });
     let (leave, leaves) = oneshot::channel::<()>();
     let driver = runtime.spawn({
         let handle = handle.clone();
         async move {
             let driven = drive(&node, &lead, async { drop(leaves.await) }).await;
             if let Err(why) = &driven {
-                error!(%why, "the node has stopped, and serves no more");
+                error!(%why, "the node has stopped; shutting down the server");
                 handle.shut_down();
             }
             if timeout(STOP, node.stop()).await.is_err() {
-                warn!("the disk has not taken all of the log, which the node does without");
+                warn!("timed out flushing the Raft log; exiting anyway");
             }
             driven
         }
@@ -239,6 +279,8 @@ struct Shown {
     node: NodeHandle,
     /// The node's: the endpoint has another one.
     runtime: Handle,
+    /// Enforces [`CLUSTER_REQUESTS`].
+    requests: Arc<Semaphore>,
     /// If it listens for clients of V3.
     v3_fingerprint: Option<String>,
     /// Until when its certificate for other nodes is valid, in seconds since 1970.
@@ -250,10 +292,16 @@ impl Shown {
         &self,
         question: impl Future<Output = Result<T, NotDone>> + Send + 'static,
     ) -> Asked<T> {
-        let asked = self.runtime.spawn(question);
-        Box::pin(
-            async move { asked.await.unwrap_or_else(|_| Err(NotDone::Unknown("the node ends".to_owned()))) },
-        )
+        let (runtime, requests) = (self.runtime.clone(), Arc::clone(&self.requests));
+        Box::pin(async move {
+            let permit = requests.acquire_owned().await;
+            // The task keeps the permit, because it continues if the HTTP client disconnects.
+            let task = runtime.spawn(async move {
+                let _permit = permit;
+                question.await
+            });
+            task.await.unwrap_or_else(|_| Err(NotDone::Unknown("the node is shutting down".to_owned())))
+        })
     }
 }
 
@@ -266,11 +314,22 @@ impl Clustered for Shown {
         Some(NodeView { status: shown(&status), writes: status.writes, others, certificate_end })
     }
 
+    fn diagnostics(&self) -> Option<Diagnostics> {
+        let Status { id, warnings, feature_level, max_feature_level, .. } = self.node.status()?;
+        Some(Diagnostics::new(id, warnings, feature_level, max_feature_level))
+    }
+
     fn survey(&self) -> Asked<Cluster> {
+        let survey = self.survey_with_diagnostics();
+        Box::pin(async move { Ok(survey.await?.inner) })
+    }
+
+    fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
         let (node, v3_fingerprint) = (self.node.clone(), self.v3_fingerprint.clone());
         self.ask(async move {
             let survey = node.survey().await.map_err(NotDone::Unknown)?;
-            Ok(surveyed(survey, v3_fingerprint))
+            let diagnostics = survey.members.iter().filter_map(member_diagnostics).collect();
+            Ok(Diagnosed::new(surveyed(survey, v3_fingerprint), diagnostics))
         })
     }
 
@@ -307,6 +366,11 @@ fn shown(status: &Status) -> NodeStatus {
         log_bytes: status.log_len,
         proposals: status.proposals,
     }
+}
+
+fn member_diagnostics(member: &Surveyed) -> Option<Diagnostics> {
+    let report = member.report.as_ref().ok()?;
+    Some(Diagnostics::new(member.id, report.warnings.clone(), report.feature_level, report.max_feature_level))
 }
 
 fn surveyed(survey: Survey, v3_fingerprint: Option<String>) -> Cluster {

@@ -1,31 +1,29 @@
-//! The metrics page, and the alerts and the dashboard that rest on it. Where there is `promtool` (Debian's package
-//! `prometheus`), it judges them; what they name is there in any case.
+//! The metrics, and the alerts and dashboard that use them.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::UNIX_EPOCH;
 
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::operate::Operated;
-use crate::support::{Evidence, stderr, stdout};
+use crate::serve::single_node;
+use crate::support::{Evidence, eventually, stderr, stdout};
 
-/// Has `promtool` judge, if it is there.
+/// Runs `promtool` and asserts that it succeeds.
 fn promtool(arguments: &[&str], input: &str) {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let Ok(mut child) = command.spawn() else {
-        eprintln!("skipped: there is no promtool for {arguments:?}");
-        return;
-    };
+    let mut child = command.spawn().expect("promtool is installed (Debian package `prometheus`)");
     child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it reads");
     let output = child.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{arguments:?}: {}{}", stdout(&output), stderr(&output));
 }
 
-/// What is in `ops`.
+/// Returns the path of a file in `deploy`.
 fn ops(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
     path.to_str().expect("UTF-8").to_owned()
@@ -49,15 +47,51 @@ fn named(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-#[test]
-fn metrics_are_named_by_the_rules_and_alerts_and_dashboard_use_what_there_is() {
-    // A node of a cluster has all that a server alone has, and more.
+/// Scrapes a cluster node, which exports a superset of a standalone server's metrics.
+fn node_metrics() -> String {
     let cluster = Cluster::empty(1);
     let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
     let operated = Operated::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
     let (status, page) = operated.get("/metrics");
     assert_eq!(status, 200);
-    promtool(&["check", "metrics"], &page);
+    page
+}
+
+#[test]
+fn status_cluster_and_metrics_report_a_nodes_diagnostics() {
+    let cluster = single_node();
+    let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
+    let operated = Operated::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
+    eventually("a leader", || operated.get("/readyz").0 == 200);
+    let (_, page) = operated.get("/metrics");
+    for path in ["/api/status", "/api/cluster"] {
+        let node = &operated.json(path)["diagnostics"][0];
+        assert!(node["id"] == 1 && node["warnings"].is_array(), "{path}: {node}");
+        assert!(node["feature_level"].as_u64() >= Some(1), "{path}: {node}");
+        let sample = format!("\nticketing_cluster_max_feature_level {}\n", node["max_feature_level"]);
+        assert!(page.contains(&sample), "{page}");
+    }
+    assert!(page.contains("\nticketing_cluster_warnings "), "{page}");
+    assert_eq!(operated.json("/api/status")["is_joint"], false);
+}
+
+/// A start time derived from `/proc/stat` is rounded down with the boot time, and fails the lower bound.
+#[test]
+fn the_start_time_is_recorded_at_startup() {
+    let now = || UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
+    let before = now();
+    let operated = Operated::start(&[]);
+    let startup = before..=now();
+    let (_, page) = operated.get("/metrics");
+    let sample = page.lines().find_map(|line| line.strip_prefix("process_start_time_seconds "));
+    let start: f64 = sample.expect("a start time").parse().expect("a number");
+    assert!(startup.contains(&start), "{start} is not in {startup:?}");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_accepts_the_metrics_alerts_and_dashboard_queries() {
+    promtool(&["check", "metrics"], &node_metrics());
     promtool(&["check", "rules", &ops("alerts.yml")], "");
     promtool(&["test", "rules", &ops("alerts.test.yml")], "");
 
@@ -71,7 +105,11 @@ fn metrics_are_named_by_the_rules_and_alerts_and_dashboard_use_what_there_is() {
     // JSON is YAML.
     let file = serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     promtool(&["check", "rules", &evidence.write("rules.yml", file.to_string())], "");
+}
 
+#[test]
+fn alerts_and_dashboard_use_only_exported_metrics() {
+    let (page, queries) = (node_metrics(), queries());
     let mut known = named(&page);
     // They are there with TLS.
     known.insert("ticketing_certificate_expiry_timestamp_seconds");

@@ -108,7 +108,7 @@ fn a_server_that_cannot_write_does_not_start_or_grants_no_longer_leases() {
         .output()
         .expect("it starts");
     assert_eq!(output.status.code(), Some(71), "{}", stderr(&output));
-    assert!(stderr(&output).contains("no tokens can be reserved"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("failed to reserve tokens"), "{}", stderr(&output));
 
     let server = Server::with(&["--state-dir", &state]);
     take(&server, 200, "before");

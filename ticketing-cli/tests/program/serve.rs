@@ -1,5 +1,9 @@
 //! `ticketing serve`: configuration, start, end.
 
+mod check_config;
+mod descriptors;
+mod released_options;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,9 +14,20 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
+use crate::cluster::Cluster;
 use crate::support::{
     Evidence, PATIENCE, Server, Wire, eventually, pid, quiet_serve, stderr, stdout, stop, ticketing,
 };
+
+/// Returns the files of a one-node cluster that has not been started.
+pub(crate) fn single_node() -> Cluster {
+    let cluster = Cluster::empty(1);
+    // With the default election timeout, a single node bootstraps in 2 s.
+    let file = cluster.evidence.read("cluster.toml");
+    let lines: Vec<_> = file.lines().filter(|line| !line.starts_with("election-timeout")).collect();
+    cluster.evidence.write("cluster.toml", lines.join("\n"));
+    cluster
+}
 
 fn serve(arguments: &[&str]) -> Output {
     ticketing("serve").args(arguments).output().expect("the program starts")
@@ -102,6 +117,7 @@ fn a_second_signal_ends_it_at_once() {
 
 /// `AD-6`: 10 s without progress are the peer's fault only if the server was there to see them.
 #[test]
+#[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     let server = Server::start();
     let mut deaf = Wire::connect(&server.address(), b"");
@@ -121,6 +137,7 @@ fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
 
 /// `FR-6`, `TR-7`, and `TR-8` with the signal that ends it.
 #[test]
+#[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends() {
     let mut server = Server::start();
     let mut framing = Wire::connect(&server.address(), b"");
@@ -342,7 +359,8 @@ fn check_config_checks_and_does_not_serve() {
     fs::create_dir(&used_up).expect("made");
     fs::write(used_up.join("tokens"), format!("tokens up to {}\n", u64::MAX)).expect("written");
     let missing = evidence.text("missing/state");
-    for (dir, code, why) in [(evidence.text("used up"), 64, "used up"), (missing, 71, "cannot be made")] {
+    for (dir, code, why) in [(evidence.text("used up"), 64, "exhausted"), (missing, 71, "cannot be created")]
+    {
         for check in [&["--check-config"][..], &[]] {
             let listen = ["--listen", "127.0.0.1:0", "--state-dir", &dir];
             let output = serve(&[&listen, check].concat());

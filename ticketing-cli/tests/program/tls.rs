@@ -184,7 +184,7 @@ fn a_certificate_that_clients_refuse_is_said_to_be_so() {
     let good = set.serve(&[]);
     set.write(&set.authority.expired(&names));
     failed(&check(), 64, "has expired on 2000-01-01T00:00:00Z");
-    set.hang_up(&good, "the old ones stay");
+    set.hang_up(&good, "keeping the current credentials");
     assert!(set.evidence.read("log").contains("has expired on 2000-01-01"), "{}", set.evidence.read("log"));
     assert_eq!(set.ping(&good.address(), &[]).status.code(), Some(0), "the old certificate is in use");
     drop(good);
@@ -192,7 +192,7 @@ fn a_certificate_that_clients_refuse_is_said_to_be_so() {
     let bad = set.serve(&[]);
     failed(&set.ping(&bad.address(), &[]), 77, "has expired");
     let is_told = |line: &str| {
-        ["ERROR", "clients will refuse this server's certificate", "has expired on 2000"]
+        ["ERROR", "clients will reject this server's certificate", "has expired on 2000"]
             .iter()
             .all(|words| line.contains(words))
     };
@@ -210,6 +210,8 @@ fn files_that_are_open_to_others_are_warned_of() {
     };
     let check = || {
         let mut command = ticketing("serve");
+        // Avoids a warning on hosts with a low open file limit.
+        command.arg("--max-connections=100");
         let output = output(command.args(["--check-config", "--secret-file", &secret]).args(set.arguments()));
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         stderr(&output)
@@ -222,13 +224,14 @@ fn files_that_are_open_to_others_are_warned_of() {
     let said = check();
     for (name, mode) in [("secret", "0644"), ("key", "0604")] {
         let path = set.evidence.text(name);
-        let is_about =
-            |line: &str| line.contains(&path) && line.contains(mode) && line.contains("open to others");
+        let is_about = |line: &str| {
+            line.contains(&path) && line.contains(mode) && line.contains("accessible to other users")
+        };
         assert!(said.lines().any(is_about), "{name}: {said}");
     }
     let server = set.serve(&["--secret-file", &secret]);
     let is_logged =
-        |name| set.evidence.read("log").contains(&format!("{} holds the {name}", set.evidence.text(name)));
+        |name| set.evidence.read("log").contains(&format!("{name} file {} is", set.evidence.text(name)));
     eventually("warnings", || is_logged("secret") && is_logged("key"));
     drop(server);
 }
@@ -301,8 +304,8 @@ fn wrong_certificates_and_keys_are_refused_at_the_start_with_their_reason() {
 /// HUP: certificate, key and secret together; if any of it is wrong, none of it; without any, nothing.
 #[test]
 fn a_hangup_changes_certificate_key_and_secret_or_nothing() {
-    const READ: &str = "certificate, key and secret were read again";
-    const KEPT: &str = "the old ones stay";
+    const READ: &str = "credentials reloaded";
+    const KEPT: &str = "keeping the current credentials";
     let set = Set::new();
     let other = Authority::new("other");
     let other_ca = set.evidence.write("other", other.pem());
@@ -360,7 +363,7 @@ fn a_hangup_without_files_ends_nothing() {
     command.stderr(Stdio::from(fs::File::create(evidence.path("log")).expect("made")));
     let server = Server::spawn(command);
     server.signal(Signal::SIGHUP);
-    eventually("a line in the log", || evidence.read("log").contains("were read again"));
+    eventually("a line in the log", || evidence.read("log").contains("credentials reloaded"));
     Wire::connect(&server.address(), b"");
 }
 
@@ -383,10 +386,8 @@ fn term_ends_a_server_with_peers_inside_the_tls_handshake() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_server_of_openssl_with_a_wrong_certificate_is_refused() {
-    if !openssl::is_there("`ticketing ping` against s_server") {
-        return;
-    }
     let set = Set::new();
     let names = ["127.0.0.1"];
     for (identity, code, words) in [

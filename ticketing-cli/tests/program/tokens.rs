@@ -101,5 +101,5 @@ fn when_the_tokens_are_used_up_nothing_more_is_granted() {
         .output()
         .expect("it starts");
     assert_eq!(output.status.code(), Some(64));
-    assert!(stderr(&output).contains("used up"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("exhausted"), "{}", stderr(&output));
 }

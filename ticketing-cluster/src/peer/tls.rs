@@ -1,80 +1,121 @@
-//! TLS between peers: both ends prove with certificates of one authority that they belong there (`CL-17`).
+//! Mutual TLS between peers, with certificates from a shared CA (`CL-17`).
 
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring, version::TLS13};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::{
+    self, CertificateError, ClientConfig, RootCertStore, ServerConfig, crypto::ring, version::TLS13,
+};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::network::Stream;
 
-/// Certificate, key and authority of a node, ready for both roles.
+/// A node's TLS configuration for incoming and outgoing peer connections.
 #[derive(Clone)]
 pub struct PeerTls {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
+    chain: Arc<[CertificateDer<'static>]>,
+    server_verifier: Arc<WebPkiServerVerifier>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// Certificates or a key that peers can't use.
+/// An invalid peer certificate, key or CA certificate.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerTlsError {
-    /// No certificate or key was found, or it is malformed.
-    #[error("the {what} can't be read: {why}")]
+    /// A certificate or key is missing or malformed.
+    #[error("failed to parse the {what}: {why}")]
     Malformed {
-        /// Which of the three.
+        /// The affected input: the certificate, the key or the CA certificate.
         what: &'static str,
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
-    /// They don't fit together.
-    #[error("certificate, key and authority can't be used: {0}")]
+    /// The inputs do not form a valid TLS configuration, for example because the key does not match.
+    #[error("invalid certificate, key or CA: {0}")]
     Unusable(String),
+    /// Peers would reject the certificate, for example for its issuer, names or extended key usage.
+    #[error("peers will reject this certificate: {0}")]
+    Rejected(String),
+    /// The certificate has expired or is not valid yet, according to the local clock.
+    #[error("{0}; renew the certificate or correct the system clock")]
+    OutsideValidity(String),
 }
 
 impl PeerTls {
-    /// Of PEM texts: the node's certificate with those between it and the authority's, its key, and the authority's
-    /// certificate. The node's certificate is for both purposes, and for the host in the node's address for peers.
+    /// Creates the configuration from the node's certificate chain, its key and the CA certificates, all in
+    /// PEM.
+    ///
+    /// Use [`check`](Self::check) to find out whether peers will accept the certificate.
     ///
     /// # Errors
-    /// [`PeerTlsError`]
+    /// Fails if an input is malformed or the key does not match the certificate.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, PeerTlsError> {
         let chain = certificates(certificate, "certificate")?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| PeerTlsError::Malformed { what: "key", why: error.to_string() })?;
         let mut roots = RootCertStore::empty();
-        for authority in certificates(authority, "authority's certificate")? {
+        for authority in certificates(authority, "CA certificate")? {
             roots.add(authority).map_err(unusable)?;
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+                .build()
+                .map_err(unusable)?;
+        let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
+            .build()
+            .map_err(unusable)?;
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(unusable)?
-            .with_client_cert_verifier(verifier.build().map_err(unusable)?)
+            .with_client_cert_verifier(Arc::clone(&client_verifier))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(unusable)?;
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(unusable)?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
+            .with_webpki_verifier(Arc::clone(&server_verifier))
+            .with_client_auth_cert(chain.clone(), key)
             .map_err(unusable)?;
-        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
+        Ok(Self {
+            connector: Arc::new(client).into(),
+            acceptor: Arc::new(server).into(),
+            chain: chain.into(),
+            server_verifier,
+            client_verifier,
+        })
+    }
+
+    /// Verifies the node's own certificate as a peer would, in both the server and the client role.
+    ///
+    /// # Errors
+    /// Fails unless the certificate is currently valid, chains to the CA, allows both `serverAuth` and
+    /// `clientAuth`, and has a subject alternative name for the host in `address`, the node's peer address.
+    pub fn check(&self, address: &str) -> Result<(), PeerTlsError> {
+        let name = server_name(address).map_err(|error| unusable(format_args!("{address}: {error}")))?;
+        // `from_pem` rejects an empty chain.
+        let (leaf, intermediates) = (&self.chain[0], &self.chain[1..]);
+        let now = UnixTime::now();
+        self.server_verifier
+            .verify_server_cert(leaf, intermediates, &name, &[], now)
+            .and_then(|_| self.client_verifier.verify_client_cert(leaf, intermediates, now))
+            .map(drop)
+            .map_err(|error| rejected(error, &name))
     }
 
     /// Secures a connection that this node has opened to an address.
     pub(super) async fn connect(&self, address: &str, stream: Stream) -> io::Result<Stream> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name =
-            ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        Ok(Box::new(self.connector.connect(name, stream).await?))
+        Ok(Box::new(self.connector.connect(server_name(address)?, stream).await?))
     }
 
     /// Secures a connection that was opened to this node.
@@ -83,11 +124,43 @@ impl PeerTls {
     }
 }
 
+fn server_name(address: &str) -> io::Result<ServerName<'static>> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+}
+
+/// Adds the remedy to a verification error.
+fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
+    use CertificateError as E;
+
+    let rustls::Error::InvalidCertificate(error) = error else { return unusable(error) };
+    let remedy = match error {
+        E::Expired | E::ExpiredContext { .. } | E::NotValidYet | E::NotValidYetContext { .. } => {
+            return PeerTlsError::OutsideValidity(error.to_string());
+        }
+        E::NotValidForName | E::NotValidForNameContext { .. } => {
+            format!("reissue it with a subjectAltName for {}", name.to_str())
+        }
+        E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
+            "reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        _ => {
+            "use an end-entity certificate issued by the CA in `ca`, and append any intermediates".to_owned()
+        }
+    };
+    PeerTlsError::Rejected(format!("{error}; {remedy}"))
+}
+
 fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'static>>, PeerTlsError> {
     let malformed = |why: String| PeerTlsError::Malformed { what, why };
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let certificates = certificates.map_err(|error| malformed(error.to_string()))?;
-    if certificates.is_empty() { Err(malformed("there is none".to_owned())) } else { Ok(certificates) }
+    if certificates.is_empty() {
+        Err(malformed("no PEM certificate found".to_owned()))
+    } else {
+        Ok(certificates)
+    }
 }
 
 fn unusable(error: impl fmt::Display) -> PeerTlsError {

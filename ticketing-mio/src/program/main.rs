@@ -1,4 +1,4 @@
-//! The program `ticketing-mio`: a lock server for small hosts.
+//! The `ticketing-mio` binary: a lock server for minimal hosts.
 #![forbid(unsafe_code)]
 
 #[cfg(unix)]
@@ -22,8 +22,6 @@ fn main() -> ExitCode {
 
 #[cfg(not(unix))]
 fn main() -> ExitCode {
-    eprintln!(
-        "ticketing-mio: this program runs on Unix only; the crate's library has the server for other systems"
-    );
+    eprintln!("ticketing-mio: this binary requires Unix; on other systems, use the library's `Server`");
     ExitCode::FAILURE
 }

@@ -7,10 +7,18 @@ use ticketing_program::{ENDING, Failure, NOTES, OPTIONS, READY, ServerOption, Se
 
 /// The greatest length of help's lines.
 const LINE: usize = 100;
+const USAGE: &str = "Run a single-threaded lock server\n\nUsage: ticketing-mio [OPTIONS]\n";
+/// The flags that are not in the option table.
+const GENERAL: &str = "
+Options:
+  -h, --help     Print a summary (-h) or the full help (--help)
+  -V, --version  Print the version
+";
 
 /// What is to be done.
 #[derive(Debug)]
 pub(crate) enum Command {
+    ShortHelp,
     Help,
     Version,
     /// Serve, or check whether that would go well.
@@ -27,20 +35,21 @@ pub(crate) fn parse(
     while let Some(argument) = arguments.next() {
         let shown = argument.to_string_lossy().into_owned();
         match shown.as_str() {
-            "--help" | "-h" => return Ok(Command::Help),
+            "-h" => return Ok(Command::ShortHelp),
+            "--help" => return Ok(Command::Help),
             "--version" | "-V" => return Ok(Command::Version),
             _ => {}
         }
         let (name, value) = split(&argument);
         let option = name
             .and_then(|name| ServerOption::find(name.strip_prefix("--")?))
-            .ok_or_else(|| Failure::usage(format_args!("`{shown}` is no option; --help shows them")))?;
+            .ok_or_else(|| Failure::usage(format_args!("unknown option `{shown}`; see --help")))?;
         let flag = format!("--{}", option.name);
         let value = match option.value_name() {
             None => value.unwrap_or_else(|| "true".into()),
             Some(value_name) => value
                 .or_else(|| arguments.next())
-                .ok_or_else(|| Failure::usage(format_args!("{flag}: it needs a value, {value_name}")))?,
+                .ok_or_else(|| Failure::usage(format_args!("{flag} requires a value ({value_name})")))?,
         };
         flags.add(option, value, flag);
     }
@@ -56,32 +65,53 @@ fn split(argument: &OsStr) -> (Option<&str>, Option<OsString>) {
     (std::str::from_utf8(&bytes[..end]).ok(), value)
 }
 
-/// What `--help` shows.
+/// Returns the output of `-h`: one line per option.
+pub(crate) fn short_help() -> String {
+    let mut help = [USAGE, GENERAL].concat();
+    for group in groups() {
+        help.extend(["\n", group[0].group, ":\n"]);
+        let width = group.iter().map(|option| flag(option).len()).max().unwrap_or_default();
+        for option in group {
+            // Writing to a String does not fail.
+            let _ = writeln!(help, "  {:width$}  {}{}", flag(option), option.summary, default(option));
+        }
+    }
+    help
+}
+
+/// Returns the output of `--help`.
 pub(crate) fn help() -> String {
-    let mut help = "ticketing-mio: serves locks, on one thread.\n\n".to_owned();
-    for paragraph in [READY, "A flag beats its environment variable, which beats the default."]
+    let mut help = USAGE.to_owned();
+    for paragraph in [READY, "Flags override environment variables."]
         .into_iter()
         .chain(ENDING.lines().filter(|line| !line.is_empty()))
     {
+        help.push('\n');
         wrap(&mut help, "", paragraph);
-        help.push('\n');
     }
-    help.push_str("Options:\n");
-    for option in OPTIONS {
-        let (space, value) = option.value_name().map_or(("", ""), |name| (" ", name));
-        // Writing to a String does not fail.
-        let _ = write!(help, "  --{}{space}{value}  [env: {}]", option.name, option.variable());
-        if let Some(default) = option.default() {
-            let _ = write!(help, " [default: {default}]");
+    help.push_str(GENERAL);
+    for group in groups() {
+        help.extend(["\n", group[0].group, ":\n"]);
+        for option in group {
+            let _ = writeln!(help, "  {}  [env: {}]{}", flag(option), option.variable(), default(option));
+            wrap(&mut help, "          ", option.help);
         }
-        help.push('\n');
-        wrap(&mut help, "          ", option.help);
-        help.push('\n');
     }
-    help.push_str("  -h, --help     Show this\n  -V, --version  Show the version\n\n");
-    help.push_str(NOTES);
-    help.push('\n');
+    let _ = writeln!(help, "\n{NOTES}");
     help
+}
+
+fn groups() -> impl Iterator<Item = &'static [ServerOption]> {
+    OPTIONS.chunk_by(|one, next| one.group == next.group)
+}
+
+fn flag(option: &ServerOption) -> String {
+    let (space, value) = option.value_name().map_or(("", ""), |name| (" ", name));
+    format!("--{}{space}{value}", option.name)
+}
+
+fn default(option: &ServerOption) -> String {
+    option.default().map(|default| format!(" [default: {default}]")).unwrap_or_default()
 }
 
 /// Appends a paragraph in lines.
@@ -134,9 +164,9 @@ mod tests {
     #[test]
     fn what_is_wrong_is_named() {
         let error = |arguments: &[&str]| parsed(arguments, &[]).expect_err("it is wrong").message;
-        assert_eq!(error(&["--max-kyes", "5"]), "`--max-kyes` is no option; --help shows them");
-        assert_eq!(error(&["serve"]), "`serve` is no option; --help shows them");
-        assert_eq!(error(&["--max-keys"]), "--max-keys: it needs a value, N");
+        assert_eq!(error(&["--max-kyes", "5"]), "unknown option `--max-kyes`; see --help");
+        assert_eq!(error(&["serve"]), "unknown option `serve`; see --help");
+        assert_eq!(error(&["--max-keys"]), "--max-keys requires a value (N)");
         assert!(error(&["--max-keys=0"]).starts_with("--max-keys: 0 is not a whole number"));
         assert!(error(&["--allow-no-secret=maybe"]).starts_with("--allow-no-secret: "));
         assert!(error(&["--token-file", "/nonexistent"]).contains("/nonexistent"));
@@ -154,6 +184,17 @@ mod tests {
             assert!(!help.contains(&format!("--{earlier}")), "{earlier} is not shown");
         }
         assert!(help.lines().all(|line| line.len() <= LINE), "it fits a terminal");
-        assert!(help.contains("[default: 127.0.0.1:5225]\n          An address to listen on, IPv4"));
+        assert!(help.contains("[default: 127.0.0.1:5225]\n          IPv4 or IPv6 address"));
+    }
+
+    #[test]
+    fn short_help_has_one_line_per_option_and_each_heading_once() {
+        assert!(matches!(parsed(&["-h"], &[]), Ok(Command::ShortHelp)));
+        let help = short_help();
+        for option in OPTIONS {
+            assert!(help.lines().any(|line| line.contains(&flag(option)) && line.contains(option.summary)));
+            assert_eq!(help.matches(&format!("\n{}:\n", option.group)).count(), 1);
+        }
+        assert!(help.lines().all(|line| line.len() <= 80), "{help}");
     }
 }

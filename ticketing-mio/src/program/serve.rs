@@ -8,12 +8,12 @@ use ticketing_mio::{Server, ServerConfig};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
-    Failure, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, make_room, print_line, ready_line,
-    report, start_thread,
+    Failure, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, print_line, ready_line, report,
+    start_thread,
 };
 use tracing::info;
 
-use crate::options::{Command, help};
+use crate::options::{Command, help, short_help};
 
 /// Does what was asked for, and gives the exit code.
 pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
@@ -21,26 +21,32 @@ pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
     if let Command::Serve(settings) = &command
         && settings.admin.is_some()
     {
-        return Err(Failure::usage("--admin: this program was built without the feature `admin`"));
+        return Err(Failure::usage(
+            "--admin: this binary was built without the admin API; rebuild with `--features admin`",
+        ));
     }
     match command {
+        Command::ShortHelp => report(format_args!("{}", short_help()))?,
         Command::Help => report(format_args!("{}", help()))?,
         Command::Version => report(format_args!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")))?,
-        Command::Serve(settings) if settings.is_check => {
-            settings.check_and_report("ticketing-mio", Settings::check_files)?;
+        Command::Serve(mut settings) => {
+            settings.reserve_descriptors(0)?;
+            if settings.is_check {
+                settings.check_and_report("ticketing-mio", Settings::check_files)?;
+            } else {
+                serve(&settings)?;
+            }
         }
-        Command::Serve(settings) => serve(&settings)?,
     }
     Ok(0)
 }
 
 fn serve(settings: &Settings) -> Result<(), Failure> {
     let log = settings.start_log()?;
-    make_room(settings.limits.connections);
     // The last one is there so that a write beyond a limit of the system is an error like others, and no reason to end.
     let signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGXFSZ]);
-    let signals =
-        signals.map_err(|error| Failure::internal(format_args!("signals cannot be taken: {error}")))?;
+    let signals = signals
+        .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
     let (config, life) = settings.server_config()?;
     let server = match start(settings, &log, signals, config) {
         Ok(server) => server,
@@ -118,7 +124,7 @@ fn handle_signals(mut signals: Signals, shut_down: impl Fn(), read_again: impl F
             _ => {
                 is_stopping = true;
                 let signal = if signal == SIGINT { "SIGINT" } else { "SIGTERM" };
-                info!(signal, "told to end; a second signal ends it at once");
+                info!(signal, "shutdown requested; a second signal exits immediately");
                 shut_down();
             }
         }

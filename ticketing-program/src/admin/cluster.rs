@@ -7,157 +7,174 @@ use serde::{Deserialize, Serialize};
 use ticketing_proto::histogram::Histogram;
 use ticketing_proto::server::NotReady;
 
-/// A node of a cluster that can be looked at and asked, from any thread.
+use super::diagnostics::{Diagnosed, Diagnostics};
+
+/// The admin API's interface to a cluster node.
 pub trait Clustered: Send + Sync {
-    /// What the node knows by itself. `None`: it has stopped.
+    /// Returns the node's local status, or `None` if the node has stopped.
     fn look(&self) -> Option<NodeView>;
 
-    /// How all nodes are, by the one that leads if it can be reached.
+    /// Queries the status of all members, through the leader if it is reachable.
     fn survey(&self) -> Asked<Cluster>;
 
-    /// Has the one that leads change something.
+    /// Requests a membership change or leadership transfer from the leader.
     fn change(&self, order: Order) -> Asked<()>;
+
+    /// Returns the node's warnings and feature levels. The default implementation returns `None`.
+    fn diagnostics(&self) -> Option<Diagnostics> {
+        None
+    }
+
+    /// Returns whether a membership change is in joint consensus. The default implementation returns `false`.
+    fn is_joint(&self) -> bool {
+        false
+    }
+
+    /// Like [`survey`](Self::survey), with each member's diagnostics. The default implementation adds none.
+    fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
+        let survey = self.survey();
+        Box::pin(async move { Ok(Diagnosed::new(survey.await?, Vec::new())) })
+    }
 }
 
-/// What comes of a question.
+/// The future result of a cluster request.
 pub type Asked<T> = Pin<Box<dyn Future<Output = Result<T, NotDone>> + Send>>;
 
-/// Why something was not done.
+/// The error of a cluster request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NotDone {
-    /// It can't be done, and nothing has changed.
+    /// The request was rejected and nothing changed (HTTP 409).
     Refused(String),
-    /// It may have been done, or will be.
+    /// The outcome is indeterminate: the request may have taken effect, or may do so later (HTTP 504).
     Unknown(String),
 }
 
-/// What a node knows by itself.
+/// A snapshot of a node's local status.
 #[derive(Clone, Debug)]
 pub struct NodeView {
-    /// What `/api/status` says of it.
+    /// The `node` field of `/api/status`.
     pub status: NodeStatus,
-    /// How long it took until entries were durable in its log.
+    /// The time taken to make Raft log entries durable.
     pub writes: Histogram,
-    /// Of each other member, if this node leads: its id, how many entries it lacks, and how long ago it last answered.
+    /// On the leader, each other member's ID, lag in entries, and time since its last response.
     pub others: Vec<(u64, u64, Option<Duration>)>,
-    /// Until when its certificate for other nodes is valid, in seconds since 1970.
+    /// The peer certificate's expiry time, in seconds since the Unix epoch.
     pub certificate_end: Option<u64>,
 }
 
-/// A node of a cluster in `/api/status`
+/// A node's Raft status in `GET /api/status`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node ID.
     pub id: u64,
-    /// Whether it knows a leader, and something that one appended was committed in the last seconds (`CL-13`).
+    /// Whether the node knows a leader that committed an entry in the last few seconds (`CL-13`).
     pub is_ready: bool,
-    /// Whether it leads.
+    /// Whether the node is the leader.
     pub is_leading: bool,
-    /// The node that leads, as far as this one knows.
+    /// The ID of the leader, if known.
     pub leader: Option<u64>,
-    /// The term of the consensus.
+    /// The current Raft term.
     pub term: u64,
-    /// How many leaders it has seen since its start.
+    /// The number of leaders seen since the node started.
     pub leaders_seen: u64,
-    /// How many voters there are.
+    /// The number of voters.
     pub voters: u64,
-    /// The last entry in its log.
+    /// The index of the last log entry.
     pub last_entry: u64,
-    /// The last entry that it has applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The last token given in that, or the one before the first.
+    /// The last token granted in the applied entries. Before any grant, the first token minus one.
     pub last_token: u64,
-    /// How many bytes its log has.
+    /// The size of the Raft log in bytes.
     pub log_bytes: u64,
-    /// How many of its proposals are under way.
+    /// The number of proposals in flight.
     pub proposals: u64,
 }
 
-/// `/api/cluster`
+/// The response to `GET /api/cluster`. See also [`Diagnosed`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Its name.
+    /// The cluster name.
     pub name: String,
-    /// The node that has asked all others.
+    /// The ID of the node that queried the members.
     pub by: u64,
-    /// The node that leads; none if nobody does, or if it can't be reached from there.
+    /// The ID of the leader, or `None` if there is no reachable leader.
     pub leader: Option<u64>,
-    /// The term of the consensus.
+    /// The current Raft term.
     pub term: u64,
-    /// The nodes in the order of their ids.
+    /// The members, ordered by ID.
     pub members: Vec<Member>,
-    /// The fingerprint that clients of the wire V3 are configured with, in hexadecimal digits; none where the node that was
-    /// asked does not listen for them.
+    /// The cluster fingerprint for V3 clients, in hexadecimal. `None` if the queried node has no V3 listener.
     pub v3_fingerprint: Option<String>,
 }
 
-/// A node in `/api/cluster`
+/// A member in `GET /api/cluster`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The node ID.
     pub id: u64,
-    /// Where other nodes reach it.
+    /// The address for peers.
     pub peer: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub client: String,
-    /// Whether it votes; else it only gets everything.
+    /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
-    /// How many entries it lacks, if somebody leads.
+    /// The number of entries by which the member trails the leader, if there is one.
     pub lag: Option<u64>,
-    /// How long ago it last answered the one that leads; none if not since that one leads.
+    /// The time since the member last responded to the current leader, if it ever has.
     pub silent_seconds: Option<f64>,
-    /// Why it does not answer, if it does not.
+    /// The error, if the member did not respond.
     pub fault: Option<String>,
-    /// The version of its program, if it answers.
+    /// The member's software version, if it responded.
     pub version: Option<String>,
-    /// Whether it is ready, if it answers.
+    /// Whether the member is ready, if it responded.
     pub is_ready: Option<bool>,
-    /// How many bytes its log has, if it answers.
+    /// The size of the member's Raft log in bytes, if it responded.
     pub log_bytes: Option<u64>,
 }
 
-/// What is sent to `/api/cluster`: `{"change": {"remove": {"id": 3}}}`
+/// The request body of `POST /api/cluster`, such as `{"change": {"remove": {"id": 3}}}`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Change {
-    /// What is to be changed.
+    /// The requested change.
     pub change: Order,
-    /// Who wants it, for the node's log.
+    /// The operator's name, which the node logs.
     #[serde(default)]
     pub by: Option<String>,
 }
 
-/// A change of a cluster (`CL-16`).
+/// A membership change or leadership transfer (`CL-16`).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Order {
-    /// A node that waits for it becomes a member without a vote.
+    /// Adds a node that is waiting to join, as a learner.
     Add {
-        /// Its id.
+        /// The node ID.
         id: u64,
-        /// Where other nodes reach it.
+        /// The node's address for peers.
         peer: String,
     },
-    /// A member that has caught up gets a vote.
+    /// Promotes a learner that has caught up to voter.
     Promote {
-        /// Its id.
+        /// The node ID.
         id: u64,
     },
-    /// A member leaves for good.
+    /// Removes a member permanently.
     Remove {
-        /// Its id.
+        /// The node ID.
         id: u64,
     },
-    /// A member leaves for good, and another one that has caught up gets its vote.
+    /// Removes a member permanently and promotes a learner that has caught up in its place.
     Replace {
-        /// Who leaves.
+        /// The ID of the member to remove.
         old: u64,
-        /// Who gets the vote.
+        /// The ID of the learner to promote.
         new: u64,
     },
-    /// Another node leads.
+    /// Transfers leadership.
     Transfer {
-        /// Which; none: the one that lacks least.
+        /// The ID of the new leader, or `None` for the most up-to-date voter.
         to: Option<u64>,
     },
 }
@@ -168,7 +185,7 @@ pub(super) fn readiness(server: Result<(), NotReady>, node: Option<&NodeView>) -
     let is_served = matches!(server, Ok(()) | Err(NotReady::Moved));
     match node {
         Some(node) if is_served && !node.status.is_ready => {
-            (false, Some("nothing of a leader was committed lately".to_owned()))
+            (false, Some("no recent commit from a leader".to_owned()))
         }
         _ => (is_served, server.err().map(|why| why.to_string())),
     }

@@ -54,11 +54,14 @@ impl Refusal {
     /// For whoever sent it.
     pub(super) const fn why(self) -> &'static str {
         match self {
-            Self::Host => "the Host must be an IP address or localhost, or there must be a token",
+            Self::Host => "Host must be an IP address or localhost unless --admin-token-file is set",
             Self::Page => {
-                "requests of other web pages are refused; a proxy in between must leave the Host as it is"
+                "cross-origin requests are not allowed; a reverse proxy must preserve the Host header"
             }
-            Self::Token => "this needs the token of --admin-token-file, as `Authorization: Bearer TOKEN`",
+            Self::Token => {
+                "missing or wrong admin token; send the token from --admin-token-file as `Authorization: \
+             Bearer TOKEN`"
+            }
         }
     }
 }

@@ -6,19 +6,25 @@ use ticketing_proto::server::{HandshakeFailure, Wire};
 use ticketing_proto::wire::Reason;
 
 use super::cluster::{NodeStatus, NodeView, readiness};
+use super::diagnostics::Diagnostics;
 use super::page::Page;
 use super::process;
 
 /// The page.
-pub(super) fn render(overview: &Overview, node: Option<&NodeView>, certificate_end: Option<u64>) -> String {
+pub(super) fn render(
+    overview: &Overview,
+    node: Option<&NodeView>,
+    diagnostics: Option<&Diagnostics>,
+    certificate_end: Option<u64>,
+) -> String {
     let mut page = Page::default();
     let version = env!("CARGO_PKG_VERSION");
-    page.head("ticketing_build_info", "gauge", "Always 1; the label says what runs.");
+    page.head("ticketing_build_info", "gauge", "Always 1, labeled with the server version.");
     page.sample("ticketing_build_info", &format!("{{version=\"{version}\"}}"), 1);
     let (is_ready, _) = readiness(overview.readiness, node);
     page.gauge(
         "ticketing_ready",
-        "Whether a free lock would be granted now, here or by the node that leads.",
+        "Whether this server or its cluster's leader can grant locks.",
         u8::from(is_ready),
     );
     requests(&mut page, overview);
@@ -27,8 +33,16 @@ pub(super) fn render(overview: &Overview, node: Option<&NodeView>, certificate_e
     if let Some(node) = node {
         cluster(&mut page, node);
     }
+    if let Some(Diagnostics { warnings, feature_level, max_feature_level, .. }) = diagnostics {
+        let help = "Active warnings on this node, such as a slow peer link or disk. /api/status lists them.";
+        page.gauge("ticketing_cluster_warnings", help, warnings.len());
+        let help = "Cluster feature level that this node has applied.";
+        page.gauge("ticketing_cluster_feature_level", help, feature_level);
+        let help = "Highest feature level that this binary supports.";
+        page.gauge("ticketing_cluster_max_feature_level", help, max_feature_level);
+    }
     if let Some(end) = certificate_end {
-        let help = "Until when the server's certificate is valid, since 1970.";
+        let help = "Expiry time of the server certificate, in seconds since the Unix epoch.";
         page.gauge("ticketing_certificate_expiry_timestamp_seconds", help, end);
     }
     process::write(&mut page);
@@ -45,60 +59,56 @@ fn requests(page: &mut Page, overview: &Overview) {
         ("left", seen.waiters_left),
         ("taken_over", seen.taken_over),
     ];
-    let help = "Acquires by how they ended; of those that left, the connection ended or the server stopped serving; \
-                those that were taken over were sent again.";
+    let help = "Completed acquires by outcome. left: the connection closed or the server stopped serving. \
+                taken_over: the client resent the request.";
     page.counters("ticketing_acquires_total", help, "outcome", outcomes);
     let outcomes = [("released", seen.released), ("not_held", seen.not_held)];
-    page.counters("ticketing_releases_total", "Releases by how they ended.", "outcome", outcomes);
-    let help = "Requests that nobody answered, as it could not be known whether they were done.";
+    page.counters("ticketing_releases_total", "Completed releases by outcome.", "outcome", outcomes);
+    let help = "Requests left unanswered because their outcome was indeterminate.";
     page.counter("ticketing_requests_unknown_total", help, seen.unknown);
-    let help = "Grants that did not reach who asked, and were taken back.";
+    let help = "Grants revoked because they could not be delivered.";
     page.counter("ticketing_grants_taken_back_total", help, seen.grants_taken_back);
-    let help = "Errors told to clients, by reason.";
+    let help = "Error responses sent to clients, by reason.";
     let errors = Reason::ALL.map(|reason| (reason.as_str(), seen.errors_of(reason)));
     page.counters("ticketing_errors_total", help, "reason", errors);
 }
 
 fn locks(page: &mut Page, overview: &Overview) {
     let (seen, Usage { acquires, keys, waiters }) = (&overview.statistics, overview.usage);
-    page.counter("ticketing_holds_expired_total", "Holds that ended with their leases.", seen.expired);
-    page.counter("ticketing_holds_broken_total", "Holds that operators have broken.", seen.broken);
-    let help = "How long acquires had waited that were granted after a wait.";
+    page.counter("ticketing_holds_expired_total", "Holds whose lease expired.", seen.expired);
+    page.counter("ticketing_holds_broken_total", "Holds broken by an operator.", seen.broken);
+    let help = "Wait time of acquires that were granted after queueing.";
     page.histogram("ticketing_wait_seconds", help, &seen.waits);
-    page.histogram("ticketing_hold_seconds", "How long locks were held.", &seen.holds);
-    page.gauge("ticketing_locks_held", "Locks that are held, or kept for who waits for several.", keys.used);
-    page.gauge("ticketing_waiters", "Acquires that wait for their turn.", waiters.used);
-    page.gauge("ticketing_acquires_in_flight", "Acquires without a delivered answer.", acquires.used);
+    page.histogram("ticketing_hold_seconds", "Time for which locks were held.", &seen.holds);
+    page.gauge("ticketing_locks_held", "Keys held, or reserved for a multi-key waiter.", keys.used);
+    page.gauge("ticketing_waiters", "Acquires waiting in a queue.", waiters.used);
+    page.gauge("ticketing_acquires_in_flight", "Acquires whose response is pending.", acquires.used);
     let oldest = overview.oldest_wait.unwrap_or_default().as_secs_f64();
-    page.gauge(
-        "ticketing_oldest_wait_seconds",
-        "How long the one has waited who has waited longest.",
-        oldest,
-    );
+    page.gauge("ticketing_oldest_wait_seconds", "Current wait time of the oldest waiter.", oldest);
     let gates = [("locks", keys), ("waiters", waiters), ("acquires", acquires)];
     let closed = gates.map(|(name, gate)| (name, u8::from(gate.is_closed)));
     page.gauges(
         "ticketing_gate_closed",
-        "Whether new ones are refused as there are too many.",
+        "Whether an admission limit is rejecting new acquires as busy.",
         "gate",
         closed,
     );
     let limits = gates.map(|(name, gate)| (name, gate.limit));
-    page.gauges("ticketing_gate_limit", "How many there may be. A gate closes at 90 %.", "gate", limits);
-    page.gauge("ticketing_last_token", "The last fencing token that was given.", overview.last_token);
-    page.gauge("ticketing_tokens_left", "How many more may be given.", overview.tokens_left);
+    page.gauges("ticketing_gate_limit", "Admission limit. Rejection starts at 90% of it.", "gate", limits);
+    page.gauge("ticketing_last_token", "Last fencing token granted.", overview.last_token);
+    page.gauge("ticketing_tokens_left", "Fencing tokens still available.", overview.tokens_left);
 }
 
 fn connections(page: &mut Page, overview: &Overview) {
     let seen = &overview.statistics;
     let authenticated = overview.connections.saturating_sub(overview.unauthenticated);
     let states = [("authenticated", authenticated), ("unauthenticated", overview.unauthenticated)];
-    page.gauges("ticketing_connections", "Connections that there are.", "state", states);
-    page.counter("ticketing_connections_accepted_total", "Connections that were accepted.", seen.accepted);
-    let help = "Connections that there are, by what is spoken over them.";
+    page.gauges("ticketing_connections", "Open client connections by state.", "state", states);
+    page.counter("ticketing_connections_accepted_total", "Client connections accepted.", seen.accepted);
+    let help = "Open client connections by protocol.";
     let open = Wire::ALL.map(|wire| (wire.as_str(), seen.over(wire).accepted - seen.over(wire).ended));
     page.gauges("ticketing_wire_connections", help, "wire", open);
-    let help = "Frames from clients, by what is spoken.";
+    let help = "Frames received from clients, by protocol.";
     let frames = Wire::ALL.map(|wire| (wire.as_str(), seen.over(wire).frames_in));
     page.counters("ticketing_wire_received_frames_total", help, "wire", frames);
     let refused = [
@@ -106,44 +116,44 @@ fn connections(page: &mut Page, overview: &Overview) {
         ("too_many_unauthenticated", seen.refused_unauthenticated),
         ("shutting_down", seen.refused_at_shutdown),
     ];
-    let help = "Connections that were closed right after accept, by reason.";
+    let help = "Connections rejected at accept, by reason.";
     page.counters("ticketing_connections_refused_total", help, "reason", refused);
     let failures =
         HandshakeFailure::ALL.map(|failure| (failure.as_str(), seen.handshake_failures_of(failure)));
-    let help = "Connections that ended before they were authenticated, by reason.";
+    let help = "Connections closed before authentication, by reason.";
     page.counters("ticketing_handshake_failures_total", help, "reason", failures);
-    page.counter("ticketing_received_frames_total", "Frames from clients.", seen.frames_in);
-    page.counter("ticketing_sent_frames_total", "Frames to clients.", seen.frames_out);
-    page.counter("ticketing_received_bytes_total", "Bytes from clients.", seen.bytes_in);
-    page.counter("ticketing_sent_bytes_total", "Bytes to clients.", seen.bytes_out);
+    page.counter("ticketing_received_frames_total", "Frames received from clients.", seen.frames_in);
+    page.counter("ticketing_sent_frames_total", "Frames sent to clients.", seen.frames_out);
+    page.counter("ticketing_received_bytes_total", "Bytes received from clients.", seen.bytes_in);
+    page.counter("ticketing_sent_bytes_total", "Bytes sent to clients.", seen.bytes_out);
 }
 
 /// What others lack is known where the leader is: elsewhere there are no samples of it.
 fn cluster(page: &mut Page, node: &NodeView) {
     let NodeView { status, writes, others, certificate_end } = node;
     let &NodeStatus { term, leaders_seen, voters, last_entry, applied, log_bytes, proposals, .. } = status;
-    page.gauge("ticketing_cluster_leading", "Whether this node leads.", u8::from(status.is_leading));
+    page.gauge("ticketing_cluster_leading", "Whether this node is the leader.", u8::from(status.is_leading));
     let is_led = u8::from(status.leader.is_some());
-    page.gauge("ticketing_cluster_leader_known", "Whether this node knows one that leads.", is_led);
-    page.gauge("ticketing_cluster_term", "The term of the consensus.", term);
-    let help = "Leaders that this node has seen since its start.";
+    page.gauge("ticketing_cluster_leader_known", "Whether this node knows the leader.", is_led);
+    page.gauge("ticketing_cluster_term", "Current Raft term.", term);
+    let help = "Leaders seen since this node started.";
     page.counter("ticketing_cluster_leaders_total", help, leaders_seen);
-    page.gauge("ticketing_cluster_voters", "Members that vote.", voters);
-    page.gauge("ticketing_cluster_last_entry", "The last entry in this node's log.", last_entry);
-    page.gauge("ticketing_cluster_applied_entry", "The last entry that this node has applied.", applied);
-    page.gauge("ticketing_cluster_log_bytes", "How big this node's log is.", log_bytes);
-    let help = "How long it took until entries were durable in this node's log.";
+    page.gauge("ticketing_cluster_voters", "Voting members of the cluster.", voters);
+    page.gauge("ticketing_cluster_last_entry", "Index of the last Raft log entry.", last_entry);
+    page.gauge("ticketing_cluster_applied_entry", "Index of the last applied Raft log entry.", applied);
+    page.gauge("ticketing_cluster_log_bytes", "Size of the Raft log.", log_bytes);
+    let help = "Time to write and fsync Raft log entries.";
     page.histogram("ticketing_cluster_log_write_seconds", help, writes);
-    page.gauge("ticketing_cluster_proposals", "Proposals of this node that are under way.", proposals);
-    let help = "Entries that a member lacks, by the node that leads.";
+    page.gauge("ticketing_cluster_proposals", "Raft proposals in flight.", proposals);
+    let help = "Entries by which a member trails the leader. Reported by the leader only.";
     let lags = others.iter().map(|&(id, lag, _)| (id, lag));
     page.gauges("ticketing_cluster_member_lag_entries", help, "member", lags);
-    let help = "How long ago a member last answered the node that leads, from when it first did.";
+    let help = "Time since a member last responded to the leader. Absent until its first response.";
     let silences =
         others.iter().filter_map(|&(id, _, silent_for)| silent_for.map(|span| (id, span.as_secs_f64())));
     page.gauges("ticketing_cluster_member_silent_seconds", help, "member", silences);
     if let Some(end) = certificate_end {
-        let help = "Until when this node's certificate for the others is valid, since 1970.";
+        let help = "Expiry time of the peer certificate, in seconds since the Unix epoch.";
         page.gauge("ticketing_cluster_certificate_expiry_timestamp_seconds", help, end);
     }
 }

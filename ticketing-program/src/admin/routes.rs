@@ -23,10 +23,11 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::cluster::{Change, Clustered, NotDone, readiness};
+use super::diagnostics::Diagnosed;
 use super::exchange::Exchange;
 use super::gate::{Refusal, check_host, check_page, check_token};
 use super::live::PAGES;
-use super::schema::{Break, Broken, Connection, Connections, Fault, Locks};
+use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus, Locks};
 use super::view::{self, names, peer_of};
 use super::walk::{self, Order};
 use super::{State, metrics, web};
@@ -99,27 +100,35 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         return break_lock(state, exchange, key, request).await;
     }
     if !is_look {
-        return Err(Wrong(StatusCode::METHOD_NOT_ALLOWED, format!("{} is not allowed", request.method())));
+        return Err(Wrong(
+            StatusCode::METHOD_NOT_ALLOWED,
+            format!("method {} is not allowed; use GET, HEAD or POST", request.method()),
+        ));
     }
     let query = Query(request.uri().query().unwrap_or_default());
     Ok(match path {
         "/metrics" => {
             let (overview, node) = state.look();
-            let page = metrics::render(&overview, node.as_ref(), credentials.certificate_end);
+            let diagnostics = state.diagnostics();
+            let page =
+                metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), credentials.certificate_end);
             with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
         }
         "/api/status" => {
             let (overview, node) = state.look();
-            json(StatusCode::OK, &view::status(&overview, node, credentials.certificate_end))
+            let status = view::status(&overview, node, credentials.certificate_end);
+            let status = Diagnosed::new(status, state.diagnostics().into_iter().collect());
+            let is_joint = state.node.as_ref().map(|node| node.is_joint());
+            json(StatusCode::OK, &FullStatus { status, is_joint })
         }
         "/api/events" => {
             let events = state.live.watch(state, exchange.clone()).ok_or_else(|| {
-                let why = format!("{PAGES} pages are open already; close one that nobody looks at");
+                let why = format!("limit of {PAGES} event streams reached; close another web UI tab");
                 Wrong(StatusCode::SERVICE_UNAVAILABLE, why)
             })?;
             with_body(StatusCode::OK, "text/event-stream", Either::Right(events))
         }
-        "/api/cluster" => json(StatusCode::OK, &node(state)?.survey().await?),
+        "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
         "/api/locks" => json(StatusCode::OK, &locks(state, query).await?),
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => {
@@ -136,8 +145,8 @@ fn check_knows_locks(state: &State) -> Result<()> {
     match state.server.overview().readiness {
         Err(why @ (NotReady::Moved | NotReady::NoLeader)) => {
             let leader = state.node.as_ref().and_then(|node| node.look()?.status.leader);
-            let whom = leader.map_or_else(|| "the one that leads".to_owned(), |id| format!("node {id}"));
-            let why = format!("this node knows no locks: {why}; ask {whom}");
+            let whom = leader.map_or_else(|| "the leader".to_owned(), |id| format!("node {id}"));
+            let why = format!("lock state is unavailable on this node: {why}; query {whom}");
             Err(Wrong(StatusCode::SERVICE_UNAVAILABLE, why))
         }
         _ => Ok(()),
@@ -149,7 +158,7 @@ async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<Locks> {
     let (from, limit) = (query.value("from")?.unwrap_or(0), query.limit()?);
     let after = query.text("after").map(Cow::into_owned);
     if after.is_some() && order != Some(Order::Key) {
-        return Err(bad("after: it goes with order=key alone"));
+        return Err(bad("`after` requires order=key"));
     }
     let (prefix, server) = (prefix.into_owned(), Arc::clone(&state.server));
     let walk = spawn_blocking(move || {
@@ -182,7 +191,7 @@ fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
 }
 
 fn node(state: &State) -> Result<&dyn Clustered> {
-    let alone = || Wrong(StatusCode::NOT_FOUND, "this server is no node of a cluster".to_owned());
+    let alone = || Wrong(StatusCode::NOT_FOUND, "this server is not a cluster node".to_owned());
     state.node.as_deref().ok_or_else(alone)
 }
 
@@ -193,7 +202,7 @@ async fn change_cluster(
 ) -> Result<Answer> {
     let node = node(state)?;
     let Change { change, by } = said(request).await?;
-    warn!(peer = %exchange.peer, by = shortened(by), ?change, "an operator changes the cluster");
+    warn!(peer = %exchange.peer, by = shortened(by), ?change, "cluster change requested");
     node.change(change.clone()).await?;
     Ok(json(StatusCode::OK, &change))
 }
@@ -224,7 +233,7 @@ async fn break_lock(
     request: Request<Incoming>,
 ) -> Result<Answer> {
     let Break { token, by, reason } = said(request).await?;
-    let seen = Token::new(token).ok_or_else(|| bad("no token is 0"))?;
+    let seen = Token::new(token).ok_or_else(|| bad("token must not be 0"))?;
     let name = checked(&key)?;
     // What a token holds never changes.
     let found = state.server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
@@ -234,13 +243,14 @@ async fn break_lock(
         return Err(match state.server.inspect(name, 0) {
             None => not_held(&*state.server, name),
             Some((hold, _)) => {
-                let why = format!("token {token} does not hold the lock any more: {} does", hold.token);
+                let why =
+                    format!("token {token} no longer holds the lock; the current token is {}", hold.token);
                 Wrong(StatusCode::CONFLICT, why)
             }
         });
     }
     let (by, reason) = (shortened(by), shortened(reason));
-    warn!(peer = %exchange.peer, by, reason, key, token, ?others, "an operator has broken a lock");
+    warn!(peer = %exchange.peer, by, reason, key, token, ?others, "lock broken by an operator");
     Ok(json(StatusCode::OK, &Broken { key, token, others }))
 }
 
@@ -265,7 +275,7 @@ impl<'a> Query<'a> {
         if (1..=MAX_PAGE).contains(&limit) {
             Ok(limit)
         } else {
-            Err(bad(&format!("limit: {limit} is not from 1 to {MAX_PAGE}")))
+            Err(bad(&format!("limit: {limit} is out of range (1 to {MAX_PAGE})")))
         }
     }
 }
@@ -284,15 +294,15 @@ fn bad(why: &(impl ToString + ?Sized)) -> Wrong {
 }
 
 fn unknown(path: &str) -> Wrong {
-    Wrong(StatusCode::NOT_FOUND, format!("there is no {path}"))
+    Wrong(StatusCode::NOT_FOUND, format!("unknown path {path}"))
 }
 
 fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> Wrong {
     let key = name.as_str();
     let why = match server.kept_for(name) {
-        0 => format!("nobody holds {key}"),
+        0 => format!("{key} is not held"),
         waiters => {
-            format!("nobody holds {key}, but it is kept for who waits for it and others: {waiters} wait")
+            format!("{key} is not held, but is reserved for a multi-key acquire ({waiters} waiting)")
         }
     };
     Wrong(StatusCode::NOT_FOUND, why)

@@ -3,179 +3,190 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::NodeStatus;
+use super::diagnostics::Diagnosed;
 
-/// `/api/locks`
+/// The response to `GET /api/locks`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Locks {
-    /// A page of the locks that are held.
+    /// One page of held locks.
     pub locks: Vec<Lock>,
-    /// Where the next page begins (`from`); none behind the last one, and none where an order was asked for.
+    /// The `from` value for the next page. `None` on the last page, or if `order` was given.
     pub next: Option<u32>,
-    /// Where an order was asked for: how many come before these, as their keys are not greater than `after`.
+    /// With `order`: the number of locks skipped because their keys are not greater than `after`.
     pub before: Option<u64>,
-    /// Where an order was asked for: how many come behind these.
+    /// With `order`: the number of locks that follow this page.
     pub behind: Option<u64>,
 }
 
-/// A lock that is held.
+/// A held lock.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Lock {
-    /// Its name.
+    /// The key.
     pub key: String,
     /// The hold's fencing token.
     pub token: u64,
-    /// The other keys that this token holds, if there are any: all end together.
+    /// The other keys of a multi-key hold. All keys are released together.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
-    /// Since when it is held, by the server's clock.
+    /// The time of the grant, by the server's clock.
     pub held_since: String,
-    /// For how long.
+    /// The time since the grant.
     pub held_seconds: f64,
-    /// For how much longer at most.
+    /// The time until the lease expires.
     pub lease_left_seconds: f64,
-    /// How many wait for it.
+    /// The number of waiters.
     pub waiters: u32,
-    /// How long the first of those has waited.
+    /// How long the first waiter has waited.
     pub oldest_wait_seconds: Option<f64>,
-    /// The connection that acquired it. It may have ended; its number is never used again.
+    /// The ID of the connection that acquired the lock, which may have closed. IDs are not reused.
     pub connection: Option<u64>,
-    /// Where that comes from, while it lasts.
+    /// The remote address of that connection, while it is open.
     pub peer: Option<String>,
 }
 
-/// `/api/locks/KEY`
+/// The response to `GET /api/locks/KEY`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LockDetails {
     /// The lock.
     #[serde(flatten)]
     pub lock: Lock,
-    /// The first of those who wait for it, in their order.
+    /// The first 100 waiters, in queue order.
     pub queue: Vec<Waiter>,
 }
 
-/// Somebody who waits for a lock.
+/// A queued acquire.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Waiter {
-    /// The connection that asked.
+    /// The ID of the waiter's connection.
     pub connection: u64,
-    /// Where that comes from.
+    /// The remote address of that connection.
     pub peer: Option<String>,
-    /// Since when it waits, by the server's clock.
+    /// The time at which the wait began, by the server's clock.
     pub waiting_since: String,
-    /// How long it has waited.
+    /// The time waited so far.
     pub waited_seconds: f64,
-    /// For how much longer it waits at most; none for ever.
+    /// The time until the wait times out, or `None` if it is unlimited.
     pub wait_left_seconds: Option<f64>,
-    /// How long it wants to hold the lock.
+    /// The requested lease.
     pub lease_seconds: u16,
 }
 
-/// What is sent to `/api/locks/KEY/break`.
+/// The request body of `POST /api/locks/KEY/break`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Break {
-    /// The token of the hold that was seen.
+    /// The token of the hold to break. The request fails if another token holds the lock.
     pub token: u64,
-    /// Who breaks it, for the server's log.
+    /// The operator's name, which the server logs.
     #[serde(default)]
     pub by: Option<String>,
-    /// Why, for the same.
+    /// The reason, which the server logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// The answer to that.
+/// The response to `POST /api/locks/KEY/break`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Broken {
-    /// The lock's name.
+    /// The key.
     pub key: String,
-    /// The token of the hold that is over now.
+    /// The token of the broken hold.
     pub token: u64,
-    /// The other keys that it held, if there were any.
+    /// The other keys of a multi-key hold, which were also released.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
 }
 
-/// `/api/connections`
+/// The response to `GET /api/connections`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Connections {
-    /// A page of the connections, the oldest first.
+    /// One page of connections, oldest first.
     pub connections: Vec<Connection>,
-    /// Where the next page begins (`from`); none behind the last one.
+    /// The `from` value for the next page. `None` on the last page.
     pub next: Option<u64>,
 }
 
-/// A connection.
+/// A client connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Connection {
-    /// Its number.
+    /// The connection ID.
     pub connection: u64,
-    /// Where it comes from.
+    /// The remote address.
     pub peer: Option<String>,
-    /// Whether it has shown that it knows the secret.
+    /// Whether the client has authenticated.
     pub is_authenticated: bool,
 }
 
-/// `/api/status`
+/// The response to `GET /api/status`. See also [`Diagnosed`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Status {
-    /// The program's version.
+    /// The server version.
     pub version: String,
-    /// Whether a free lock would be granted now, by this node or by the one that leads.
+    /// Whether this server or its cluster's leader can grant locks.
     pub is_ready: bool,
-    /// Why not, or that another node leads.
+    /// The reason why the server is not ready, or a note that another node is the leader.
     pub reason: Option<String>,
-    /// Locks that are held.
+    /// Held keys.
     pub keys: Gate,
-    /// Those who wait.
+    /// Queued acquires.
     pub waiters: Gate,
     /// Acquires in flight.
     pub acquires: Gate,
-    /// How long the one has waited who has waited longest.
+    /// How long the oldest waiter has waited.
     pub oldest_wait_seconds: Option<f64>,
-    /// How many connections there are.
+    /// The number of open client connections.
     pub connections: u64,
-    /// How many of those are not authenticated.
+    /// The number of those connections that have not authenticated.
     pub unauthenticated: u64,
-    /// The last token that was given, or the one before the first.
+    /// The last token granted. Before any grant, the first token minus one.
     pub last_token: u64,
-    /// Until when the certificate is valid.
+    /// The expiry time of the server certificate.
     pub certificate_end: Option<String>,
-    /// The node of a cluster, if the server is that of one.
+    /// The Raft status, if the server is a cluster node.
     pub node: Option<NodeStatus>,
-    /// What has happened since the server started.
+    /// Counters since the server started.
     pub totals: Totals,
 }
 
-/// How full something is.
+/// [`Status`] with the fields that cannot be added to it without breaking its users.
+#[derive(Serialize)]
+pub(super) struct FullStatus {
+    #[serde(flatten)]
+    pub(super) status: Diagnosed<Status>,
+    /// On a cluster node, whether a membership change is in joint consensus.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_joint: Option<bool>,
+}
+
+/// The usage of an admission limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Gate {
-    /// How many there are.
+    /// The current usage.
     pub used: u64,
-    /// How many there may be.
+    /// The configured limit.
     pub limit: u32,
-    /// Whether its gate is closed: new ones are refused.
+    /// Whether the limit is rejecting new acquires as `busy`.
     pub is_closed: bool,
 }
 
-/// Numbers that only rise while the server runs.
+/// Counters since the server started.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Totals {
-    /// Acquires that were granted without a wait.
+    /// Acquires granted immediately.
     pub granted_at_once: u64,
-    /// Acquires that were granted after one.
+    /// Acquires granted after queueing.
     pub granted_after_wait: u64,
-    /// Acquires whose wait ran out.
+    /// Acquires that timed out.
     pub timed_out: u64,
-    /// Acquires that were refused as there was no room.
+    /// Acquires rejected as `busy`.
     pub busy: u64,
     /// Holds that were released.
     pub released: u64,
-    /// Holds that ended with their leases.
+    /// Holds whose lease expired.
     pub expired: u64,
-    /// Holds that operators have broken.
+    /// Holds broken by an operator.
     pub broken: u64,
-    /// How long those had waited together who were granted after a wait.
+    /// The total wait time of acquires granted after queueing.
     pub wait_seconds: f64,
 }
 
@@ -224,9 +235,9 @@ pub(super) struct Graphs {
     pub(super) waiters: Vec<u64>,
 }
 
-/// The answer to what can't be done.
+/// The body of an error response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fault {
-    /// Why.
+    /// The error message.
     pub error: String,
 }

@@ -17,9 +17,8 @@ use tracing::{debug, warn};
 
 use super::exchange::Exchange;
 use super::{State, routes};
+use crate::descriptors::ADMIN_CONNECTIONS as CONNECTIONS;
 
-/// So many connections are served at once; others wait.
-const CONNECTIONS: usize = 64;
 /// How long the head of a request may take.
 const HEAD: Duration = Duration::from_secs(5);
 /// How long the head of a request may be, in bytes.
@@ -38,7 +37,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
                 let state = Arc::clone(&state);
                 // What a peer does not read stays here, and shows.
                 if let Err(error) = configure_accepted(&stream) {
-                    debug!(%peer, %error, "a connection of an operator can't be configured");
+                    debug!(%peer, %error, "failed to set socket options on an admin connection");
                 }
                 tokio::spawn(async move {
                     serve_one(stream, Exchange::begin(peer), state).await;
@@ -47,7 +46,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                warn!(%error, "cannot accept connections of operators");
+                warn!(%error, "failed to accept an admin connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -67,7 +66,7 @@ async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchan
                 match acceptor.accept(stream).await {
                     Ok(stream) => answer(stream, &exchange, state).await,
                     Err(error) => {
-                        debug!(%peer, %error, "a connection of an operator has failed in TLS");
+                        debug!(%peer, %error, "TLS handshake failed on an admin connection");
                     }
                 }
             }
@@ -77,7 +76,7 @@ async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchan
     };
     tokio::select! {
         () = exchanged => {}
-        () = exchange.is_overdue() => debug!(%peer, "a request of an operator took too long"),
+        () = exchange.is_overdue() => debug!(%peer, "admin request timed out"),
     }
 }
 
@@ -96,7 +95,7 @@ async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: &Exchange
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {
-        debug!(%peer, %error, "a connection of an operator has failed");
+        debug!(%peer, %error, "admin connection failed");
     }
 }
 

@@ -35,7 +35,7 @@ impl FromStr for Order {
             "age" => Ok(Self::Age),
             "queue" => Ok(Self::Queue),
             "lease" => Ok(Self::Lease),
-            _ => Err(format!("`{text}` is none of key, age, queue, lease")),
+            _ => Err(format!("`{text}` is not one of key, age, queue, lease")),
         }
     }
 }

@@ -1,6 +1,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use ticketing_proto::key::KeyRef;
+
 use super::*;
 
 const fn secs(secs: u64) -> Duration {
@@ -245,4 +247,86 @@ fn a_record_behind_a_lock_is_what_servers_take() {
     let record: Arc<Mutex<dyn Record>> = state;
     fs::create_dir(dir.path().join(NEW)).expect("something in the way");
     assert!(record.lock().expect("no panic").reserve_tokens().is_err());
+}
+
+/// Records the inode of every synced file.
+struct Recording(Arc<Mutex<Vec<u64>>>);
+
+impl Disk for Recording {
+    fn sync(&mut self, file: &File) -> io::Result<()> {
+        self.0.lock().expect("not poisoned").push(file.metadata()?.ino());
+        Ok(())
+    }
+}
+
+#[test]
+fn open_syncs_the_files_the_directory_and_its_ancestors() {
+    let root = tempfile::tempdir().expect("a directory");
+    let assert_synced = |opened: &str, expected: &[&str]| {
+        let synced = Arc::default();
+        StateDir::open_on(&root.path().join(opened), Box::new(Recording(Arc::clone(&synced))))
+            .expect("opened");
+        for name in expected {
+            let inode = root.path().join(name).metadata().expect("exists").ino();
+            assert!(synced.lock().expect("not poisoned").contains(&inode), "{name} was not synced");
+        }
+    };
+    fs::create_dir(root.path().join("a")).expect("created");
+    assert_synced("a/b", &["a/b", "a", "."]);
+
+    fs::write(root.path().join("a/b/tokens"), "tokens up to 5\n").expect("written");
+    fs::write(root.path().join("a/b/holds"), "").expect("written");
+    std::os::unix::fs::symlink("a/b", root.path().join("link")).expect("linked");
+    assert_synced("link", &["a/b/tokens", "a/b/holds", "a/b", "a", "."]);
+}
+
+#[test]
+fn open_fails_if_the_directory_or_its_parent_cannot_be_synced() {
+    let root = tempfile::tempdir().expect("a directory");
+    for at in 0..2 {
+        let disk = Box::new(Faulty { steps: Arc::default(), at, fault: Fault::Refused });
+        let failure = StateDir::open_on(&root.path().join("state"), disk).map(drop).expect_err("sync failed");
+        assert!(failure.message.contains("cannot be synced"), "{}", failure.message);
+    }
+}
+
+/// Copies a state directory from `tests/fixtures`.
+fn fixture(name: &str) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().expect("a directory");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
+    for entry in fs::read_dir(source).expect("the fixture exists") {
+        let entry = entry.expect("readable");
+        fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copied");
+    }
+    copy
+}
+
+#[test]
+fn released_state_files_keep_their_tokens_and_quarantine() {
+    for (name, quarantine) in [("d60743c", secs(250)), ("741c9fa-crash", secs(200))] {
+        let dir = fixture(name);
+        let expected = (1000 + (1 << 20), quarantine);
+        assert_eq!(check(dir.path(), None), Ok(()), "{name}");
+        let state = StateDir::open(dir.path()).expect("opened");
+        assert_eq!((state.first(None).expect("a token"), state.earlier_leases()), expected, "{name}");
+        assert!(state.holds().is_none(), "{name}");
+        drop(state);
+        let node = Legacy::open(dir.path()).expect("opened").expect("a standalone state");
+        assert_eq!((node.next, node.leases), expected, "{name}");
+    }
+}
+
+#[test]
+fn released_holds_are_restored() {
+    let dir = fixture("741c9fa-clean");
+    let state = StateDir::open(dir.path()).expect("opened");
+    assert_eq!((state.first(None), state.earlier_leases()), (Ok(1000 + (1 << 20)), secs(200)));
+    let holds = state.holds().expect("saved holds");
+    let hold = |key: &str| {
+        let hold = holds.hold(KeyRef::new(key.as_bytes()).expect("a key"))?;
+        Some((hold.token.value(), hold.lease.secs()))
+    };
+    assert_eq!(hold("jobs/büro"), Some((1000, 200)));
+    assert_eq!([hold("left"), hold("right")], [Some((1001, 100)); 2]);
+    assert_eq!((hold("released"), holds.last_given()), (None, 1002));
 }

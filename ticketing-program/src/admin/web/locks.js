@@ -39,7 +39,7 @@ export async function refreshLocks(isWanted = false) {
     }
     said = showLocks(found);
   } catch (error) {
-    said = `The locks cannot be shown: ${error.message}`;
+    said = `Failed to load locks: ${error.message}`;
   }
   if (mine !== question) return;
   write(find("range"), said);
@@ -59,7 +59,7 @@ function showLocks({ locks, before, behind }) {
   const isPaged = find("order").value === "key";
   find("previous").disabled = begins.length === 0;
   find("next").disabled = !isPaged || behind === 0;
-  if (locks.length === 0) return find("prefix").value ? "No lock that is held begins so." : "No lock is held.";
+  if (locks.length === 0) return find("prefix").value ? "No held locks match this prefix." : "No locks are held.";
   return `${count(before + 1)} to ${count(before + locks.length)} of ${count(before + locks.length + behind)}`;
 }
 
@@ -98,7 +98,7 @@ async function lookAtOpened() {
     const lock = await look(`api/locks/${encodeURIComponent(key)}`);
     if (opened.key !== key) return;
     if (!find("break").hidden && lock.token !== opened.token) {
-      say(find("break-fault"), `Another holds it by now, with token ${lock.token}, and would keep it.`);
+      say(find("break-fault"), `The lock has a new holder (token ${lock.token}), which this request will not affect.`);
       return;
     }
     opened = lock;
@@ -116,14 +116,14 @@ function showOpened(lock) {
   const facts = [
     ["Held by", from(lock)],
     ["Since", `${clock(lock.held_since)}, for ${span(lock.held_seconds)}`],
-    ["Lease", `${span(lock.lease_left_seconds)} left at most`],
+    ["Lease", `expires in ${span(lock.lease_left_seconds)}`],
     ["Token", lock.token],
   ];
-  if (lock.others?.length > 0) facts.push(["Ends together with", lock.others.map(plain).join(", ")]);
+  if (lock.others?.length > 0) facts.push(["Held together with", lock.others.map(plain).join(", ")]);
   const term = ([name]) => make("div", {}, make("dt", {}, name), make("dd"));
   each(find("lock-facts"), facts, ([name]) => name, term, (line, [, value]) => write(line.lastChild, value));
-  const shown = lock.queue.length < lock.waiters ? `, of whom these are the first ${lock.queue.length}` : "";
-  write(find("lock-waiting"), lock.waiters ? `${some(lock.waiters, "waits", "wait")} for it${shown}` : "Nobody waits for it");
+  const shown = lock.queue.length < lock.waiters ? ` (first ${lock.queue.length} shown)` : "";
+  write(find("lock-waiting"), lock.waiters ? `${some(lock.waiters, "waiter", "waiters")}${shown}` : "No waiters");
   find("lock-queue").classList.toggle("empty", lock.queue.length === 0);
   const cells = ["", "figure more", "figure more"];
   const row = () => make("tr", {}, make("th", { scope: "row" }), ...cells.map((className) => make("td", { className })));
@@ -152,12 +152,12 @@ async function breakOpened(event) {
     await ask(`api/locks/${encodeURIComponent(key)}/break`, { method: "POST", body: JSON.stringify({ token, by, reason }) });
   } catch (error) {
     const isKnown = error instanceof Refusal;
-    say(find("break-fault"), isKnown ? `Not broken: ${error.message}` : `It is not known whether it is broken: ${error.message}`);
+    say(find("break-fault"), `${isKnown ? "Failed to break the lock" : "Outcome unknown; check the lock again"}: ${error.message}`);
     return;
   }
   sessionStorage.setItem(OPERATOR, by);
   find("lock").close();
-  say(find("done"), `${plain(key)} is broken: the hold with token ${token} is over. The server's log says who did it, and why.`);
+  say(find("done"), `Broke the lock ${plain(key)} (token ${token}). The server logged your name and reason.`);
   refreshLocks(true);
 }
 

@@ -28,7 +28,7 @@ function show(server) {
   write(find("last-token"), `last token ${server.last_token}`);
   write(find("waiters"), count(server.waiters.used));
   const oldest = server.oldest_wait_seconds;
-  write(find("oldest-wait"), oldest === null ? "nobody" : `the longest for ${span(oldest)}`);
+  write(find("oldest-wait"), oldest === null ? "no waiters" : `longest wait ${span(oldest)}`);
   const rate = recent.granted_per_second;
   write(find("grants"), rate < 10 ? rate : count(rate));
   const step = recent.graphs.step_seconds;
@@ -39,7 +39,7 @@ function show(server) {
   draw(find("waiters-graph"), recent.graphs.waiters);
   draw(find("grants-graph"), recent.graphs.granted_per_second);
   for (const share of ["p50", "p90", "p99"]) write(find(share), recent.waits ? span(recent.waits[share]) : "–");
-  write(find("waited"), `${some(recent.waits?.count ?? 0, "grant", "grants")} after a wait ${period}`);
+  write(find("waited"), `${some(recent.waits?.count ?? 0, "queued grant", "queued grants")} ${period}`);
   for (const what of ["expired", "timed_out", "busy", "broken"]) write(find(what.replace("_", "-")), count(recent[what]));
   showGates(server);
   write(find("connections"), some(server.connections, "connection", "connections"));
@@ -61,23 +61,23 @@ function label(word, kind) {
 }
 
 function showGates(server) {
-  const gates = [["locks", server.keys], ["waiting", server.waiters], ["in flight", server.acquires]];
+  const gates = [["keys", server.keys], ["waiters", server.waiters], ["in flight", server.acquires]];
   const create = ([name]) => {
     const meter = make("meter", { min: 0, high: 0.8, optimum: 0 });
-    meter.setAttribute("aria-label", `${name}, of what is allowed`);
+    meter.setAttribute("aria-label", `${name}, share of the limit`);
     return make("div", {}, make("dt", {}, name), make("dd", {}, meter, make("span")));
   };
   each(find("gates"), gates, ([name]) => name, create, (line, [, gate]) => {
     const [meter, text] = line.lastChild.children;
     meter.value = gate.used / gate.limit;
-    write(text, gate.is_closed ? "closed" : `${Math.floor((100 * gate.used) / gate.limit)} %`);
+    write(text, gate.is_closed ? "busy" : `${Math.floor((100 * gate.used) / gate.limit)}%`);
     line.classList.toggle("closed", gate.is_closed);
   });
 }
 
 function elsewhere({ leader }) {
-  if (leader === null) return "Nobody leads the cluster: no locks are granted, and this node does not know who holds them.";
-  return `Node ${leader} leads, and only that one knows who holds locks and who waits: open its page.`;
+  if (leader === null) return "The cluster has no leader. Locks cannot be granted or listed until one is elected.";
+  return `Node ${leader} is the leader. Open its web UI to see locks and waiters.`;
 }
 
 function showQueues(queues) {
@@ -86,7 +86,7 @@ function showQueues(queues) {
   each(find("queues"), queues, (lock) => lock.key, create, (item, lock) => {
     const [, summary, waiters] = item.children;
     const holder = `held by ${from(lock)} for ${span(lock.held_seconds)}`;
-    write(summary, `${some(lock.waiters, "waits", "wait")} · ${holder}`);
+    write(summary, `${some(lock.waiters, "waiter", "waiters")} · ${holder}`);
     const line = () => make("li", {}, make("span"), make("span"), make("span"));
     each(waiters, [...lock.queue.entries()], ([at]) => at, line, (element, [, waiter]) => {
       fillCells(element.children, [from(waiter), `since ${clock(waiter.waiting_since)}`, span(waiter.waited_seconds)]);
@@ -99,18 +99,20 @@ async function refreshCluster() {
   nextCluster = Infinity;
   try {
     const cluster = await look("api/cluster");
-    const { leader, members, name, term } = cluster;
-    write(find("leader"), leader === null ? `${name}: nobody leads that node ${cluster.by} could ask` : `${name}: node ${leader} leads in term ${term}`);
+    const { diagnostics = [], leader, members, name, term } = cluster;
+    write(find("leader"), leader === null ? `${name}: node ${cluster.by} cannot reach a leader` : `${name}: node ${leader} is the leader in term ${term}`);
+    const warnings = diagnostics.flatMap((node) => node.warnings.map((text) => `Warning from node ${node.id}: ${text}`));
+    each(find("warnings"), warnings, (text) => text, () => make("p", { className: "notice" }), write);
     const create = () => make("tr", {}, make("th", { scope: "row" }), ...["", "figure", "figure", ""].map((className) => make("td", { className })));
     each(find("nodes"), members, (member) => member.id, create, (row, member) => {
-      const role = member.id === leader ? "leads" : member.is_voter ? "votes" : "learns";
+      const role = member.id === leader ? "leader" : member.is_voter ? "follower" : "learner";
       const heard = member.silent_seconds === null ? "–" : `${span(member.silent_seconds)} ago`;
       const lag = member.lag === null || member.id === leader ? "–" : count(member.lag);
       fillCells(row.children, [member.id, member.fault ?? role, lag, heard, member.client]);
       row.classList.toggle("faulty", member.fault !== null || member.is_ready === false);
     });
   } catch (error) {
-    write(find("leader"), `The nodes cannot be asked: ${error.message}`);
+    write(find("leader"), `Failed to load the cluster status: ${error.message}`);
   }
   nextCluster = performance.now() + CLUSTER_MS;
 }
@@ -118,18 +120,18 @@ async function refreshCluster() {
 /** Says that what is shown is old, and since when. */
 function lose(error) {
   console.warn(error);
-  const why = error instanceof Refusal ? error.message : "the server cannot be reached";
-  const old = lastEvent === null ? "" : ` What you see is as it was at ${lastEvent}.`;
-  say(find("trouble"), `No news: ${why}.${old} Trying again …`);
-  label("Not known", "");
+  const why = error instanceof Refusal ? error.message : "the server is unreachable";
+  const old = lastEvent === null ? "" : ` Showing data from ${lastEvent}.`;
+  say(find("trouble"), `Disconnected: ${why}.${old} Retrying …`);
+  label("Unknown", "");
   document.body.classList.toggle("old", lastEvent !== null);
-  document.title = "No news: Ticketing";
+  document.title = "Disconnected: Ticketing";
 }
 
 /** Asks for the token. Who gives none is asked again, for without it the server says nothing. */
 function askForToken() {
   const dialog = find("token-dialog");
-  say(find("token-fault"), hasToken() ? "The server refuses this token." : null);
+  say(find("token-fault"), hasToken() ? "The server rejected this token." : null);
   find("token").value = "";
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
@@ -146,7 +148,7 @@ async function follow() {
         lastEvent = clock(Date.now());
         show(server);
       }
-      throw new Error("the server has ended the connection");
+      throw new Error("the server closed the connection");
     } catch (error) {
       if (document.hidden) continue;
       if (error.status === 401) {

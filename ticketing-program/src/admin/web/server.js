@@ -23,7 +23,7 @@ export async function ask(path, options = {}) {
   if (token) headers.Authorization = `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}`;
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
-  const { error } = await answer.json().catch(() => ({ error: `the server answered ${answer.status}` }));
+  const { error } = await answer.json().catch(() => ({ error: `HTTP status ${answer.status}` }));
   throw new Refusal(answer.status, error);
 }
 
@@ -40,7 +40,7 @@ export async function* events() {
   let silence;
   const expect = () => {
     clearTimeout(silence);
-    silence = setTimeout(() => ending.abort(new Error("the server is silent")), SILENCE_MS);
+    silence = setTimeout(() => ending.abort(new Error("the event stream timed out")), SILENCE_MS);
   };
   try {
     expect();
