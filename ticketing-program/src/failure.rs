@@ -51,7 +51,7 @@ pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     stdout
         .write_fmt(text)
         .and_then(|()| stdout.flush())
-        .map_err(|error| Failure::new(SYSTEM, format_args!("standard output cannot be written: {error}")))
+        .map_err(|error| Failure::new(SYSTEM, format_args!("cannot write to standard output: {error}")))
 }
 
 /// Prints an informational line to stdout, ignoring write errors.

@@ -319,6 +319,10 @@ impl Clustered for Shown {
         Some(Diagnostics::new(id, warnings, feature_level, max_feature_level))
     }
 
+    fn is_joint(&self) -> bool {
+        self.node.status().is_some_and(|status| status.is_joint)
+    }
+
     fn survey(&self) -> Asked<Cluster> {
         let survey = self.survey_with_diagnostics();
         Box::pin(async move { Ok(survey.await?.inner) })

@@ -69,7 +69,7 @@ fn after_a_good_end_a_server_goes_on_with_its_locks() {
     assert_eq!(refusal(&server).as_deref(), Some("not_active"));
     let missed = server.run_to_end(&["-w", "5", "k", "--", "true"]);
     assert_eq!(missed.status.code(), Some(69), "nobody may have the lock");
-    assert!(stderr(&missed).contains("no server grants locks now"), "{}", stderr(&missed));
+    assert!(stderr(&missed).contains("no server is granting locks"), "{}", stderr(&missed));
     end(server, Signal::SIGTERM);
     let server = Server::with(&["--state-dir", &state]);
     assert_eq!(refusal(&server).as_deref(), Some("not_active"), "nor does who ends while it waits");

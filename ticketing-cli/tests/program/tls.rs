@@ -121,9 +121,9 @@ fn each_certificate_that_is_wrong_is_refused_with_its_reason() {
     let server = set.serve(&[]);
     let address = server.address();
     let ping = |arguments: &[&str]| output(ticketing("ping").args(["-s", &address]).args(arguments));
-    let (ca, untrusted) = (set.evidence.text("ca"), "not signed by a trusted authority");
+    let (ca, untrusted) = (set.evidence.text("ca"), "not signed by a trusted CA");
     failed(&ping(&["--tls-ca", &other]), 77, untrusted);
-    failed(&ping(&["--tls-ca", &ca, "--tls-name", "else.example"]), 77, "for another name");
+    failed(&ping(&["--tls-ca", &ca, "--tls-name", "else.example"]), 77, "does not match the server name");
     failed(&ping(&["--tls-ca", &ca, "--tls-name", "no name"]), 64, "`no name` is neither");
     failed(&ping(&["--tls-ca", &set.evidence.text("none")]), 64, "cannot be read");
     failed(&ping(&["--tls-ca", &ca, "--tls-dangerously-without-verification"]), 64, "cannot be used with");
@@ -150,7 +150,7 @@ fn each_certificate_that_is_wrong_is_refused_with_its_reason() {
     failed(
         &waits,
         69,
-        &format!("ticketing: {address}: TLS: the server's certificate is {untrusted}; it is tried"),
+        &format!("ticketing: {address}: TLS: the server's certificate is {untrusted}; retrying"),
     );
 }
 
@@ -163,7 +163,7 @@ fn a_run_that_refuses_the_certificate_leaves_one_warning() {
     let mut server = set.serve(&[]);
     let started = Instant::now();
     failed(&server.run_to_end(&["--tls-ca", &other, "-w", "60", "k", "--", "true"]), 77, "not signed");
-    eventually("the refusal is told", || set.evidence.read("log").contains("the peer refused"));
+    eventually("the refusal is told", || set.evidence.read("log").contains("the peer sent TLS alert"));
     // When it has ended it has told of all.
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");
@@ -183,16 +183,16 @@ fn a_certificate_that_clients_refuse_is_said_to_be_so() {
     set.write(&set.authority.identity(&names));
     let good = set.serve(&[]);
     set.write(&set.authority.expired(&names));
-    failed(&check(), 64, "has expired on 2000-01-01T00:00:00Z");
+    failed(&check(), 64, "expired on 2000-01-01T00:00:00Z");
     set.hang_up(&good, "keeping the current credentials");
-    assert!(set.evidence.read("log").contains("has expired on 2000-01-01"), "{}", set.evidence.read("log"));
+    assert!(set.evidence.read("log").contains("expired on 2000-01-01"), "{}", set.evidence.read("log"));
     assert_eq!(set.ping(&good.address(), &[]).status.code(), Some(0), "the old certificate is in use");
     drop(good);
 
     let bad = set.serve(&[]);
     failed(&set.ping(&bad.address(), &[]), 77, "has expired");
     let is_told = |line: &str| {
-        ["ERROR", "clients will reject this server's certificate", "has expired on 2000"]
+        ["ERROR", "clients will reject this server's certificate", "expired on 2000"]
             .iter()
             .all(|words| line.contains(words))
     };
@@ -245,10 +245,10 @@ fn plain_text_and_tls_do_not_mix_and_say_so() {
     let address = inside.address();
     thread::scope(|scope| {
         scope.spawn(|| {
-            failed(&output(ticketing("ping").args(["-t", "5", "-s", &address])), 77, "expects --tls");
+            failed(&output(ticketing("ping").args(["-t", "5", "-s", &address])), 77, "require --tls");
         });
         scope.spawn(|| {
-            failed(&inside.run_to_end(&["-w", "5", "k", "--", "echo", "never"]), 69, "expects --tls");
+            failed(&inside.run_to_end(&["-w", "5", "k", "--", "echo", "never"]), 69, "requires --tls");
         });
         scope.spawn(|| failed(&set.ping(&plain.address(), &[]), 69, "does not speak TLS"));
         scope.spawn(|| {
@@ -288,7 +288,7 @@ fn wrong_certificates_and_keys_are_refused_at_the_start_with_their_reason() {
     failed(&check(&all[..2]), 64, "--tls-key");
     failed(&check(&all[2..]), 64, "--tls-cert");
     set.evidence.write("key", set.authority.identity(&["127.0.0.1"]).key);
-    failed(&check(&all), 64, "does not belong");
+    failed(&check(&all), 64, "key does not match");
     set.evidence
         .write("key", "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n");
     failed(&check(&all), 64, "encrypted with a password");
@@ -333,7 +333,7 @@ fn a_hangup_changes_certificate_key_and_secret_or_nothing() {
     set.evidence.write("secret", "the second secret, 16+\n");
     set.evidence.write("cert", other.identity(&["127.0.0.1"]).certificate);
     set.hang_up(&server, KEPT);
-    assert!(set.evidence.read("log").contains("does not belong"), "{}", set.evidence.read("log"));
+    assert!(set.evidence.read("log").contains("key does not match"), "{}", set.evidence.read("log"));
     assert_eq!(code(&ca, &first), Some(0));
     // A good certificate and a secret that is too short: nothing, either.
     set.write(&other.identity(&["127.0.0.1"]));
@@ -399,7 +399,7 @@ fn a_server_of_openssl_with_a_wrong_certificate_is_refused() {
         (
             set.authority.identity(&["locks.example"]),
             77,
-            "tls failed: the server's certificate is for another name",
+            "tls failed: the server's certificate does not match the server name",
         ),
         (set.authority.expired(&names), 77, "tls failed: the server's certificate has expired"),
         // With a right one it comes as far as the challenge, which such a server does not send.
