@@ -356,7 +356,7 @@ These figures come from separate runs on x86-64 Linux, and `performance.py` does
 | Held lock with a 16-byte key | 87 bytes |
 | Waiter | 47 bytes |
 
-TLS adds 8.6 KiB per idle connection, counted by the allocator in `ticketing-proto/tests/memory/tls.rs`. The default limits therefore
+An idle TLS connection takes 8.6 KB in the core, counted by the allocator in `ticketing-proto/tests/memory/tls.rs`. The default limits therefore
 need about 130 MB, or 220 MB with TLS. After a burst of connections, glibc keeps the freed memory for reuse.
 
 Cluster figures were recorded on 2026-12-24 (commit bbf8311) and have no script. A node used 37 MB, plus 112 bytes per lock on a follower
