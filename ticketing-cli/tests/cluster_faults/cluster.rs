@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_testkit::peer::Peer;
+use ticketing_testkit::peer::{Peer, Reply, Said};
 use ticketing_testkit::port::Port;
 use ticketing_testkit::process::Process;
 
@@ -151,7 +151,9 @@ impl Cluster {
     }
 
     pub(crate) fn connect(&self, id: usize) -> Peer {
-        Peer::authenticated(self.node(id).client.address(), &Secret::default())
+        let mut peer = Peer::authenticated(self.node(id).client.address(), &Secret::default());
+        assert!(matches!(peer.hear(), Said::Reply(Reply::LeaderChanged { .. })));
+        peer
     }
 
     pub(crate) fn admin(&self, id: usize, arguments: &str) -> Output {

@@ -48,3 +48,16 @@ fn acquires_succeed_with_a_warning_when_every_fsync_takes_450_ms() {
     cluster.stop(leader, Signal::SIGKILL);
     cluster.acquire("after-failover", 60);
 }
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
+fn cluster_status_fails_while_the_disk_of_a_follower_is_stalled() {
+    let cluster = Cluster::running("election-timeout = 20");
+    let leader = cluster.leader();
+    cluster.delay_fsync(others(leader)[0], u32::MAX, "/");
+    cluster.acquire("two-copies", 60);
+    for id in [leader].into_iter().chain(others(leader)) {
+        let status = cluster.admin(id, "cluster status");
+        assert_eq!(status.status.code(), Some(75), "{status:?}");
+    }
+}

@@ -63,18 +63,6 @@ fn a_follower_catches_up_at_4_mbit_without_retransmissions() {
 
 #[test]
 #[ignore = "real-time faults: .ci/full faults"]
-fn cluster_status_fails_while_the_leader_cannot_reach_a_follower() {
-    let cluster = Cluster::running("election-timeout = 20");
-    let leader = cluster.leader();
-    cluster.node(others(leader)[0]).relay.link().round_trip = std::time::Duration::from_secs(600);
-    for id in IDS {
-        let status = cluster.admin(id, "cluster status");
-        assert_eq!(status.status.code(), Some(75), "{status:?}");
-    }
-}
-
-#[test]
-#[ignore = "real-time faults: .ci/full faults"]
 fn a_waiter_does_not_stay_on_a_frozen_leader() {
     let mut cluster = Cluster::running("election-timeout = 2");
     cluster.acquire("held", 250);
