@@ -45,8 +45,8 @@
 //!   token ([`TokenRange::fresh`](lock::TokenRange::fresh), `FI-8`) and the client's jitter seed.
 //! - **A transport** that sends small frames immediately (`TR-1`) and detects dead peers (`TR-11`). On a
 //!   server, keep its send buffer small: on Linux, set `TCP_NOTSENT_LOWAT` to
-//!   [`MAX_UNSENT`](limits::MAX_UNSENT). Bytes that it accepts count as delivered (`OP-7`) and escape
-//!   back-pressure (`AD-5`, `AD-6`).
+//!   a quarter of [`MAX_UNSENT`](limits::MAX_UNSENT). Bytes that it accepts count as delivered (`OP-7`)
+//!   and escape back-pressure (`AD-5`, `AD-6`).
 //! - **Fair scheduling.** Read at most [`READ_BUFFER_LEN`](limits::READ_BUFFER_LEN) bytes at a time, and
 //!   yield to other connections after a few reads.
 //!
