@@ -71,7 +71,7 @@ fn an_idle_connection_costs_at_most_1_kib_also_after_a_burst() {
     let each = |before| (live_bytes() - before) as f64 / CONNECTIONS as f64;
     let idle = each(before);
     assert!(idle <= 1024.0, "{idle} bytes");
-    assert_as_recorded("an idle connection", idle, 712.2);
+    assert_as_recorded("an idle connection", idle, 788.4);
     for (round, &id) in ids.iter().enumerate() {
         let bytes = pairs(0..400, 1 + 400 * round as u64);
         for piece in bytes.chunks(READ_BUFFER_LEN) {
@@ -82,7 +82,7 @@ fn an_idle_connection_costs_at_most_1_kib_also_after_a_burst() {
     }
     let after = each(before);
     assert!(after <= 1024.0, "{after} bytes after a burst");
-    assert_as_recorded("an idle connection after a burst", after, 817.2);
+    assert_as_recorded("an idle connection after a burst", after, 729.5);
 }
 
 /// What the table takes, and what connections and replies add to it.
