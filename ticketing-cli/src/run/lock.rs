@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ticketing_program::Escaped;
+use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
     AcquireError, AcquireOptions, Instant, ReleaseError, Released, Secret, Ticket, Token, now,
@@ -174,6 +176,13 @@ impl Client {
 
     fn missed(&self, error: AcquireError) -> Missed {
         let code = match error {
+            AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
+                let why = format!(
+                    "redirected to leader {}; add that address to --server or TICKETING_SERVERS",
+                    Escaped(&leader)
+                );
+                return Missed::Otherwise(Failure::new(exit::NO_SERVER, why));
+            }
             AcquireError::Timeout { unreached: Some(unreached) } if unreached.is_unserved() => {
                 return Missed::Otherwise(Failure::new(exit::NO_SERVER, UNSERVED));
             }

@@ -142,14 +142,14 @@ fn a_node_that_strangers_could_use_is_refused() {
     };
     let (code, said) = check(&[]);
     assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("192.0.2.1:5225 is not a loopback address and there is no secret"), "{said}");
+    assert!(said.contains("192.0.2.1:5225 is not loopback and no secret is set"), "{said}");
     let (code, said) = check(&["--allow-no-secret"]);
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("peers.secret holds the secret and is open to others"), "{said}");
+    assert!(said.contains("peers.secret is accessible to other users"), "{said}");
     let (code, said) = check(&["--allow-no-secret", "--listen-peers", "0.0.0.0:5301"]);
     assert_eq!(code, Some(64), "{said}");
     assert!(
-        said.contains("--listen-peers 0.0.0.0:5301: with a secret alone, peers speak unencrypted"),
+        said.contains("--listen-peers 0.0.0.0:5301: without [tls], peer traffic is unencrypted"),
         "{said}"
     );
 }
@@ -214,12 +214,24 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
     let follower = leader % 3 + 1;
     eventually("it knows who leads", || {
         let status = ask(follower, "status", &[]);
-        status.status.success() && stdout(&status).contains("another node leads")
+        status.status.success() && stdout(&status).contains("another node is the leader")
     });
+    let redirected = ticketing("acquire")
+        .args(["-s", &cluster.address(follower), "-w", "3", "k"])
+        .output()
+        .expect("it starts");
+    assert_eq!(redirected.status.code(), Some(69), "{redirected:?}");
+    let remedy = format!("leader {}; add that address to --server", cluster.address(leader));
+    assert!(stderr(&redirected).contains(&remedy), "{redirected:?}");
+    assert!(stdout(&ask(follower, "status", &[])).contains("\nfeature level "));
     for arguments in [&["list"][..], &["show", "held"], &["break", "held"]] {
         let refused = ask(follower, "locks", arguments);
         assert_eq!(refused.status.code(), Some(69), "{arguments:?}: {}", stderr(&refused));
-        assert!(stderr(&refused).contains("another node leads"), "{arguments:?}: {}", stderr(&refused));
+        assert!(
+            stderr(&refused).contains("another node is the leader"),
+            "{arguments:?}: {}",
+            stderr(&refused)
+        );
     }
 }
 
@@ -231,5 +243,5 @@ fn a_server_alone_does_not_take_a_nodes_state() {
     let alone = ticketing("serve").args(["--listen", "127.0.0.1:0", "--state-dir", &directory]).output();
     let alone = alone.expect("it starts");
     assert_eq!(alone.status.code(), Some(64));
-    assert!(stderr(&alone).contains("belongs to a node of a cluster"), "{}", stderr(&alone));
+    assert!(stderr(&alone).contains("belongs to a cluster node"), "{}", stderr(&alone));
 }

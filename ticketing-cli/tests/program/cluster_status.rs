@@ -26,7 +26,14 @@ fn status(arguments: &[&str], edit: impl Fn(&mut Value) + Send + 'static) -> Out
         for (applied, stream) in (0..).step_by(10).zip(listener.incoming()) {
             let mut stream = stream.expect("a client");
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).expect("a request");
+            let gate = json!({"used": 0, "limit": 1, "is_closed": false});
             let mut state = json!({
+                "version": "0.1.0", "is_ready": true, "keys": gate, "waiters": gate, "acquires": gate,
+                "connections": 0, "unauthenticated": 0, "last_token": 0,
+                "totals": {
+                    "granted_at_once": 0, "granted_after_wait": 0, "timed_out": 0, "busy": 0, "released": 0,
+                    "expired": 0, "broken": 0, "wait_seconds": 0,
+                },
                 "name": "shop", "by": 1, "leader": 1, "term": 1, "members": [member(1), member(2), member(3)],
                 "node": {
                     "id": 1, "is_ready": true, "is_leading": true, "term": 1, "leaders_seen": 1, "voters": 3,
@@ -54,7 +61,7 @@ fn assert_unsafe(reason: &str, edit: fn(&mut Value)) {
 #[test]
 fn an_unhealthy_voter_fails() {
     assert_unsafe("Node 3 has not responded to the leader for 15 s", |state| {
-        state["members"][2]["silent_seconds"] = json!(15)
+        state["members"][2]["silent_seconds"] = json!(15);
     });
     assert_unsafe("Node 3 is 1001 entries behind", |state| state["members"][2]["lag"] = json!(1001));
     assert_unsafe("Node 3 has not responded", |state| state["members"][2]["fault"] = json!("refused"));
@@ -70,7 +77,7 @@ fn a_voter_that_never_responded_to_the_leader_fails() {
 #[test]
 fn a_voter_with_a_hung_disk_fails_despite_heartbeats() {
     assert_unsafe("Node 3 has not caught up", |state| {
-        state["members"][2]["lag"] = state["node"]["applied"].clone()
+        state["members"][2]["lag"] = state["node"]["applied"].clone();
     });
 }
 

@@ -176,7 +176,7 @@ fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
     });
 
     let refused = cluster.operate(other, &["remove", &other.to_string(), "--yes"]);
-    let why = format!("or nobody gets a lock any more; node {lost} does not answer");
+    let why = format!("without a responsive, up-to-date quorum: node {lost} ");
     assert_eq!(refused.status.code(), Some(75), "{}", stderr(&refused));
     assert!(stderr(&refused).contains(&why), "{}", stderr(&refused));
     let unasked = cluster.operate(other, &["remove", &lost.to_string()]);

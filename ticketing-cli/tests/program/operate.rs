@@ -232,7 +232,7 @@ fn the_subcommands_show_what_there_is() {
     assert_eq!(operated.run(&["status"]).status.code(), Some(0));
     assert_eq!(operated.run(&["top"]).status.code(), Some(64), "there is no terminal");
     let unread = stderr(&operated.run(&["status", "--admin-token-file", "/nonexistent"]));
-    assert!(unread.contains("with the token for operators cannot be read"), "{unread}");
+    assert!(unread.contains("admin token") && unread.contains("/nonexistent"), "{unread}");
     drop(operated.server);
     let gone = ticketing("status").args(["--admin", &operated.admin]).output().expect("the program starts");
     assert_eq!(gone.status.code(), Some(69), "{}", stderr(&gone));
@@ -273,7 +273,7 @@ fn operators_need_the_token_and_the_certificate_is_that_of_the_server() {
 
     fs::write(&token, "a new token for operators\n").expect("written");
     operated.server.signal(Signal::SIGHUP);
-    eventually("it is read again", || operated.evidence.read("log").contains("were read again"));
+    eventually("it is read again", || operated.evidence.read("log").contains("credentials reloaded"));
     assert_eq!(code(&["--admin-token-file", &token]), 0);
 }
 

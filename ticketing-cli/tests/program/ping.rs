@@ -158,9 +158,9 @@ fn the_secret_is_used() {
     let open = fs::Permissions::from_mode(0o644);
     fs::set_permissions(&right, open).expect("it is ours");
     let said = stderr(&ping(&["--server", &server.address(), "--secret-file", &right]));
-    assert!(said.contains("open to others (mode 0644)"), "{said}");
+    assert!(said.contains("accessible to other users (mode 0644)"), "{said}");
     let run = server.run_to_end(&["-v", "--secret-file", &right, "k", "--", "true"]);
-    assert!(stderr(&run).contains("open to others (mode 0644)"), "{}", stderr(&run));
+    assert!(stderr(&run).contains("accessible to other users (mode 0644)"), "{}", stderr(&run));
     let wrong = evidence.write("wrong", "the wrong secret, 16+\n");
     let wrong = ping(&["--server", &server.address(), "--secret-file", &wrong]);
     assert_eq!(wrong.status.code(), Some(77));
