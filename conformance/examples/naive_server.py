@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""A lock server as one writes it at the first try: it works, and it is wrong in many ways.
+"""A deliberately naive lock server that handles simple requests but violates many protocol clauses.
 
-It is here to show what the conformance suite says to such a server; README.md has the report. Do not use it.
+It demonstrates the failure reports of the conformance suite (see README.md). Do not use it in production.
 
     python3 naive_server.py 5225
 """

@@ -1,46 +1,46 @@
-//! What a case is, and how it can end.
+//! Test cases and their outcomes.
 
 use std::fmt;
 
-/// How strongly a clause asks for what a case looks at.
+/// The RFC 2119 requirement level of a case.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Who breaks it does not speak the protocol.
+    /// Required. A failure fails the run.
     Must,
-    /// SPEC.md says SHOULD.
+    /// Recommended. A failure is reported but does not fail the run.
     Should,
 }
 
-/// How long a case takes against an implementation that is right.
+/// How a case is scheduled. Durations assume a conforming implementation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Pace {
-    /// Less than 5 s.
+    /// Takes less than 5 s.
     Quick,
-    /// 5 s or more: it sits out one of the protocol's times.
+    /// Takes 5 s or more, because it waits for a protocol timeout.
     Slow,
-    /// A minute or more: it runs only on demand.
+    /// Takes a minute or more, and runs only on request.
     Long,
-    /// Nothing else may run meanwhile: it counts.
+    /// Runs in isolation, because it depends on exact resource counts.
     Alone,
-    /// It runs when all others have: it stops what is judged.
+    /// Runs after all other cases, because it stops the implementation under test.
     Last,
 }
 
-/// What is known of a case before it runs.
+/// The metadata of a case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 #[non_exhaustive]
 pub struct CaseInfo {
-    /// Its name, `room/what-it-shows`. It never changes and is never given to another case.
+    /// The stable, unique id, in the form `group/name`.
     pub id: &'static str,
-    /// How strong the requirement is.
+    /// The requirement level.
     pub level: Level,
-    /// How long it takes.
+    /// The scheduling class.
     pub pace: Pace,
-    /// The clauses of SPEC.md or WIRES.md that it looks at.
+    /// The clauses of SPEC.md or WIRES.md that the case covers.
     pub clauses: &'static [&'static str],
-    /// What has to hold, in a sentence.
+    /// A short statement of the required behavior.
     pub requirement: &'static str,
 }
 
@@ -51,7 +51,7 @@ pub struct Case<C> {
 }
 
 impl<C> Case<C> {
-    /// A quick case of level MUST.
+    /// Creates a quick case of level MUST.
     #[must_use]
     pub const fn new(
         id: &'static str,
@@ -62,51 +62,51 @@ impl<C> Case<C> {
         Self { info: CaseInfo { id, level: Level::Must, pace: Pace::Quick, clauses, requirement }, run }
     }
 
-    /// The same, of level SHOULD.
+    /// Sets the level to SHOULD.
     #[must_use]
     pub const fn should(mut self) -> Self {
         self.info.level = Level::Should;
         self
     }
 
-    /// The same, but it takes 5 s or more.
+    /// Marks the case as taking 5 s or more.
     #[must_use]
     pub const fn slow(mut self) -> Self {
         self.info.pace = Pace::Slow;
         self
     }
 
-    /// The same, but it takes a minute or more, and runs only on demand.
+    /// Marks the case as taking a minute or more, so that it runs only on request.
     #[must_use]
     pub const fn long(mut self) -> Self {
         self.info.pace = Pace::Long;
         self
     }
 
-    /// The same, but nothing else may run meanwhile.
+    /// Makes the case run in isolation.
     #[must_use]
     pub const fn alone(mut self) -> Self {
         self.info.pace = Pace::Alone;
         self
     }
 
-    /// The same, but it runs when all others have.
+    /// Makes the case run after all others.
     #[must_use]
     pub const fn last(mut self) -> Self {
         self.info.pace = Pace::Last;
         self
     }
 
-    /// What is known of it.
+    /// Returns the metadata of the case.
     #[must_use]
     pub const fn info(&self) -> CaseInfo {
         self.info
     }
 
-    /// Runs it.
+    /// Runs the case.
     ///
     /// # Errors
-    /// How it ended, if the requirement was not seen to hold.
+    /// Returns a [`Stop`] if the requirement was violated or could not be checked.
     pub fn run(&self, context: &mut C) -> Verdict {
         (self.run)(context)
     }
@@ -126,35 +126,36 @@ impl<C> fmt::Debug for Case<C> {
     }
 }
 
-/// How a case's body ends: `Ok` if the requirement holds.
+/// The result of one attempt at a case: `Ok` if the requirement is met.
 pub type Verdict = Result<(), Stop>;
 
-/// Why a case's body ended before its end.
+/// The reason an attempt did not pass.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Stop {
-    /// The requirement does not hold.
+    /// The requirement was violated.
     Failed(Failure),
-    /// Right, but later than the tolerance allows. Once proves nothing, nor if this machine was late itself.
+    /// The expected event was later than the tolerance allows. The case is retried, and fails only if this
+    /// recurs while the test machine is not overloaded.
     Late(Failure),
-    /// The suite itself was too slow to see.
+    /// The suite ran too slowly to check the requirement.
     Disturbed(Failure),
-    /// The case asks for what was not given: limits, a half-close, TLS.
+    /// A prerequisite is missing, such as limits, half-close support or TLS.
     NotRun(String),
 }
 
 impl Stop {
-    /// The requirement does not hold: what was seen, and what would have been right.
+    /// Creates a [`Stop::Failed`] from the observed (`got`) and expected (`right`) behavior.
     pub fn failed(got: impl Into<String>, right: impl Into<String>) -> Self {
         Self::Failed(Failure { got: got.into(), right: vec![right.into()] })
     }
 
-    /// It came too late: what was seen, and what would have been right.
+    /// Creates a [`Stop::Late`] from the observed (`got`) and expected (`right`) timing.
     pub fn late(got: impl Into<String>, right: impl Into<String>) -> Self {
         Self::Late(Failure { got: got.into(), right: vec![right.into()] })
     }
 
-    /// The suite itself was too slow: what happened, and what it takes.
+    /// Creates a [`Stop::Disturbed`] from the observed (`got`) and required (`right`) conditions.
     pub fn disturbed(got: impl Into<String>, right: impl Into<String>) -> Self {
         Self::Disturbed(Failure { got: got.into(), right: vec![right.into()] })
     }
@@ -167,38 +168,38 @@ impl Stop {
         }
     }
 
-    /// The case asks for something that was not given.
+    /// Creates a [`Stop::NotRun`] that names the missing prerequisite.
     pub fn not_run(reason: impl Into<String>) -> Self {
         Self::NotRun(reason.into())
     }
 }
 
-/// What is wrong.
+/// A mismatch between observed and expected behavior.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct Failure {
-    /// What was seen.
+    /// The observed behavior.
     pub got: String,
-    /// What would have been right: any one of these.
+    /// The expected behavior. Any one of these alternatives is acceptable.
     pub right: Vec<String>,
 }
 
-/// How a case ended.
+/// The final result of a case.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The requirement holds.
+    /// The requirement is met.
     Passed,
-    /// It does not.
+    /// The requirement was violated.
     Failed(Failure),
-    /// It was too late, while this machine was too busy to tell: again, on a quieter one.
+    /// The test machine was too overloaded for a reliable result. Rerun the case under less load.
     Inconclusive(Failure),
-    /// It needs something that was not given.
+    /// A prerequisite is missing.
     NotRun(String),
-    /// It fails, and the file of known gaps has a reason for it.
+    /// The case failed, and the known-gaps file lists it as an expected failure.
     KnownGap {
-        /// The reason in the file.
+        /// The reason given in the file.
         reason: String,
-        /// What is wrong.
+        /// The observed failure.
         failure: Failure,
     },
 }

@@ -1,4 +1,4 @@
-//! Which cases look at which clause: each clause of SPEC.md has a case, or a reason why it has none.
+//! Clause coverage. Every clause of SPEC.md and WIRES.md has a case or a documented exemption.
 
 use std::fmt::Write as _;
 
@@ -12,20 +12,20 @@ const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends 
 
 /// Clauses that cannot be seen from outside, and why.
 const UNSEEN: &[(&str, &str)] = &[
-    ("TR-1", "`TCP_NODELAY` is an option of the peer's socket, and the port a matter of its configuration"),
-    ("TR-11", "an option of the peer's socket, which works only when a network fails for a minute"),
-    ("AU-9", "about programs, not about the wire"),
-    ("FR-11", "says so itself"),
-    ("FI-7", "about what may be claimed"),
-    ("FI-8", "nobody outside knows when a counter begins anew, or restarts the server to see"),
-    ("OP-11", "the suite does not put the server's host to sleep"),
-    ("EX-1", "about the reference server; what can be seen of it is in EX-2"),
-    ("CD-5", "the suite does not put the client's host to sleep"),
-    ("W3-9", "the case that has the server shut down is about the wire of SPEC.md"),
-    ("W2-7", "about the nodes of a cluster, of which the suite knows one"),
+    ("TR-1", "the peer's socket options and default port are not observable"),
+    ("TR-11", "these socket options take effect only after a minute of network failure"),
+    ("AU-9", "specifies command-line behavior, not the protocol"),
+    ("FR-11", "not observable on the wire"),
+    ("FI-7", "restricts what documentation may claim"),
+    ("FI-8", "the suite does not restart the server and cannot observe a counter reset"),
+    ("OP-11", "the suite does not suspend the server's host"),
+    ("EX-1", "describes the reference server; EX-2 covers the observable behavior"),
+    ("CD-5", "the suite does not suspend the client's host"),
+    ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
+    ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
 ];
 
-/// The ids of all clauses, in the order in which they stand in SPEC.md and WIRES.md.
+/// Returns all clause ids of SPEC.md and WIRES.md, in document order.
 #[must_use]
 pub fn ids() -> Vec<&'static str> {
     DOCUMENTS.into_iter().flat_map(ids_in).collect()
@@ -51,13 +51,13 @@ fn is_id(text: &str) -> bool {
     })
 }
 
-/// Every case of the suite.
+/// Returns the metadata of all server and client cases.
 #[must_use]
 pub fn cases() -> Vec<CaseInfo> {
     [server::cases(), client::cases()].concat()
 }
 
-/// The table of clauses and cases, of both documents.
+/// Renders the coverage table for both documents as Markdown.
 #[must_use]
 pub fn table() -> String {
     table_of(&ids())
@@ -81,7 +81,7 @@ fn table_of(ids: &[&str]) -> String {
     table
 }
 
-/// The text of SPEC.md or WIRES.md with the table of this suite for its clauses; `None` if it has no place for one.
+/// Returns `document` with its coverage table regenerated, or `None` if the table markers are missing.
 #[must_use]
 pub fn updated(document: &str) -> Option<String> {
     let [begin, end] = MARKERS;
@@ -90,32 +90,32 @@ pub fn updated(document: &str) -> Option<String> {
     Some(format!("{before}{begin}\n{}\n{end}{behind}", table_of(&ids_in(document))))
 }
 
-/// What is wrong with the cases' clauses: nothing.
+/// Returns the inconsistencies between cases and clauses, such as duplicate ids and uncovered clauses.
 #[must_use]
 pub fn problems() -> Vec<String> {
     let (ids, cases) = (ids(), cases());
     let mut problems = Vec::new();
     for (index, case) in cases.iter().enumerate() {
         if cases[..index].iter().any(|other| other.id == case.id) {
-            problems.push(format!("two cases are called {}", case.id));
+            problems.push(format!("duplicate case id {}", case.id));
         }
         if case.clauses.is_empty() {
-            problems.push(format!("{} looks at no clause", case.id));
+            problems.push(format!("{} covers no clause", case.id));
         }
         for clause in case.clauses.iter().filter(|clause| !ids.contains(clause)) {
-            problems.push(format!("{} looks at {clause}, which does not exist", case.id));
+            problems.push(format!("{} refers to unknown clause {clause}", case.id));
         }
     }
     for id in &ids {
         let is_seen = cases.iter().any(|case| case.clauses.contains(id));
         match (is_seen, UNSEEN.iter().any(|(unseen, _)| unseen == id)) {
-            (false, false) => problems.push(format!("{id} has neither a case nor a reason")),
-            (true, true) => problems.push(format!("{id} has a case and a reason why it has none")),
+            (false, false) => problems.push(format!("{id} has neither a case nor an exemption")),
+            (true, true) => problems.push(format!("{id} has both a case and an exemption")),
             _ => {}
         }
     }
     for (id, _) in UNSEEN.iter().filter(|(id, _)| !ids.contains(id)) {
-        problems.push(format!("there is a reason for {id}, which does not exist"));
+        problems.push(format!("exemption for unknown clause {id}"));
     }
     problems
 }

@@ -1,6 +1,6 @@
-//! Known gaps: failures that are expected, each with its reason.
+//! Known gaps: expected failures, each with a reason.
 //!
-//! One per line, `case id glob = reason`; `*` stands for any characters, `#` begins a comment line.
+//! Each line has the form `case id glob = reason`. `*` matches any characters, and `#` starts a comment line.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::case::{CaseInfo, Outcome};
 use crate::report::CaseReport;
 use crate::select::NoMatch;
 
-/// What a file of known gaps says.
+/// A parsed known-gaps file.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Gaps {
     entries: Vec<Gap>,
@@ -21,10 +21,10 @@ struct Gap {
 }
 
 impl Gaps {
-    /// Reads the text of such a file.
+    /// Parses the contents of a known-gaps file.
     ///
     /// # Errors
-    /// [`GapsError`] for the first line that is none of the format.
+    /// Returns a [`GapsError`] for the first malformed line.
     pub fn parse(text: &str) -> Result<Self, GapsError> {
         let mut entries = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -43,10 +43,10 @@ impl Gaps {
         Ok(Self { entries })
     }
 
-    /// Checks that each entry fits one of a suite's cases.
+    /// Checks that every entry matches at least one of `cases`.
     ///
     /// # Errors
-    /// [`NoMatch`] for the first one that fits none.
+    /// Returns [`NoMatch`] for the first entry that matches no case.
     pub fn check(&self, cases: &[CaseInfo]) -> Result<(), NoMatch> {
         match self.entries.iter().find(|gap| !cases.iter().any(|case| fits(&gap.glob, case.id))) {
             Some(gap) => Err(NoMatch { prefix: gap.glob.clone() }),
@@ -54,8 +54,8 @@ impl Gaps {
         }
     }
 
-    /// Turns failures that are expected into known gaps, and gives the entries that are stale: of the cases that fit
-    /// one of them some passed, and none failed.
+    /// Marks expected failures as known gaps and returns the stale entries: those that match a passing case
+    /// and no failing one.
     #[must_use]
     pub fn apply(&self, cases: &mut [CaseReport]) -> Vec<String> {
         let mut stale = Vec::new();
@@ -81,16 +81,16 @@ impl Gaps {
     }
 }
 
-/// A line that is no `case id glob = reason`.
+/// A line does not have the form `case id glob = reason`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GapsError {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
 }
 
 impl fmt::Display for GapsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not `case id glob = reason`", self.line)
+        write!(f, "line {}: expected `case id glob = reason`", self.line)
     }
 }
 

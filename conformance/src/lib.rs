@@ -1,9 +1,9 @@
-//! Judges any implementation of the Ticketing protocol, clause by clause, from outside.
+//! A black-box conformance suite for servers and clients of the Ticketing protocol.
 //!
-//! It shares nothing with the project's own implementations, not even their codec: it must be able to send what they
-//! refuse to send, and must not share their faults. The program `ticketing-conformance` judges a server at an address.
-//! Who embeds a server in a runtime of their own lets [`server::Suite`] judge it inside `cargo test`, over anything
-//! that can be read and written:
+//! The suite shares no code with the project's implementations, not even the codec, so it can send invalid
+//! frames and does not inherit their bugs. The `ticketing-conformance` binary tests a running server or a
+//! client command. To test an embedded server from `cargo test`, run [`server::Suite`] over any `Read` and
+//! `Write` pair:
 //!
 //! ```no_run
 //! use std::net::TcpStream;

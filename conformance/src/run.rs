@@ -164,8 +164,8 @@ fn run_once(job: &Arc<Job>, tries: u64, limit: Duration) -> (Verdict, Transcript
     });
     let verdict = receiver.recv_timeout(limit).unwrap_or_else(|_| {
         Err(Stop::Failed(Failure {
-            got: format!("the case had not ended after {} s", limit.as_secs()),
-            right: vec!["an end".to_owned()],
+            got: format!("the case timed out after {} s", limit.as_secs()),
+            right: vec!["the case completes".to_owned()],
         }))
     });
     (verdict, transcript)
@@ -173,7 +173,7 @@ fn run_once(job: &Arc<Job>, tries: u64, limit: Duration) -> (Verdict, Transcript
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a text")
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
 #[cfg(test)]
@@ -220,7 +220,7 @@ mod tests {
             }
         })];
         let reports = run(jobs, Plan { limit: Duration::from_millis(50), ..PLAN });
-        assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("had not ended")));
+        assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out")));
     }
 
     /// U06

@@ -53,7 +53,7 @@ pub struct NoMatch {
 
 impl fmt::Display for NoMatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no case has an id that fits `{}`; --list shows all", self.prefix)
+        write!(f, "no case id matches `{}`; use --list to show the ids", self.prefix)
     }
 }
 

@@ -223,7 +223,7 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownOp(op) => write!(f, "no frame begins with {op:02x}"),
+            Self::UnknownOp(op) => write!(f, "unknown op {op:02x}"),
             Self::TooLong => write!(f, "a frame of more than {MAX_FRAME_LEN} bytes"),
         }
     }

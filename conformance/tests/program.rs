@@ -69,7 +69,7 @@ fn what_cannot_be_written_is_an_error() {
         let output = command.args(arguments).stdout(full).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains("standard output cannot be written"), "{arguments:?}: {said}");
+        assert!(said.contains("cannot write to standard output"), "{arguments:?}: {said}");
     }
 }
 
@@ -86,7 +86,7 @@ fn judge(server: &Running, secret: &File, arguments: &[&str]) -> Output {
 fn expect_no_judgement(output: &Output, reason: &str) {
     let text = stdout(output);
     assert_eq!(output.status.code(), Some(3), "{text}");
-    assert!(text.contains("cannot be judged") && text.contains(reason), "no `{reason}` in: {text}");
+    assert!(text.contains("cannot test") && text.contains(reason), "no `{reason}` in: {text}");
     assert_eq!(text.lines().count(), 1, "{text}");
 }
 
@@ -121,7 +121,7 @@ fn a_server_that_closes_every_connection_does_not_pass() {
 fn a_server_that_is_silent_does_not_pass() {
     let address = serve(|stream, kept| kept.push(stream));
     let output = program(&["server", &address.to_string(), "--timeout", "1"]);
-    expect_no_judgement(&output, "is one side TLS and the other not?");
+    expect_no_judgement(&output, "does --tls match");
 }
 
 /// U03
@@ -146,7 +146,7 @@ fn another_protocol_is_no_server() {
         _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
         kept.push(stream);
     });
-    expect_no_judgement(&program(&["server", &address.to_string()]), "no frame begins with 43");
+    expect_no_judgement(&program(&["server", &address.to_string()]), "unknown op 43");
 }
 
 /// U02
@@ -154,7 +154,7 @@ fn another_protocol_is_no_server() {
 fn a_wrong_secret_is_one_error() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("wrong", b"another secret of 16 bytes\n");
-    expect_no_judgement(&judge(&server, &secret, &[]), "refuses this secret");
+    expect_no_judgement(&judge(&server, &secret, &[]), "wrong secret");
 }
 
 /// U01, U05
@@ -226,7 +226,7 @@ fn cases_are_listed_without_a_server_and_a_prefix_that_fits_none_is_an_error() {
     let output = program(&["server", "127.0.0.1:1", "--only", "leases/none-such"]);
     assert_eq!(output.status.code(), Some(2));
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("no case has an id that fits `leases/none-such`"), "{error}");
+    assert!(error.contains("no case id matches `leases/none-such`"), "{error}");
     let gaps = File::new("misspelt", b"leases/none-* = misspelt\n");
     let output = program(&["server", "127.0.0.1:1", "--known-gaps", gaps.path()]);
     assert_eq!(output.status.code(), Some(2));

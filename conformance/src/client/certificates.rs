@@ -18,7 +18,7 @@ pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
 impl Authority {
     pub(super) fn new() -> Result<Self> {
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "an authority of the suite");
+        params.distinguished_name.push(DnType::CommonName, "Ticketing conformance CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(Self(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?))
@@ -31,7 +31,7 @@ impl Authority {
     /// A server whose certificate holds for this name, and, if it is over, held until the year 2000.
     pub(super) fn server(&self, name: &str, is_over: bool) -> Result<Arc<ServerConfig>> {
         let mut params = CertificateParams::new([name.to_owned()])?;
-        params.distinguished_name.push(DnType::CommonName, "a server of the suite");
+        params.distinguished_name.push(DnType::CommonName, "Ticketing conformance server");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;

@@ -108,14 +108,14 @@ impl Harness {
     ) -> Result<String, Stop> {
         match self.servers.add(greeting, security) {
             Ok(address) => Ok(address.to_string()),
-            Err(error) => Err(Stop::not_run(format!("this machine gives no port to listen on: {error}"))),
+            Err(error) => Err(Stop::not_run(format!("cannot listen on a loopback port: {error}"))),
         }
     }
 
     /// Makes the client.
     pub(super) fn open_as(&mut self, setting: Setting) -> Verdict {
         let shim = self.launcher.launch().map_err(|error| {
-            Stop::failed(format!("the command could not be started: {error}"), "a command that starts")
+            Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
         })?;
         self.shim = Some(Running::new(shim, &self.timeline, &self.transcript));
         let call = self.call("open", |id| Command::Open { id, setting })?;
@@ -148,7 +148,7 @@ impl Harness {
         let command = command(self.next_id);
         let line = serde_json::to_string(&command).expect("commands are plain data");
         let call = Call { id: self.next_id, at: Instant::now(), what: what.to_owned() };
-        self.transcript.event("shim", format!("is told {line}"));
+        self.transcript.event("shim", format!("command {line}"));
         let shim = self.shim.as_mut().expect("the client was opened");
         match shim.send(&line) {
             Ok(()) => Ok(call),
@@ -156,10 +156,11 @@ impl Harness {
                 // It has ended or is about to; then its code says more.
                 let until = Instant::now() + self.settings.tolerance;
                 match self.timeline.take(until, |_| None::<()>) {
-                    Err(missing) => Err(Self::stop(&missing, "commands that are read")),
-                    Ok(_) => {
-                        Err(Stop::failed(format!("commands are not read: {error}"), "commands that are read"))
-                    }
+                    Err(missing) => Err(Self::stop(&missing, "a shim that reads commands from stdin")),
+                    Ok(_) => Err(Stop::failed(
+                        format!("cannot write to the shim: {error}"),
+                        "a shim that reads commands from stdin",
+                    )),
                 }
             }
         }
@@ -211,22 +212,20 @@ impl Harness {
     ) -> Result<(Instant, T), Stop> {
         let patience = self.settings.timeout + LONGEST;
         self.timeline.take(Instant::now() + patience, pick).map_err(|missing| match missing {
-            Missing::TimedOut => {
-                Stop::failed(format!("nothing of the kind within {} s", patience.as_secs()), what)
-            }
+            Missing::TimedOut => Stop::failed(format!("timed out after {} s", patience.as_secs()), what),
             missing => Self::stop(&missing, what),
         })
     }
 
     fn stop(missing: &Missing, what: &str) -> Stop {
         match missing {
-            Missing::TimedOut => Stop::failed("commands are not read", what),
-            Missing::Noise(noise) => Stop::failed(format!("bytes that are no frame, {noise}"), what),
+            Missing::TimedOut => Stop::failed("the shim is not reading commands", what),
+            Missing::Noise(noise) => Stop::failed(format!("a malformed frame {noise}"), what),
             Missing::Exited(Some(NOT_IMPLEMENTED)) => {
-                Stop::not_run(format!("the command ended with code {NOT_IMPLEMENTED}: not implemented"))
+                Stop::not_run(format!("the shim exited with code {NOT_IMPLEMENTED}: not implemented"))
             }
-            Missing::Exited(Some(code)) => Stop::failed(format!("the command ended with code {code}"), what),
-            Missing::Exited(None) => Stop::failed("the command ended", what),
+            Missing::Exited(Some(code)) => Stop::failed(format!("the shim exited with code {code}"), what),
+            Missing::Exited(None) => Stop::failed("the shim exited", what),
         }
     }
 
@@ -296,7 +295,7 @@ impl Harness {
 
     /// When the client ended this connection.
     pub(super) fn ended(&self, peer: Peer) -> Result<Instant, Stop> {
-        let what = format!("the client ends connection {} of node {}", peer.number, peer.node);
+        let what = format!("the client closes connection {} of node {}", peer.number, peer.node);
         let ended =
             self.take(&what, |event| matches!(event, Event::Ended(other) if *other == peer).then_some(()));
         ended.map(|(at, ())| at)
@@ -304,7 +303,7 @@ impl Harness {
 
     /// How a call ends, whatever it is.
     pub(super) fn ending(&self, call: &Call) -> Result<Ending, Stop> {
-        let (at, answer) = self.take(&format!("{} ends", call.what), |event| match event {
+        let (at, answer) = self.take(&format!("a result for {}", call.what), |event| match event {
             Event::Answered(answer) if answer.id == call.id => Some(answer.clone()),
             _ => None,
         })?;
@@ -317,7 +316,7 @@ impl Harness {
         release: &Call,
         token: u64,
     ) -> Result<Result<Ending, GivenBack>, Stop> {
-        let (at, next) = self.take(&format!("{} ends", release.what), |event| match event {
+        let (at, next) = self.take(&format!("a result for {}", release.what), |event| match event {
             Event::Answered(answer) if answer.id == release.id => Some(Ok(answer.clone())),
             Event::GivenBack(it) if it.token == token => Some(Err(it.clone())),
             _ => None,
@@ -336,7 +335,7 @@ impl Harness {
         match results.contains(&ending.answer.result.as_str()) {
             true => Ok(ending),
             false => Err(Stop::failed(
-                format!("{} ended as {}", call.what, ending.answer.result),
+                format!("{} returned {}", call.what, ending.answer.result),
                 results.join(" or "),
             )),
         }
@@ -467,6 +466,8 @@ impl Harness {
         let ended = self
             .timeline
             .untaken(|event| matches!(event, Event::Ended(other) if *other == peer).then_some(()));
-        ended.map_or(Ok(()), |()| Err(Stop::failed("the client ended the connection", "it stays open")))
+        ended.map_or(Ok(()), |()| {
+            Err(Stop::failed("the client closed the connection", "the connection stays open"))
+        })
     }
 }

@@ -1,8 +1,10 @@
-//! Judges a client: scripted servers harness slow, silent, hostile, late, half-dead and redirecting nodes, and a *shim*
-//! around the client tells what its callers get to see.
+//! The conformance suite for clients.
 //!
-//! A shim is a program, or a thread, that reads one JSON object per line and writes one per answer. The README of this
-//! package describes the lines, and has one to begin with.
+//! Scripted servers simulate slow, unresponsive, misbehaving and redirecting nodes. A *shim* wraps the client
+//! under test and reports the results of its calls.
+//!
+//! A shim is a process or thread that reads commands and writes responses as JSON lines. The crate's README
+//! specifies this protocol and links to an example.
 
 mod cases;
 #[cfg(feature = "tls")]
@@ -35,7 +37,7 @@ const QUICK_AT_ONCE: usize = 24;
 /// What a case may take besides its patience.
 const CASE_LIMIT: Duration = Duration::from_secs(60);
 
-/// What is known of each case, in the order in which they are reported.
+/// Returns the metadata of all client cases, in report order.
 #[must_use]
 pub fn cases() -> Vec<CaseInfo> {
     cases::all().map(|case| case.info()).collect()
@@ -49,7 +51,7 @@ pub(crate) struct Settings {
     pub(crate) seed: u64,
 }
 
-/// All cases for clients, to be run against one.
+/// Configures and runs the client cases.
 pub struct Suite {
     launcher: Arc<dyn Launch>,
     settings: Settings,
@@ -58,7 +60,7 @@ pub struct Suite {
 }
 
 impl Suite {
-    /// All cases, with a patience of 10 s and a tolerance of 2 s.
+    /// Creates a suite with a random seed, a 10 s timeout and a 2 s tolerance.
     pub fn new(launcher: impl Launch + 'static) -> Self {
         Self {
             launcher: Arc::new(launcher),
@@ -72,57 +74,60 @@ impl Suite {
         }
     }
 
-    /// What the report calls the client.
+    /// Sets the client's name in the report.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.course.subject = subject.into();
         self
     }
 
-    /// How long a case waits for what has to come, besides the time that it may take.
+    /// Sets how long a case waits for an expected event, beyond the time that the protocol allows.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self
     }
 
-    /// By how much something may be late that has its time.
+    /// Sets how late a timed event, such as an acquire timeout, may be.
     #[must_use]
     pub const fn tolerance(mut self, tolerance: Duration) -> Self {
         self.settings.tolerance = tolerance;
         self
     }
 
-    /// How many clients may be under test at once, those of slow cases not counted. By default 24, as each may be a
-    /// program that has to start; where they are cheap, more make the run shorter.
+    /// Sets how many quick cases run concurrently. Slow cases do not count toward this limit.
+    ///
+    /// The default is 24, because each case may start a process. If clients are cheap to start, a higher
+    /// value shortens the run.
     #[must_use]
     pub const fn at_once(mut self, at_once: usize) -> Self {
         self.at_once = at_once;
         self
     }
 
-    /// Where the tokens come from that are granted.
+    /// Sets the seed for the fencing tokens that the scripted servers grant.
     #[must_use]
     pub const fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = seed;
         self
     }
 
-    /// Which cases run.
+    /// Selects the cases to run.
     #[must_use]
     pub fn select(mut self, selection: Selection) -> Self {
         self.course.selection = selection;
         self
     }
 
-    /// Failures that are expected.
+    /// Sets the expected failures.
     #[must_use]
     pub fn known_gaps(mut self, gaps: Gaps) -> Self {
         self.course.gaps = gaps;
         self
     }
 
-    /// Runs the cases. It blocks until the last one has ended; that takes less than a minute if the client is right.
+    /// Runs the selected cases and blocks until they finish. The default selection takes less than a minute
+    /// with a conforming client.
     #[must_use]
     pub fn run(self) -> Report {
         let Self { launcher, settings, at_once, course } = self;
@@ -162,7 +167,7 @@ fn set_up(harness: &mut Harness) -> Verdict {
 fn set_up_error(stop: Stop) -> String {
     match stop {
         Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => {
-            format!("{}, where there should have been {}", failure.got, failure.right.join(" or "))
+            format!("{}; expected: {}", failure.got, failure.right.join(" or "))
         }
         Stop::NotRun(reason) => reason,
     }

@@ -119,7 +119,7 @@ impl Servers {
 
     /// Ends a connection's transport, without a word of TLS (`TR-12`).
     pub(super) fn cut(&self, peer: Peer) {
-        self.shared.transcript.event(&name(peer), "cut by the server, without close_notify");
+        self.shared.transcript.event(&name(peer), "closed by the server without close_notify");
         self.with(peer, Socket::cut);
     }
 
@@ -238,11 +238,11 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
         let len = stream.read(&mut buffer).unwrap_or(0);
         let at = Instant::now();
         if len == 0 {
-            shared.transcript.event(&who, "the client's end of stream");
+            shared.transcript.event(&who, "EOF from the client");
             return shared.timeline.add(at, Event::Ended(peer));
         }
         if !has_responded && decoder.rest().is_empty() && buffer[0] == TLS_HANDSHAKE {
-            shared.transcript.event(&who, "speaks TLS where plain text is spoken");
+            shared.transcript.event(&who, "TLS handshake on a plaintext port");
             speaks_tls = true;
         }
         if speaks_tls {
@@ -282,7 +282,7 @@ fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) {
         connection.map(|connection| connection.nonce.clone()).unwrap_or_default()
     };
     let is_right = !nonce.is_empty() && line == wire::response(&shared.secret, &nonce).as_bytes();
-    let meaning = if is_right { "the right response" } else { "a line that is not the response" };
+    let meaning = if is_right { "the correct response" } else { "an incorrect response" };
     shared.transcript.received(at, &name(peer), &line, meaning);
     if is_right {
         shared.transcript.authenticated(&name(peer));

@@ -14,12 +14,12 @@ use crate::transcript::Transcript;
 /// The exit code of a shim that cannot do what it is told.
 pub(super) const NOT_IMPLEMENTED: i32 = 89;
 
-/// Where clients come from: each case has one of its own.
+/// Starts a new shim for each case.
 pub trait Launch: Send + Sync {
-    /// Starts one.
+    /// Starts a shim.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns an error if the shim cannot be started.
     fn launch(&self) -> io::Result<Shim>;
 }
 
@@ -29,7 +29,7 @@ impl<F: Fn() -> io::Result<Shim> + Send + Sync> Launch for F {
     }
 }
 
-/// A shim that runs: it reads commands and writes answers, a line each.
+/// A running shim, which reads commands and writes responses as JSON lines.
 pub struct Shim {
     commands: Box<dyn Write + Send>,
     answers: Box<dyn Read + Send>,
@@ -38,11 +38,11 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// A shim on a thread of this process: `serve` reads commands from the one pipe, and ends when there are no more;
-    /// it writes answers to the other one.
+    /// Runs `serve` as a shim on a new thread. It must read commands from the first pipe, write responses to
+    /// the second, and return at EOF.
     ///
     /// # Errors
-    /// What the system says: that it has no pipes.
+    /// Returns the OS error if the pipes or the thread cannot be created.
     pub fn on_thread(
         serve: impl FnOnce(BufReader<PipeReader>, PipeWriter) + Send + 'static,
     ) -> io::Result<Self> {
@@ -54,8 +54,8 @@ impl Shim {
         Ok(Self::new(their_commands, their_answers))
     }
 
-    /// A shim elsewhere: what is written to `commands` it reads, and what it answers is read from `answers`. It ends
-    /// when it can read no more.
+    /// Wraps a shim that is already running. The suite writes to `commands` and reads from `answers`. The
+    /// shim must exit at EOF.
     pub fn new(commands: impl Write + Send + 'static, answers: impl Read + Send + 'static) -> Self {
         Self { commands: Box::new(commands), answers: Box::new(answers), complaints: None, child: None }
     }
@@ -67,7 +67,7 @@ impl std::fmt::Debug for Shim {
     }
 }
 
-/// A program that is started for each case.
+/// A shim executable, started once per case.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Program {
     name: OsString,
@@ -75,7 +75,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// A program and its arguments.
+    /// Creates a launcher from an executable and its arguments.
     pub fn new(name: impl Into<OsString>, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         Self { name: name.into(), arguments: arguments.into_iter().map(Into::into).collect() }
     }
@@ -87,7 +87,7 @@ impl Launch for Program {
         command.args(&self.arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
-        let missing = || io::Error::other("a pipe to the command is missing");
+        let missing = || io::Error::other("cannot open a pipe to the shim");
         Ok(Shim {
             commands: Box::new(child.stdin.take().ok_or_else(missing)?),
             answers: Box::new(child.stdout.take().ok_or_else(missing)?),
@@ -122,17 +122,17 @@ impl Running {
                 let at = Instant::now();
                 match serde_json::from_str::<Answer>(&line) {
                     Ok(answer) => {
-                        transcript.event("shim", format!("says {line}"));
+                        transcript.event("shim", format!("response {line}"));
                         timeline.add(at, Event::Answered(answer));
                     }
                     Err(error) => {
-                        transcript.event("shim", format!("says what is no answer ({error}): {line}"));
+                        transcript.event("shim", format!("invalid response ({error}): {line}"));
                     }
                 }
             }
             let code = reap(&to_reap);
             transcript
-                .event("shim", code.map_or("ended".to_owned(), |code| format!("ended with code {code}")));
+                .event("shim", code.map_or("exited".to_owned(), |code| format!("exited with code {code}")));
             timeline.add(Instant::now(), Event::Exited(code));
         });
         Self { commands: Some(commands), child }

@@ -34,8 +34,9 @@ pub(super) struct Seen {
 
 impl SilentAddress {
     pub(super) fn new() -> Result<Self, Stop> {
-        let not_run =
-            |error: io::Error| Stop::not_run(format!("this machine has no silent address: {error}"));
+        let not_run = |error: io::Error| {
+            Stop::not_run(format!("cannot simulate an unresponsive address on this machine: {error}"))
+        };
         // Without it nobody could be seen.
         connecting(0).map_err(not_run)?;
         Self::listen().map_err(not_run)
@@ -56,7 +57,7 @@ impl SilentAddress {
                 Err(error) => return Err(error),
             }
         }
-        Err(io::Error::other("a full backlog takes more"))
+        Err(io::Error::other("the OS accepts connections beyond the listen backlog"))
     }
 
     /// Who tries to connect, by local port, for so long; it ends early when the first one has given up and another one
@@ -65,8 +66,9 @@ impl SilentAddress {
         let mut seen: BTreeMap<u16, Seen> = BTreeMap::new();
         let until = Instant::now() + time;
         while Instant::now() < until {
-            let ports = connecting(self.address.port())
-                .map_err(|error| Stop::not_run(format!("this machine does not say who connects: {error}")))?;
+            let ports = connecting(self.address.port()).map_err(|error| {
+                Stop::not_run(format!("cannot read pending connections from /proc/net/tcp: {error}"))
+            })?;
             let now = Instant::now();
             for &port in &ports {
                 seen.entry(port).or_insert(Seen { first: now, gone: None });

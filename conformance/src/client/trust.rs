@@ -50,13 +50,13 @@ impl Trust {
 
 #[cfg(feature = "tls")]
 fn not_run(error: &dyn std::error::Error) -> Stop {
-    Stop::not_run(format!("no certificates can be made here: {error}"))
+    Stop::not_run(format!("cannot generate test certificates: {error}"))
 }
 
 #[cfg(not(feature = "tls"))]
 impl Trust {
     pub(super) fn new() -> Result<Self, Stop> {
-        Err(Stop::not_run("the suite was built without TLS"))
+        Err(Stop::not_run("requires a build with the `tls` feature"))
     }
 
     pub(super) fn ca(&self) -> String {

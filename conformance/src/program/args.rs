@@ -6,11 +6,11 @@ use crate::client::Client;
 use crate::common::Table;
 use crate::server::Server;
 
-/// Judges any implementation of the Ticketing protocol, clause by clause.
+/// Test a server or client for conformance to the Ticketing protocol
 ///
-/// Exit codes: 0 if every requirement of level MUST that was looked at holds; 1 if one does not, or a known gap is
-/// stale; 2 for a wrong command line, or a report that cannot be
-/// written; 3 if nothing could be judged.
+/// Exit codes: 0 on success; 1 if a MUST case failed or was inconclusive, no case passed, or a known gap is
+/// stale; 2 on a usage error or if a report cannot be written; 3 if the implementation could not be tested at
+/// all.
 #[derive(Parser)]
 #[command(version)]
 pub(crate) struct Args {
@@ -20,10 +20,10 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Judges the server at an address
+    /// Test a running server or cluster
     Server(Box<Server>),
-    /// Judges a client, by a command that starts it with its shim
+    /// Test a client library through its shim
     Client(Box<Client>),
-    /// Shows which cases look at which clause of SPEC.md and WIRES.md
+    /// Print the cases that cover each clause of SPEC.md and WIRES.md
     Table(Table),
 }

@@ -9,7 +9,7 @@ use crate::common::{Result, RunOptions};
 /// `client`
 #[derive(clap::Args)]
 pub(crate) struct Client {
-    /// Starts the client with its shim, once for each case
+    /// Command that starts the client's shim (run once per case)
     #[arg(value_name = "COMMAND", last = true, required_unless_present = "list")]
     command: Vec<OsString>,
     #[command(flatten)]

@@ -22,38 +22,44 @@ pub(crate) type Result<T = ExitCode> = std::result::Result<T, Box<dyn Error>>;
 /// Options of every run.
 #[derive(clap::Args)]
 pub(crate) struct RunOptions {
-    /// Only cases whose id begins with PREFIX; may be repeated
-    #[arg(long = "only", value_name = "PREFIX")]
+    /// Run only case ids with this prefix (repeatable)
+    #[arg(long = "only", value_name = "PREFIX", help_heading = "Case selection")]
     prefixes: Vec<String>,
-    /// No case whose id begins with PREFIX; may be repeated
-    #[arg(long, value_name = "PREFIX")]
+    /// Skip case ids with this prefix (repeatable)
+    #[arg(long, value_name = "PREFIX", help_heading = "Case selection")]
     skip: Vec<String>,
-    /// Leave out the cases that take 5 s and more
-    #[arg(long)]
+    /// Skip cases that take 5 s or more
+    #[arg(long, help_heading = "Case selection")]
     quick: bool,
-    /// Run also the cases that take a minute: quiet connections, long leases and waits
-    #[arg(long, conflicts_with = "quick")]
+    /// Also run cases that take a minute
+    ///
+    /// These cover idle connections, long leases and long waits.
+    #[arg(long, conflicts_with = "quick", help_heading = "Case selection")]
     slow: bool,
-    /// Show the selected cases, and run none
-    #[arg(long)]
+    /// List the selected cases without running them
+    #[arg(long, help_heading = "Case selection")]
     list: bool,
-    /// A file of failures that are expected: `case id glob = reason` on each line
-    #[arg(long, value_name = "FILE")]
+    /// File of expected failures
+    ///
+    /// Each line has the form `case id glob = reason`. The run fails if an entry matches only passing cases.
+    #[arg(long, value_name = "FILE", help_heading = "Reporting")]
     known_gaps: Option<PathBuf>,
-    /// How long to wait for what has to come, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=60))]
+    /// Time to wait for an expected event
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=60), help_heading = "Execution")]
     timeout: u64,
-    /// By how much something may be late that has its time, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
+    /// Allowed lateness of a timed event
+    #[arg(long, value_name = "SECONDS", default_value_t = 2.0, help_heading = "Execution")]
     tolerance: f64,
-    /// Repeats the keys and owners of an earlier run
-    #[arg(long)]
+    /// Random seed, to reproduce an earlier run
+    ///
+    /// The same seed gives the same keys and owners, so wait until the earlier run's leases have expired.
+    #[arg(long, help_heading = "Execution")]
     seed: Option<u64>,
-    /// Write the report as JSON, `-` for stdout
-    #[arg(long, value_name = "FILE")]
+    /// Write a JSON report (`-` for stdout)
+    #[arg(long, value_name = "FILE", help_heading = "Reporting")]
     json: Option<PathBuf>,
-    /// Write the report as JUnit's XML, `-` for stdout
-    #[arg(long, value_name = "FILE")]
+    /// Write a JUnit XML report (`-` for stdout)
+    #[arg(long, value_name = "FILE", help_heading = "Reporting")]
     junit: Option<PathBuf>,
 }
 
@@ -81,7 +87,8 @@ impl RunOptions {
 
     pub(crate) fn gaps(&self) -> Result<Gaps> {
         let Some(path) = &self.known_gaps else { return Ok(Gaps::default()) };
-        let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let text =
+            fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Gaps::parse(&text).map_err(|error| format!("{}: {error}", path.display()).into())
     }
 
@@ -90,7 +97,8 @@ impl RunOptions {
     }
 
     pub(crate) fn tolerance(&self) -> Result<Duration> {
-        Duration::try_from_secs_f64(self.tolerance).map_err(|error| format!("--tolerance: {error}").into())
+        Duration::try_from_secs_f64(self.tolerance)
+            .map_err(|error| format!("invalid --tolerance {}: {error}", self.tolerance).into())
     }
 
     pub(crate) fn seed(&self) -> u64 {
@@ -131,15 +139,15 @@ fn write(path: &Path, text: &str) -> Result<()> {
     if path == Path::new("-") {
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
-        return written.map_err(|error| format!("standard output cannot be written: {error}").into());
+        return written.map_err(|error| format!("cannot write to standard output: {error}").into());
     }
-    fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()).into())
+    fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()).into())
 }
 
 /// `table`
 #[derive(clap::Args)]
 pub(crate) struct Table {
-    /// Write the table into this copy of SPEC.md or WIRES.md, in place of the one that is there
+    /// Replace the table in this copy of SPEC.md or WIRES.md
     #[arg(long, value_name = "FILE")]
     update: Option<PathBuf>,
 }
@@ -150,8 +158,11 @@ impl Table {
             write(Path::new("-"), &clauses::table())?;
             return Ok(ExitCode::SUCCESS);
         };
-        let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let updated = clauses::updated(&text).ok_or_else(|| format!("{} has no table", path.display()))?;
+        let text =
+            fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let updated = clauses::updated(&text).ok_or_else(|| {
+            format!("{} has no coverage table markers; pass SPEC.md or WIRES.md", path.display())
+        })?;
         write(path, &updated)?;
         Ok(ExitCode::SUCCESS)
     }

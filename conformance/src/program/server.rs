@@ -13,35 +13,42 @@ use crate::common::{Result, RunOptions};
 /// `server`
 #[derive(clap::Args)]
 pub(crate) struct Server {
-    /// Where the server is, if it speaks the protocol of SPEC.md; for a cluster where each of its nodes is, as these name each
-    /// other
+    /// Server address, or the address of every cluster node
+    ///
+    /// Spell cluster addresses exactly as the nodes advertise them in redirects.
     #[arg(value_name = "HOST:PORT", required_unless_present_any = ["list", "v3", "t2"])]
     addresses: Vec<String>,
-    /// Where the server speaks the binary wire V3 of WIRES.md: the cases `v3/` are for it
-    #[arg(long, value_name = "HOST:PORT")]
+    /// V3 protocol address; enables the `v3/` cases
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     v3: Option<String>,
-    /// Where the server speaks the text wire T2 of WIRES.md: the cases `t2/` are for it
-    #[arg(long, value_name = "HOST:PORT")]
+    /// T2 protocol address; enables the `t2/` cases
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     t2: Option<String>,
-    /// A file with the server's secret; a line end at its end is not part of it
-    #[arg(long, alias = "token-file", value_name = "FILE")]
+    /// File containing the server's shared secret
+    ///
+    /// One trailing newline is ignored.
+    #[arg(long, alias = "token-file", value_name = "FILE", help_heading = "Connection")]
     secret_file: Option<PathBuf>,
-    /// Connect by TLS
-    #[arg(long)]
+    /// Connect over TLS
+    #[arg(long, help_heading = "Connection")]
     tls: bool,
-    /// A file of PEM with the authorities to trust, in place of the system's
-    #[arg(long, value_name = "FILE", requires = "tls")]
+    /// PEM file of trusted CAs [default: system roots]
+    #[arg(long, value_name = "FILE", requires = "tls", help_heading = "Connection")]
     ca: Option<PathBuf>,
-    /// The name that the server's certificate must hold for, in place of the address's host
-    #[arg(long, value_name = "NAME", requires = "tls")]
+    /// Name to verify in the certificate [default: HOST]
+    #[arg(long, value_name = "NAME", requires = "tls", help_heading = "Connection")]
     name: Option<String>,
-    /// The limits that the server was started with, of keys, waiters, per_key, in_flight, per_connection, connections
-    /// and unauthenticated; without them the cases about limits are not run
-    #[arg(long, value_name = "NAME=N,...")]
+    /// Server limits; enables the `limits/` cases
+    ///
+    /// Give the limits that the server was started with. Valid names: keys, waiters, per_key, in_flight,
+    /// per_connection, connections, unauthenticated.
+    #[arg(long, value_name = "NAME=N,...", help_heading = "Optional cases")]
     limits: Option<Limits>,
-    /// A shell command that has the server shut down in good order, for the last case; without it that is not run. For a
-    /// cluster, it ends the node whose address is in the variable NODE
-    #[arg(long, value_name = "COMMAND")]
+    /// Shell command that stops the server gracefully
+    ///
+    /// Enables the shutdown and failover cases, which run last. For a cluster, the command must stop the node
+    /// whose address is in the NODE environment variable.
+    #[arg(long, value_name = "COMMAND", help_heading = "Optional cases")]
     stop: Option<String>,
     #[command(flatten)]
     run: RunOptions,
@@ -69,7 +76,7 @@ impl Server {
             });
         }
         let mut suite = suite
-            .ok_or("there is no address")?
+            .ok_or("no server address; pass HOST:PORT, --v3 or --t2")?
             .subject(names.join(", "))
             .secret(self.secret()?)
             .limits(self.limits.unwrap_or_default())
@@ -89,7 +96,8 @@ impl Server {
     }
 
     fn node(&self, name: &str) -> Result<Node> {
-        let address = resolve(name).map_err(|error| format!("{name}: {error}"))?;
+        let address =
+            resolve(name).map_err(|error| format!("cannot resolve `{name}` as HOST:PORT: {error}"))?;
         Ok(if self.tls {
             Node::new(name, self.tls_connector(address, name)?)
         } else {
@@ -99,7 +107,8 @@ impl Server {
 
     fn secret(&self) -> Result<Vec<u8>> {
         let Some(path) = &self.secret_file else { return Ok(Vec::new()) };
-        let mut secret = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut secret =
+            fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         if secret.pop_if(|byte| *byte == b'\n').is_some() {
             secret.pop_if(|byte| *byte == b'\r');
         }
@@ -110,18 +119,18 @@ impl Server {
         let ca = self
             .ca
             .as_ref()
-            .map(|path| fs::read(path).map_err(|error| format!("{}: {error}", path.display())));
+            .map(|path| fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display())));
         let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
         let name = self.name.as_deref().unwrap_or(host.trim_matches(['[', ']']));
         TlsConnector::new(address, name, ca.transpose()?.as_deref())
-            .map_err(|error| format!("TLS: {error}").into())
+            .map_err(|error| format!("cannot configure TLS for `{name}`: {error}").into())
     }
 }
 
 /// The first of a name's addresses where somebody listens; if nobody does, the first one.
 fn resolve(name: &str) -> io::Result<SocketAddr> {
     let addresses: Vec<_> = name.to_socket_addrs()?.collect();
-    let first = addresses.first().ok_or_else(|| io::Error::other("no address"))?;
+    let first = addresses.first().ok_or_else(|| io::Error::other("the hostname resolved to no addresses"))?;
     let is_alone = addresses.len() == 1;
     let listening = addresses.iter().find(|address| is_alone || server::tcp(**address).is_ok());
     Ok(*listening.unwrap_or(first))

@@ -18,7 +18,7 @@ struct LineJson<'a> {
     meaning: &'a str,
 }
 
-/// Everything in the report, as one JSON object.
+/// Renders the complete report as one JSON object.
 #[must_use]
 pub fn json(report: &Report) -> String {
     let object = json!({

@@ -5,7 +5,8 @@ use std::fmt::{self, Write as _};
 use super::{CaseReport, Report};
 use crate::case::{Failure, Level, Outcome};
 
-/// One test suite; its test cases have the rooms for classes and the ids for names.
+/// Renders the report as one JUnit XML test suite, with case groups as class names and case ids as test
+/// names.
 #[must_use]
 pub fn junit(report: &Report) -> String {
     let mut xml = String::new();
@@ -32,7 +33,7 @@ fn write(out: &mut String, report: &Report) -> fmt::Result {
         write_error(out, "set-up", error)?;
     }
     for glob in &report.stale_gaps {
-        write_error(out, &format!("known-gap {glob}"), "stale: no case that fits it failed")?;
+        write_error(out, &format!("known-gap {glob}"), "stale: no matching case failed; remove the entry")?;
     }
     report.cases.iter().try_for_each(|case| write_case(out, case))?;
     writeln!(out, "</testsuite>\n</testsuites>")
@@ -57,7 +58,7 @@ fn write_case(out: &mut String, case: &CaseReport) -> fmt::Result {
         Outcome::NotRun(reason) => write_skipped(out, &format!("not run: {reason}"))?,
         Outcome::KnownGap { reason, .. } => write_skipped(out, &format!("known gap: {reason}"))?,
         Outcome::Failed(failure) | Outcome::Inconclusive(failure) if !is_failure(case) => {
-            write_skipped(out, &format!("SHOULD, and is not: {}", failure.got))?;
+            write_skipped(out, &format!("SHOULD requirement not met: {}", failure.got))?;
         }
         Outcome::Failed(failure) => write_failure(out, case, "failed", failure)?,
         Outcome::Inconclusive(failure) => write_failure(out, case, "inconclusive", failure)?,
@@ -73,7 +74,7 @@ fn write_failure(out: &mut String, case: &CaseReport, kind: &str, failure: &Fail
     let right = failure.right.join(" or: ");
     write!(out, r#"<failure type="{kind}" message="{}">"#, Escaped(&failure.got))?;
     writeln!(out, "{}: {}", case.info.clauses.join(", "), Escaped(case.info.requirement))?;
-    writeln!(out, "right: {}", Escaped(&right))?;
+    writeln!(out, "expected: {}", Escaped(&right))?;
     for line in &case.transcript {
         writeln!(out, "{}", Escaped(&line.to_string()))?;
     }

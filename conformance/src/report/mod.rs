@@ -1,4 +1,4 @@
-//! What came out of a run, and how it is written down.
+//! Test results and their text, JSON and JUnit formats.
 
 mod json;
 mod junit;
@@ -14,42 +14,42 @@ pub use json::json;
 pub use junit::junit;
 pub use text::text;
 
-/// What came out of a run.
+/// The results of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// What was judged, for people: an address, a command.
+    /// The display name of the implementation under test, such as an address or a command.
     pub subject: String,
-    /// Why nothing could be judged at all. Then no case ran.
+    /// The reason the run could not start. If set, no case ran.
     pub setup_error: Option<String>,
-    /// Each case that was selected.
+    /// The result of each selected case.
     pub cases: Vec<CaseReport>,
-    /// Entries of the known gaps that fit no failure.
+    /// Known-gap entries that match a passing case and no failing one.
     pub stale_gaps: Vec<String>,
-    /// What `--seed` repeats the run.
+    /// The `--seed` value that reproduces the run.
     pub seed: u64,
 }
 
-/// What came out of one case.
+/// The result of one case.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CaseReport {
-    /// The case.
+    /// The metadata of the case.
     pub info: CaseInfo,
-    /// How it ended.
+    /// The final outcome.
     pub outcome: Outcome,
-    /// What was sent and received.
+    /// The traffic and events of the last attempt.
     pub transcript: Vec<Line>,
-    /// How long it took.
+    /// The duration of the last attempt.
     pub duration: Duration,
 }
 
 impl CaseReport {
-    /// One that took no time and moved no bytes.
+    /// Creates a report with an empty transcript and zero duration.
     #[must_use]
     pub const fn new(info: CaseInfo, outcome: Outcome) -> Self {
         Self { info, outcome, transcript: Vec::new(), duration: Duration::ZERO }
     }
 
-    /// Whether it failed, a known gap not counted.
+    /// Returns whether the case failed or was inconclusive. A known gap does not count as a failure.
     #[must_use]
     pub const fn is_failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_) | Outcome::Inconclusive(_))
@@ -57,8 +57,8 @@ impl CaseReport {
 }
 
 impl Report {
-    /// Whether all is well: it could be judged, at least one case passed, no case of level MUST failed or was
-    /// inconclusive, no known gap is stale.
+    /// Returns whether the run succeeded: setup worked, at least one case passed, no MUST case failed or was
+    /// inconclusive, and no known gap is stale.
     #[must_use]
     pub fn is_success(&self) -> bool {
         self.setup_error.is_none()
@@ -67,7 +67,7 @@ impl Report {
             && !self.cases.iter().any(|case| case.info.level == Level::Must && case.is_failed())
     }
 
-    /// What a program exits with: 0 for success, 1 for failures and stale gaps, 3 if nothing could be judged.
+    /// Returns the process exit code: 0 for success, 1 for failures or stale gaps, 3 for a setup error.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self.setup_error {
@@ -76,19 +76,19 @@ impl Report {
         }
     }
 
-    /// The cases that failed, of either level.
+    /// Returns the failed and inconclusive cases of both levels.
     pub fn failed(&self) -> impl Iterator<Item = &CaseReport> {
         self.cases.iter().filter(|case| case.is_failed())
     }
 
-    /// The ids of [`failed`](Self::failed).
+    /// Returns the ids of the [`failed`](Self::failed) cases.
     #[must_use]
     pub fn failed_ids(&self) -> Vec<&'static str> {
         self.failed().map(|case| case.info.id).collect()
     }
 }
 
-/// As [`text`] has it.
+/// Formats the report with [`text`].
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&text(self))

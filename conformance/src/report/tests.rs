@@ -94,7 +94,8 @@ fn two_failures() -> Report {
 #[test]
 fn the_first_lines_of_the_text_name_each_fault_and_the_rest_says_why() {
     let text = text(&two_failures());
-    let first = "FAILED a/second: this & that; right: one, or: two\nFAILED b/third: nothing; right: R\n\n";
+    let first =
+        "FAILED a/second: this & that; expected: one, or: two\nFAILED b/third: nothing; expected: R\n\n";
     assert!(text.starts_with(first), "{text}");
     for part in ["FAILED a/second: this & that", "    It is <right>. (MUST, FR-1)", "41 0a"] {
         assert!(text[first.len()..].contains(part), "no `{part}` in:\n{text}");
@@ -107,7 +108,7 @@ fn the_first_lines_of_the_text_name_each_fault_and_the_rest_says_why() {
 fn failures_that_are_the_same_are_told_once() {
     let text = text(&three());
     assert!(text.starts_with("FAILED a/second and 1 more: this & that"), "{text}");
-    assert!(text.contains("    The same in: b/third\n"), "{text}");
+    assert!(text.contains("    Same failure in: b/third\n"), "{text}");
     assert_eq!(text.matches("41 0a").count(), 1, "{text}");
 }
 
@@ -125,7 +126,7 @@ fn the_handshake_is_shown_once() {
         case.transcript = transcript.lines();
     }
     let text = text(&report);
-    let (first, second) = text.split_once("FAILED b/third: nothing; right: R\n    It").unwrap();
+    let (first, second) = text.split_once("FAILED b/third: nothing; expected: R\n    It").unwrap();
     assert!(first.contains("C1 <- a challenge") && first.contains("C1 -- responds"), "{text}");
     assert!(!second.contains("a challenge") && !second.contains("C1 -- responds"), "{text}");
     let order = ["C2 -- connected", "C1 -- connected and authenticated, as above", "C1 -- goes on"];
@@ -148,7 +149,7 @@ fn the_text_has_the_end_of_a_long_transcript() {
 #[test]
 fn a_server_that_is_down_is_one_error_everywhere() {
     let report = Report { setup_error: Some("connection refused".to_owned()), ..report(&[]) };
-    assert_eq!(text(&report), "a \"server\" cannot be judged: connection refused\n");
+    assert_eq!(text(&report), "cannot test a \"server\": connection refused\n");
     assert!(
         junit(&report)
             .contains(r#"<testcase classname="run" name="set-up"><error message="connection refused"/>"#)

@@ -9,8 +9,10 @@ use crate::transcript::Line;
 /// How many lines of a transcript are shown: its end.
 const MAX_LINES: usize = 24;
 
-/// Only what did not pass: first a line for each failure that names it, then the requirement and the bytes both ways.
-/// Failures that differ in nothing but their cases, and the handshake, are shown once.
+/// Renders a human-readable report of the cases that did not pass.
+///
+/// One-line summaries come first, followed by each failure's requirement and transcript. Identical failures
+/// are grouped, and only the first handshake is shown in full.
 #[must_use]
 pub fn text(report: &Report) -> String {
     let mut text = String::new();
@@ -21,7 +23,7 @@ pub fn text(report: &Report) -> String {
 
 fn write(out: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(error) = &report.setup_error {
-        return writeln!(out, "{} cannot be judged: {error}", report.subject);
+        return writeln!(out, "cannot test {}: {error}", report.subject);
     }
     let groups = groups(report);
     if groups.len() > 1 {
@@ -65,14 +67,14 @@ fn are_alike(one: (&CaseReport, &Failure), other: (&CaseReport, &Failure)) -> bo
 fn write_name(out: &mut String, group: &Group<'_>) -> std::fmt::Result {
     let (case, Failure { got, right }) = group[0];
     let word = match &case.outcome {
-        Outcome::Inconclusive(_) => "INCONCLUSIVE (this machine was late itself)",
+        Outcome::Inconclusive(_) => "INCONCLUSIVE (test machine overloaded)",
         _ => "FAILED",
     };
     write!(out, "{word} {}", case.info.id)?;
     if group.len() > 1 {
         write!(out, " and {} more", group.len() - 1)?;
     }
-    writeln!(out, ": {got}; right: {}", right.join(", or: "))
+    writeln!(out, ": {got}; expected: {}", right.join(", or: "))
 }
 
 fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut bool) -> std::fmt::Result {
@@ -85,12 +87,12 @@ fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut b
     writeln!(out, "    {} ({level}, {})", case.info.requirement, case.info.clauses.join(", "))?;
     if group.len() > 1 {
         let others: Vec<_> = group[1..].iter().map(|(case, _)| case.info.id).collect();
-        writeln!(out, "    The same in: {}", others.join(", "))?;
+        writeln!(out, "    Same failure in: {}", others.join(", "))?;
     }
     let steps = steps(&case.transcript);
     let left_out = steps.len().saturating_sub(MAX_LINES);
     if left_out > 0 {
-        writeln!(out, "              ... {left_out} earlier lines, which are in the JSON")?;
+        writeln!(out, "              ... {left_out} earlier lines omitted (see --json)")?;
     }
     for step in &steps[left_out..] {
         match step {
@@ -163,7 +165,7 @@ fn write_others(out: &mut String, report: &Report) -> std::fmt::Result {
         }
     }
     for glob in &report.stale_gaps {
-        writeln!(out, "STALE known gap `{glob}`: no case that fits it failed")?;
+        writeln!(out, "STALE known gap `{glob}`: no matching case failed; remove the entry")?;
     }
     Ok(())
 }

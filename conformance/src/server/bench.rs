@@ -51,10 +51,7 @@ impl Bench {
     /// The same, over this wire.
     pub(crate) fn stranger_over(&mut self, wire: Wire) -> Result<Peer, Stop> {
         let Some(connector) = self.connectors.get(wire) else {
-            return Err(Stop::not_run(format!(
-                "the suite was not told where the server speaks {}",
-                wire.name()
-            )));
+            return Err(Stop::not_run(format!("requires a server address for {}", wire.name())));
         };
         let link = connector.connect();
         self.adopt(link)
@@ -90,14 +87,14 @@ impl Bench {
     pub(crate) fn beneath_tls(&mut self) -> Result<Peer, Stop> {
         match self.connectors.get(Wire::Text).and_then(|connector| connector.connect_beneath()) {
             Some(link) => self.adopt(link),
-            None => Err(Stop::not_run("the server is not inside TLS, as far as the suite was told")),
+            None => Err(Stop::not_run("requires a TLS server (--tls)")),
         }
     }
 
     /// The cluster that is judged.
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Stop> {
         let cluster = self.settings.cluster.as_ref().map(Arc::clone);
-        cluster.ok_or_else(|| Stop::not_run("the server is no cluster, as far as the suite was told"))
+        cluster.ok_or_else(|| Stop::not_run("requires the addresses of all cluster nodes"))
     }
 
     /// A connection to one of its nodes that has sent its response.
@@ -111,10 +108,10 @@ impl Bench {
     /// Ends one of its nodes.
     pub(crate) fn stop_node(&self, node: usize) -> Verdict {
         let stop = self.settings.stop_node.as_ref();
-        let stop = stop.ok_or_else(|| Stop::not_run("the suite was not told how to stop a node"))?;
+        let stop = stop.ok_or_else(|| Stop::not_run("requires a command that stops a node (--stop)"))?;
         let cluster = self.cluster()?;
         stop(&cluster.nodes[node].address)
-            .map_err(|error| Stop::not_run(format!("the node cannot be stopped: {error}")))?;
+            .map_err(|error| Stop::not_run(format!("cannot stop the node: {error}")))?;
         cluster.told_to_end(node);
         Ok(())
     }
@@ -122,10 +119,8 @@ impl Bench {
     /// Has the server shut down in good order.
     pub(crate) fn stop_server(&self) -> Verdict {
         match &self.settings.stop {
-            Some(stop) => {
-                stop().map_err(|error| Stop::not_run(format!("the server cannot be stopped: {error}")))
-            }
-            None => Err(Stop::not_run("the suite was not told how to stop the server")),
+            Some(stop) => stop().map_err(|error| Stop::not_run(format!("cannot stop the server: {error}"))),
+            None => Err(Stop::not_run("requires a command that stops the server (--stop)")),
         }
     }
 
@@ -140,7 +135,10 @@ impl Bench {
                 &self.settings.secret,
                 self.settings.timeout,
             )),
-            Err(error) => Err(Stop::failed(format!("{name} cannot connect: {error}"), "the server accepts")),
+            Err(error) => Err(Stop::failed(
+                format!("{name} cannot connect: {error}"),
+                "the server accepts the connection",
+            )),
         }
     }
 
@@ -201,9 +199,7 @@ impl Bench {
     pub(crate) fn not_later_than(&self, start: Instant, span: Duration) -> Verdict {
         match start.elapsed() <= span {
             true => Ok(()),
-            false => {
-                Err(Stop::disturbed("the suite itself was too slow", format!("{span:?} at most until here")))
-            }
+            false => Err(Stop::disturbed("the suite ran too slowly", format!("this step within {span:?}"))),
         }
     }
 
@@ -223,8 +219,8 @@ impl Bench {
         if elapsed <= after + self.settings.tolerance {
             return Ok(());
         }
-        let right = format!("it comes after {:.1} s", after.as_secs_f64());
-        Err(Stop::late(format!("it has not come after {:.3} s", elapsed.as_secs_f64()), right))
+        let right = format!("the event after {:.1} s", after.as_secs_f64());
+        Err(Stop::late(format!("no event after {:.3} s", elapsed.as_secs_f64()), right))
     }
 
     /// Whether something that is due `after` a span from `start` came in time at `at`: not before, and not later than
@@ -237,7 +233,7 @@ impl Bench {
         if elapsed + after / 1000 + Duration::from_millis(2) < after {
             Err(Stop::failed(got, right))
         } else if elapsed > after + self.settings.tolerance {
-            Err(Stop::late(got, format!("{right}, and at most {:?} more", self.settings.tolerance)))
+            Err(Stop::late(got, format!("{right}, with a tolerance of {:?}", self.settings.tolerance)))
         } else {
             Ok(())
         }

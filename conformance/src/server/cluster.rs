@@ -15,7 +15,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node, by the address that the cluster has for it: `M` and `L` name a leader so (`RD-1`, `RD-3`).
+    /// Creates a node. `address` must match the address that the cluster advertises for it in `M` and `L`
+    /// frames (`RD-1`, `RD-3`).
     pub fn new(address: impl Into<String>, connector: impl Connector + 'static) -> Self {
         Self { address: address.into(), connector: Arc::new(connector) }
     }

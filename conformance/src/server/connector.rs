@@ -14,15 +14,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// In bytes.
 const RECEIVE_BUFFER: usize = 64 * 1024;
 
-/// Makes connections to the server that is judged. A closure that gives a [`TcpStream`] or a [`Link`] is one.
+/// Opens connections to the server under test. Implemented for closures that return a [`TcpStream`] or a
+/// [`Link`].
 pub trait Connector: Send + Sync {
-    /// A fresh connection; TLS, if there is any, may still shake hands in its first reads and writes.
+    /// Opens a connection. A TLS handshake may be deferred to the first reads and writes.
     ///
     /// # Errors
-    /// If the server cannot be reached.
+    /// Returns an error if the server is unreachable.
     fn connect(&self) -> io::Result<Link>;
 
-    /// A connection beneath TLS, for what a TLS server does with a peer that speaks none. `None` where there is no TLS.
+    /// Opens a plaintext connection to a TLS server, to test how it handles non-TLS clients. Returns `None`
+    /// if the server does not use TLS.
     fn connect_beneath(&self) -> Option<io::Result<Link>> {
         None
     }
@@ -50,7 +52,7 @@ where
 
 type Hook<T> = Box<dyn Fn(T) -> io::Result<()> + Send>;
 
-/// A connection: something to read, something to write, and, if it has them, ways to end it.
+/// A connection: a reader, a writer and optional callbacks that close it.
 pub struct Link {
     pub(super) reader: Box<dyn Read + Send>,
     pub(super) writer: Box<dyn Write + Send>,
@@ -75,28 +77,28 @@ impl Drop for Ends {
 }
 
 impl Link {
-    /// Two halves of one connection. Each is used from a thread of its own, and may block. A read of 0 bytes is the end
-    /// of the stream, as is `UnexpectedEof`.
+    /// Creates a link from the two halves of a connection. Each half runs on its own thread and may block. A
+    /// zero-length read or `UnexpectedEof` means EOF.
     pub fn new(reader: impl Read + Send + 'static, writer: impl Write + Send + 'static) -> Self {
         Self { reader: Box::new(reader), writer: Box::new(writer), ends: Ends::default() }
     }
 
-    /// With a way to end writing (so that the peer reads an end of stream) or both directions (so that a blocked
-    /// read ends). Without it the cases with a half-close are not run.
+    /// Sets the callback that shuts down writing (so the peer reads EOF) or both directions (so a blocked
+    /// read returns). Required by the half-close cases.
     #[must_use]
     pub fn with_shutdown(mut self, shutdown: impl Fn(Shutdown) -> io::Result<()> + Send + 'static) -> Self {
         self.ends.shutdown = Some(Box::new(shutdown));
         self
     }
 
-    /// With a way to end the transport beneath TLS for writing, without `close_notify` (`TR-12`).
+    /// Sets the callback that half-closes the underlying transport without a TLS `close_notify` (`TR-12`).
     #[must_use]
     pub fn with_cut(mut self, cut: impl Fn() -> io::Result<()> + Send + 'static) -> Self {
         self.ends.cut = Some(Box::new(move |()| cut()));
         self
     }
 
-    /// With a way to reset the connection. Without it the cases with a reset are not run.
+    /// Sets the callback that resets the connection. Required by the reset cases.
     #[must_use]
     pub fn with_reset(mut self, reset: impl Fn() -> io::Result<()> + Send + 'static) -> Self {
         self.ends.reset = Some(Box::new(move |()| reset()));
@@ -120,11 +122,11 @@ impl From<TcpStream> for Link {
     }
 }
 
-/// A TCP connection to this address, with `TCP_NODELAY` (`TR-1`), and with a small buffer, so that what is not read is
-/// soon not sent either.
+/// Connects to `address` with `TCP_NODELAY` (`TR-1`) and a small receive buffer, so that back-pressure builds
+/// quickly.
 ///
 /// # Errors
-/// If it cannot be made within 5 s.
+/// Returns an error if connecting fails or takes more than 5 s.
 pub fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_recv_buffer_size(RECEIVE_BUFFER)?;

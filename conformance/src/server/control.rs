@@ -25,17 +25,14 @@ pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
     }
     let mut peer = bench.stranger_over(wire).map_err(reason)?;
     let line = peer.challenge_line().map_err(|stop| {
-        format!(
-            "{}, where it should have said its challenge (is one side TLS and the other not?)",
-            reason(stop)
-        )
+        format!("no valid challenge: {} (does --tls match the server's configuration?)", reason(stop))
     })?;
     let space = line.iter().position(|&byte| byte == b' ').map_or(line.len(), |space| space + 1);
     let response = peer.response(&line[space..]);
     peer.send_meaning(&response, "the response").map_err(reason)?;
     match first_answer(&bench, &mut peer).map_err(reason)? {
         Heard::Reply(Reply::Error { reason }) if reason == b"auth_failed" => {
-            Err("the server refuses this secret".to_owned())
+            Err("authentication failed: wrong secret (check --secret-file)".to_owned())
         }
         heard if is_service(&heard) => Ok(()),
         other => Err(format!("{other} right after the handshake")),
@@ -44,7 +41,7 @@ pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
 
 /// Before each case: that a client which does nothing wrong is served, so that a refusal means something.
 pub(super) fn is_served(bench: &mut Bench, wire: Wire) -> Verdict {
-    const WHO: &str = "for a client that does nothing wrong";
+    const WHO: &str = "on a well-behaved control connection";
     if wire == Wire::Text && bench.cluster().is_ok() {
         find_leader(bench)?;
     }
@@ -80,7 +77,7 @@ pub(super) fn find_leader(bench: &mut Bench) -> Verdict {
             }
         }
         if Instant::now() >= deadline {
-            return Err(Stop::failed("no node of the cluster serves", "one does"));
+            return Err(Stop::failed("no cluster node is serving requests", "a leader that serves requests"));
         }
         thread::sleep(PAUSE);
     }

@@ -3,23 +3,23 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The limits that the server was started with (`AD-1`, `AD-3`, `AD-4`, `AU-8`), as far as they are known. The cases of
-/// a limit that is not known are not run.
+/// The limits that the server was started with (`AD-1`, `AD-3`, `AD-4`, `AU-8`). The cases for a limit are
+/// not run if it is `None`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Limits {
-    /// `keys`: keys held.
+    /// The maximum number of held keys.
     pub keys: Option<u32>,
-    /// `waiters`: waiters in all queues.
+    /// The maximum number of waiters across all queues.
     pub waiters: Option<u32>,
-    /// `per_key`: waiters for one key.
+    /// The maximum number of waiters per key.
     pub per_key: Option<u32>,
-    /// `in_flight`: acquires in flight.
+    /// The maximum number of acquires in flight.
     pub in_flight: Option<u32>,
-    /// `per_connection`: acquires in flight on one connection.
+    /// The maximum number of acquires in flight per connection.
     pub per_connection: Option<u32>,
-    /// `connections`
+    /// The maximum number of connections.
     pub connections: Option<u32>,
-    /// `unauthenticated`: connections that are not authenticated.
+    /// The maximum number of unauthenticated connections.
     pub unauthenticated: Option<u32>,
 }
 
@@ -38,34 +38,40 @@ impl Limits {
         ]
     }
 
-    /// Checks that the limits leave room for the other cases.
+    /// Checks that the limits are high enough to run the rest of the suite.
     ///
     /// # Errors
-    /// [`LimitsError`] for the first one that is too small.
+    /// Returns a [`LimitsError`] for the first limit that is too low.
     pub fn check(mut self) -> Result<Self, LimitsError> {
         for (name, least, value) in self.named() {
             if value.is_some_and(|value| value < least) {
-                return Err(LimitsError(format!("{name} is less than {least}, which the other cases need")));
+                return Err(LimitsError(format!("{name} must be at least {least} to run the suite")));
             }
         }
         Ok(self)
     }
 }
 
-/// `keys=400,waiters=500`
+/// Parses a list such as `keys=400,waiters=500`.
 impl FromStr for Limits {
     type Err = LimitsError;
 
     fn from_str(text: &str) -> Result<Self, LimitsError> {
         let mut limits = Self::default();
         for part in text.split(',') {
-            let (name, value) =
-                part.split_once('=').ok_or_else(|| LimitsError(format!("`{part}` is not NAME=NUMBER")))?;
-            let value = value.parse().map_err(|_| LimitsError(format!("`{value}` is no number")))?;
+            let (name, value) = part
+                .split_once('=')
+                .ok_or_else(|| LimitsError(format!("invalid limit `{part}`: expected NAME=NUMBER")))?;
+            let value = value.parse().map_err(|_| {
+                LimitsError(format!("invalid limit value `{value}`: expected an unsigned 32-bit integer"))
+            })?;
             let mut named = limits.named();
             let Some((.., place)) = named.iter_mut().find(|(known, ..)| *known == name) else {
                 let known: Vec<_> = named.iter().map(|(name, ..)| *name).collect();
-                return Err(LimitsError(format!("`{name}` is none of {}", known.join(", "))));
+                return Err(LimitsError(format!(
+                    "unknown limit `{name}`: expected one of {}",
+                    known.join(", ")
+                )));
             };
             **place = Some(value);
         }
@@ -73,7 +79,7 @@ impl FromStr for Limits {
     }
 }
 
-/// Limits that the suite cannot work with.
+/// A limit is malformed, unknown or too low to run the suite.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LimitsError(String);
 
@@ -94,12 +100,12 @@ mod tests {
         let limits = Limits { keys: Some(400), per_key: Some(110), ..Limits::default() };
         assert_eq!("keys=400,per_key=110".parse(), Ok(limits));
         for (text, error) in [
-            ("keys", "`keys` is not NAME=NUMBER"),
-            ("keys=many", "`many` is no number"),
-            ("keys=399", "keys is less than 400, which the other cases need"),
+            ("keys", "invalid limit `keys`: expected NAME=NUMBER"),
+            ("keys=many", "invalid limit value `many`: expected an unsigned 32-bit integer"),
+            ("keys=399", "keys must be at least 400 to run the suite"),
             (
                 "locks=400",
-                "`locks` is none of keys, waiters, per_key, in_flight, per_connection, connections, unauthenticated",
+                "unknown limit `locks`: expected one of keys, waiters, per_key, in_flight, per_connection, connections, unauthenticated",
             ),
         ] {
             assert_eq!(text.parse::<Limits>().unwrap_err().to_string(), error);

@@ -1,4 +1,4 @@
-//! Judges a server.
+//! The conformance suite for servers.
 
 mod bench;
 mod cases;
@@ -38,7 +38,7 @@ const QUICK_AT_ONCE: usize = 8;
 /// A case has this long, besides its patience.
 const CASE_LIMIT: Duration = Duration::from_secs(45);
 
-/// What is known of each case, in the order in which they are reported.
+/// Returns the metadata of all server cases, in report order.
 #[must_use]
 pub fn cases() -> Vec<CaseInfo> {
     cases::all().map(|case| case.info()).collect()
@@ -61,7 +61,7 @@ type Stopper = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 /// Ends the node at an address.
 type NodeStopper = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
 
-/// All cases for servers, to be run against one.
+/// Configures and runs the server cases.
 pub struct Suite {
     connectors: Connectors,
     settings: Settings,
@@ -69,12 +69,13 @@ pub struct Suite {
 }
 
 impl Suite {
-    /// All cases, with a random seed, a patience of 10 s and a tolerance of 2 s, for a server without a secret.
+    /// Creates a suite with a random seed, a 10 s timeout, a 2 s tolerance and no secret.
     pub fn new(connector: impl Connector + 'static) -> Self {
         Self::over(Wire::Text, connector)
     }
 
-    /// The same for a server that this wire is spoken to. The cases of a wire run if there is a connector for it.
+    /// Like [`new`](Self::new), for a server that speaks the protocol variant `wire`. A variant's cases run
+    /// only if the suite has a connector for it.
     pub fn over(wire: Wire, connector: impl Connector + 'static) -> Self {
         Self {
             connectors: Connectors::default().with(wire, Arc::new(connector)),
@@ -92,99 +93,102 @@ impl Suite {
         }
     }
 
-    /// Where the server speaks another wire, too.
+    /// Adds a connector for another protocol variant of the same server.
     #[must_use]
     pub fn also(mut self, wire: Wire, connector: impl Connector + 'static) -> Self {
         self.connectors = self.connectors.with(wire, Arc::new(connector));
         self
     }
 
-    /// The same for all nodes of a cluster: what a server alone has to do, the one that leads has to, and there are cases
-    /// about the others.
+    /// Creates a suite for a cluster, given all its nodes. The standalone cases run against the leader, and
+    /// the `cluster/` cases also test the followers.
     ///
     /// # Panics
-    /// If there is no node.
+    /// Panics if `nodes` is empty.
     #[must_use]
     pub fn of_cluster(nodes: impl IntoIterator<Item = Node>) -> Self {
         let nodes: Vec<Node> = nodes.into_iter().collect();
-        assert!(!nodes.is_empty(), "a cluster has a node");
+        assert!(!nodes.is_empty(), "a cluster requires at least one node");
         let cluster = Arc::new(Cluster::new(nodes));
         let mut suite = Self::new(Node::new("the leader", Arc::clone(&cluster)));
         suite.settings.cluster = Some(cluster);
         suite
     }
 
-    /// What the report calls the server.
+    /// Sets the server's name in the report.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.course.subject = subject.into();
         self
     }
 
-    /// The secret of the installation (`AU-2`).
+    /// Sets the shared secret (`AU-2`).
     #[must_use]
     pub fn secret(mut self, secret: impl Into<Vec<u8>>) -> Self {
         self.settings.secret = secret.into();
         self
     }
 
-    /// How long a case waits for what has to come.
+    /// Sets how long a case waits for an expected event.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self
     }
 
-    /// By how much something may be late that has its time.
+    /// Sets how late a timed event, such as a lease expiry, may be.
     #[must_use]
     pub const fn tolerance(mut self, tolerance: Duration) -> Self {
         self.settings.tolerance = tolerance;
         self
     }
 
-    /// The limits that the server was started with.
+    /// Declares the limits that the server was started with, which enables the `limits/` cases.
     #[must_use]
     pub const fn limits(mut self, limits: Limits) -> Self {
         self.settings.limits = limits;
         self
     }
 
-    /// How to have the server shut down in good order, which the last case does (`TR-8`). It need not wait for the end.
+    /// Sets the callback with which the last case starts a graceful shutdown (`TR-8`). The callback need not
+    /// wait for the server to exit.
     #[must_use]
     pub fn stop(mut self, stop: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> Self {
         self.settings.stop = Some(Box::new(stop));
         self
     }
 
-    /// How to end the node of a cluster that has this address, in good order or not. The last cases end the majority.
+    /// Sets the callback that stops the cluster node at an address, gracefully or not. The last cases stop
+    /// nodes until quorum is lost.
     #[must_use]
     pub fn stop_node(mut self, stop: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static) -> Self {
         self.settings.stop_node = Some(Box::new(stop));
         self
     }
 
-    /// Where the keys and owners come from. While leases of an earlier run with the same seed run, they are in the way.
+    /// Sets the seed for keys and owners. Reuse a seed only after the earlier run's leases have expired.
     #[must_use]
     pub const fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = seed;
         self
     }
 
-    /// Which cases run.
+    /// Selects the cases to run.
     #[must_use]
     pub fn select(mut self, selection: Selection) -> Self {
         self.course.selection = selection;
         self
     }
 
-    /// Failures that are expected.
+    /// Sets the expected failures.
     #[must_use]
     pub fn known_gaps(mut self, gaps: Gaps) -> Self {
         self.course.gaps = gaps;
         self
     }
 
-    /// Runs the cases. It blocks until the last one has ended; that takes less than a minute if the server is right.
+    /// Runs the selected cases and blocks until they finish. The default selection takes less than a minute
+    /// against a conforming server.
     #[must_use]
     pub fn run(self) -> Report {
         let Self { connectors, settings, course } = self;

@@ -127,7 +127,7 @@ impl Peer {
                 None => self.read(deadline, RIGHT)?,
             }
             if let Some(over) = &self.over {
-                return Err(Stop::failed(format!("{over} in place of a challenge"), RIGHT));
+                return Err(Stop::failed(format!("{over} instead of a challenge"), RIGHT));
             }
         }
     }
@@ -185,8 +185,8 @@ impl Peer {
                 Ok(())
             }
             Err(_) => Err(Stop::failed(
-                format!("the server did not take {} bytes within {:?}", bytes.len(), self.patience),
-                "the server reads",
+                format!("the server did not read {} bytes within {:?}", bytes.len(), self.patience),
+                "the server reads its input",
             )),
         }
     }
@@ -207,7 +207,7 @@ impl Peer {
         match self.written.recv_timeout(patience) {
             Ok(Ok(())) => Ok(true),
             Ok(Err(error)) => {
-                Err(Stop::failed(format!("writing failed: {error}"), "the server takes all of it"))
+                Err(Stop::failed(format!("writing failed: {error}"), "the server reads all input"))
             }
             Err(_) => Ok(false),
         }
@@ -402,7 +402,7 @@ impl Peer {
 
     /// Ends the transport beneath TLS, without `close_notify`.
     pub(crate) fn cut(&mut self) -> Verdict {
-        self.end(|ends| ends.cut.as_ref().map(|cut| cut(())), "end beneath TLS")
+        self.end(|ends| ends.cut.as_ref().map(|cut| cut(())), "close without close_notify")
     }
 
     /// Resets the connection. Once it returns, the reset is on its way.
@@ -419,7 +419,7 @@ impl Peer {
 
     fn end(&mut self, how: impl Fn(&Ends) -> Option<io::Result<()>>, what: &str) -> Verdict {
         match how(&self.ends) {
-            None => Err(Stop::not_run(format!("this connector has no {what}"))),
+            None => Err(Stop::not_run(format!("the connector does not support: {what}"))),
             Some(Ok(())) => {
                 self.transcript.event(&self.name, what);
                 Ok(())
@@ -454,7 +454,7 @@ impl Peer {
                 let got =
                     if rest.is_empty() { String::new() } else { format!(" more than {}", readable(rest)) };
                 Err(Stop::failed(
-                    format!("nothing{got}, though the suite waited {:.1} s", patience.as_secs_f64()),
+                    format!("received nothing{got} within {:.1} s", patience.as_secs_f64()),
                     right,
                 ))
             }

@@ -13,7 +13,7 @@ use super::connector::{Connector, Link, tcp};
 use crate::tcp::TcpEnd;
 use crate::tls::TlsStream;
 
-/// Connects by TLS 1.3 or 1.2, and verifies the server (`TR-2`).
+/// Connects over TLS 1.2 or 1.3 and verifies the server certificate (`TR-2`).
 #[derive(Clone)]
 pub struct TlsConnector {
     address: SocketAddr,
@@ -22,11 +22,11 @@ pub struct TlsConnector {
 }
 
 impl TlsConnector {
-    /// For a server whose certificate holds for `name`, a host name or an IP address. Trusts the authorities in `ca`,
-    /// PEM, and no others; without it those that the system trusts.
+    /// Creates a connector that verifies the certificate against `name`, a hostname or IP address. It trusts
+    /// only the PEM certificates in `ca`, or the system roots if `ca` is `None`.
     ///
     /// # Errors
-    /// If the name is none, or there is no usable authority.
+    /// Returns an error if `name` is invalid or no usable CA certificate is found.
     pub fn new(address: SocketAddr, name: &str, ca: Option<&[u8]>) -> io::Result<Self> {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let mut roots = RootCertStore::empty();
@@ -39,7 +39,7 @@ impl TlsConnector {
             None => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
         }
         if roots.is_empty() {
-            return Err(io::Error::other("no authority to trust"));
+            return Err(io::Error::other("no trusted CA certificates found; provide a PEM file with --ca"));
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)

@@ -27,7 +27,7 @@ impl Peer {
         let Some(bytes) = self.stream.take_bytes(HELLO_LEN, RIGHT)? else {
             return Err(Stop::failed("the end of the stream", RIGHT));
         };
-        self.stream.understood(&bytes, "the hello");
+        self.stream.understood(&bytes, "the greeting");
         Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), RIGHT))
     }
 
@@ -35,7 +35,9 @@ impl Peer {
     pub(crate) fn authenticate(&mut self) -> Verdict {
         let hello = self.hello()?;
         if hello.mode != 0 {
-            return Err(Stop::not_run("a node of a cluster has a fingerprint, which the suite is not told"));
+            return Err(Stop::not_run(
+                "requires a standalone server: the suite cannot be given a V3 cluster fingerprint",
+            ));
         }
         let proof = hello.proof(self.stream.secret());
         self.stream.send_secretly(&proof, "the proof")?;
@@ -73,7 +75,7 @@ impl Peer {
             };
             let len = usize::from(u16::from_be_bytes([bytes[1], bytes[2]]));
             let Some(body) = self.stream.take_bytes(len, right)? else {
-                return Err(Stop::failed("the end of the stream inside a frame", right));
+                return Err(Stop::failed("EOF inside a frame", right));
             };
             bytes.extend(body);
             let (frame, _) = Frame::decode(&bytes).expect("it is whole");
@@ -130,7 +132,7 @@ impl Peer {
 
     /// The end of the connection, and nothing said before it.
     pub(crate) fn expect_silent_close(&mut self) -> Verdict {
-        const RIGHT: &str = "the connection is closed, and nothing is said";
+        const RIGHT: &str = "a silent close";
         match self.stream.take_bytes(1, RIGHT)? {
             None => Ok(()),
             Some(byte) => Err(Stop::failed(hex(&byte), RIGHT)),

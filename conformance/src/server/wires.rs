@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::connector::Connector;
 
-/// What is spoken at an address.
+/// A protocol variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wire {
     /// The protocol of `SPEC.md`.
     Text,
-    /// The binary wire of `WIRES.md`.
+    /// The binary protocol of `WIRES.md`.
     V3,
-    /// The text wire with long durations of `WIRES.md`.
+    /// The text protocol with 16-bit durations, specified in `WIRES.md`.
     T2,
 }
 

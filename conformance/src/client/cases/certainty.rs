@@ -10,15 +10,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/granted",
         &["OP-1", "CA-8"],
-        "An `A` in time makes a ticket with its token.",
+        "An `A` before the deadline produces a ticket with the granted token.",
         granted,
     ),
-    Case::new("client/certainty/timed-out", &["CA-8", "OP-4"], "A `T` is `timeout`.", |harness| {
-        let (call, asked) = sent(harness)?;
-        harness.time_out(&asked);
-        harness.expect(&call, "timeout").map(drop)
-    }),
-    Case::new("client/certainty/busy", &["CA-8", "OP-4"], "A `B` is `busy`.", |harness| {
+    Case::new(
+        "client/certainty/timed-out",
+        &["CA-8", "OP-4"],
+        "A `T` reply is reported as `timeout`.",
+        |harness| {
+            let (call, asked) = sent(harness)?;
+            harness.time_out(&asked);
+            harness.expect(&call, "timeout").map(drop)
+        },
+    ),
+    Case::new("client/certainty/busy", &["CA-8", "OP-4"], "A `B` reply is reported as `busy`.", |harness| {
         let (call, asked) = sent(harness)?;
         harness.refuse(&asked);
         harness.expect(&call, "busy").map(drop)
@@ -26,8 +31,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/closed-after-the-send",
         &["CA-9", "CA-3"],
-        "A connection that the server closes after the send and before the answer: `indeterminate`, and the request \
-         is not sent again.",
+        "If the server closes the connection before replying, a sent acquire returns `indeterminate` and \
+         is not resent.",
         |harness| {
             let (call, asked) = sent(harness)?;
             harness.servers.close(asked.peer);
@@ -37,8 +42,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/reset-after-the-send",
         &["CA-9", "CA-3"],
-        "A connection that is reset after the send and before the answer: `indeterminate`, and the request is not \
-         sent again.",
+        "If the connection is reset before the reply, a sent acquire returns `indeterminate` and is not \
+         resent.",
         |harness| {
             let (call, asked) = sent(harness)?;
             harness.servers.reset(asked.peer);
@@ -48,7 +53,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/never-sent-again-at-the-deadline",
         &["CA-3"],
-        "A request that was sent and is overdue is not sent again.",
+        "A sent request is not resent at its deadline.",
         |harness| {
             harness.open_ready()?;
             let call = harness.acquire(&Ask::new("k").wait(secs(1)))?;
@@ -61,7 +66,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/answer-before-the-close",
         &["CA-9"],
-        "An answer that came before the connection ended counts.",
+        "The client uses a reply that arrived before the connection closed.",
         |harness| {
             let (call, asked) = sent(harness)?;
             let token = harness.grant(&asked);
@@ -72,7 +77,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/half-an-answer",
         &["CA-9", "FR-7"],
-        "A grant whose LF did not come before the connection ended is none: `indeterminate`.",
+        "If the connection closes before a grant's final LF, the acquire returns `indeterminate`.",
         |harness| {
             let (call, asked) = sent(harness)?;
             let grant = Reply::Acquired { token: harness.token(), owner: asked.owner, key: asked.key };
@@ -86,13 +91,14 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/unsent-goes-elsewhere",
         &["CA-3", "CA-1"],
-        "A request that is unsent when one node goes away goes out over another node's connection.",
+        "When a node fails, the client routes an unsent request to another node.",
         unsent_goes_elsewhere,
     ),
     Case::new(
         "client/certainty/grant-to-an-unknown-owner",
         &["CA-13", "FR-10"],
-        "A grant that fits no request is a protocol error: its token is released, and its connection ended.",
+        "A grant for an unknown owner is a protocol error: the client releases the token and closes the \
+         connection.",
         |harness| {
             let (call, asked) = sent(harness)?;
             let token = harness.token();
@@ -103,7 +109,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/grant-of-another-key",
         &["CA-13", "FR-10"],
-        "A grant of another key than was asked for fits no request: its token is released, and its connection ended.",
+        "A grant for the wrong key is a protocol error: the client releases the token and closes the \
+         connection.",
         |harness| {
             let (call, asked) = sent(harness)?;
             let token = harness.token();
@@ -114,7 +121,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/certainty/unasked-grant-of-a-live-ticket",
         &["CA-13"],
-        "A grant that fits no request and has a live ticket's token ends its connection; the ticket is not released.",
+        "If an unsolicited grant carries a live ticket's token, the client closes the connection without \
+         releasing the ticket.",
         unasked_grant_of_a_live_ticket,
     ),
 ];

@@ -13,7 +13,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/connections/two-to-one-address",
         &["CC-1"],
-        "One address is held by two connections.",
+        "A client with one address keeps two connections to it.",
         |harness| {
             harness.open(&[Greeting::Challenge])?;
             harness.responded()?;
@@ -24,7 +24,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/connections/one-to-each-of-several",
         &["CC-1"],
-        "Of several addresses each is held by one connection.",
+        "A client with several addresses keeps one connection to each.",
         one_to_each_of_several,
     ),
     Case::new(
@@ -36,71 +36,71 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/connections/in-turn",
         &["CC-2"],
-        "Where no leader is known, requests go to the usable connections in turn.",
+        "If no leader is known, requests are distributed round-robin over the usable connections.",
         in_turn,
     ),
     Case::new(
         "client/connections/come-back",
         &["CC-3"],
-        "A connection that is lost is made again, and no pause is longer than 3.2 s and its jitter.",
+        "The client reconnects after losing a connection, with a backoff of at most 3.2 s plus jitter.",
         come_back,
     ),
     Case::new(
         "client/connections/backoff",
         &["CC-3"],
-        "Reconnects pause ever longer, up to 3.2 s: a server that closes at once is not flooded.",
+        "Reconnects back off exponentially up to 3.2 s, so a server that closes immediately is not flooded.",
         |harness| backoff(harness, Greeting::Close),
     )
     .slow(),
     Case::new(
         "client/connections/short-sessions-are-failures",
         &["CC-3"],
-        "A session that lived for less than 1 s counts as failed: its end does not begin the pauses anew.",
+        "A session shorter than 1 s counts as a failure and does not reset the backoff.",
         |harness| backoff(harness, Greeting::CloseWith(Vec::new())),
     )
     .slow(),
     Case::new(
         "client/connections/silent-server",
         &["CC-4"],
-        "A server that takes connections and says nothing is given up after 10 s, and tried again.",
+        "If a server accepts but sends no challenge, the client times out after 10 s and reconnects.",
         silent_server,
     )
     .slow(),
     Case::new(
         "client/connections/3-s-for-an-address",
         &["CC-4"],
-        "An address that does not answer has 3 s; then it is tried again.",
+        "A connection attempt times out after 3 s and is retried.",
         three_seconds_for_an_address,
     )
     .slow(),
     Case::new(
         "client/connections/names",
         &["CC-4"],
-        "A host may be a name; each of its addresses is tried.",
+        "The client resolves a hostname and tries each of its addresses.",
         names,
     ),
     Case::new(
         "client/capacity/waits-its-turn",
         &["CC-5", "CA-2", "CA-1"],
-        "An acquire beyond the bound is sent when a place is free, with what is then left of its wait.",
+        "An acquire over the in-flight limit is sent, with its remaining wait, when a slot becomes free.",
         waits_its_turn,
     ),
     Case::new(
         "client/capacity/times-out-in-the-queue",
         &["CC-5", "CA-4"],
-        "An acquire beyond the bound ends as `timeout` when no place becomes free until its deadline.",
+        "An acquire over the in-flight limit returns `timeout` if no slot becomes free before its deadline.",
         times_out_in_the_queue,
     ),
     Case::new(
         "client/capacity/try",
         &["CC-5"],
-        "The variant that does not wait for a place is `client_capacity` at once.",
+        "At the in-flight limit, a `try` acquire immediately returns `client_capacity`.",
         try_variant,
     ),
     Case::new(
         "client/capacity/ghosts-count",
         &["CC-5", "CA-11"],
-        "An acquire that was cancelled after it was sent keeps its place until it is answered.",
+        "An acquire cancelled after sending occupies its in-flight slot until the reply arrives.",
         ghosts_count,
     ),
 ];
@@ -131,7 +131,10 @@ fn a_broken_one_interrupts_nothing(harness: &mut Harness) -> Verdict {
     let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
     let asked = harness.asked_for("k")?;
     if asked.peer != other {
-        return Err(Stop::failed("the request over a new connection", "over the one that is left"));
+        return Err(Stop::failed(
+            "the request over a new connection",
+            "the request over the remaining connection",
+        ));
     }
     let token = harness.grant(&asked);
     harness.expect_ticket(&call, token).map(drop)
@@ -149,7 +152,7 @@ fn in_turn(harness: &mut Harness) -> Verdict {
     }
     match nodes.len() {
         2 => Ok(()),
-        _ => Err(Stop::failed(format!("four requests at the nodes {nodes:?}"), "requests at both nodes")),
+        _ => Err(Stop::failed(format!("four requests at nodes {nodes:?}"), "requests at both nodes")),
     }
 }
 
@@ -164,7 +167,7 @@ fn come_back(harness: &mut Harness) -> Verdict {
             matches!(event, Event::Connected(peer) if peer.number > 2).then_some(())
         })?;
         // Threads that work for the first time in a while may be kept waiting: the longest pause is time enough.
-        harness.by("the connection is made again", at, closed_at + millis(4_800))?;
+        harness.by("the reconnect", at, closed_at + millis(4_800))?;
     }
     harness.sentinel()
 }
@@ -182,7 +185,7 @@ fn backoff(harness: &mut Harness, greeting: Greeting) -> Verdict {
     if !COUNT.contains(&count) {
         return Err(Stop::failed(
             format!("{count} connections within {} ms", within.as_millis()),
-            "12 or so within 6 s: 100 ms, doubling, with jitter",
+            "about 12 within 6 s (exponential backoff from 100 ms, with jitter)",
         ));
     }
     harness.is_at_work_again()
@@ -196,7 +199,7 @@ fn silent_server(harness: &mut Harness) -> Verdict {
     })?;
     harness.connected()?;
     let ended_at = harness.ended(peer)?;
-    harness.by("the connection is given up", ended_at, at + secs(10))?;
+    harness.by("the handshake timeout", ended_at, at + secs(10))?;
     harness.connected()?;
     harness.is_at_work_again()
 }
@@ -209,18 +212,21 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
     harness.open_as(to(vec![silent.address.to_string(), other]))?;
     let attempts = silent.watch(TIME + secs(5))?;
     let Some((port, seen)) = attempts.iter().min_by_key(|(_, seen)| seen.first) else {
-        return Err(Stop::failed("no connect", "a connect to the address"));
+        return Err(Stop::failed("no connection attempt", "a connection attempt"));
     };
-    let right = "a connect is given up after 3 s, and there is another one";
+    let right = "a connect timeout after 3 s, followed by a retry";
     let Some(gone) = seen.gone else {
-        return Err(Stop::failed(format!("a connect that goes on after {:?}", seen.first.elapsed()), right));
+        return Err(Stop::failed(
+            format!("a connection attempt still pending after {:?}", seen.first.elapsed()),
+            right,
+        ));
     };
     // It was seen some time after it began, and that was after the client was made.
-    harness.not_before("a connect is given up", gone, opened_at + TIME)?;
-    harness.by("a connect is given up", gone, seen.first + TIME)?;
+    harness.not_before("the connect timeout", gone, opened_at + TIME)?;
+    harness.by("the connect timeout", gone, seen.first + TIME)?;
     match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
         true => harness.sentinel(),
-        false => Err(Stop::failed("no other connect", right)),
+        false => Err(Stop::failed("no retry", right)),
     }
 }
 

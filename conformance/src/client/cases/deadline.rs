@@ -11,43 +11,43 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/deadline/late-connection",
         &["CA-1", "CA-2"],
-        "A connection that is ready late does not restart the wait: the frame carries what is left of it, rounded up.",
+        "A slow connection does not restart the wait: the frame carries the remaining wait, rounded up.",
         late_connection,
     ),
     Case::new(
         "client/deadline/unsent",
         &["CA-4", "CA-1"],
-        "At the deadline an unsent request ends as `timeout`.",
+        "An unsent request returns `timeout` at its deadline.",
         unsent,
     ),
     Case::new(
         "client/deadline/sent",
         &["CA-4"],
-        "At the deadline a request that may have been sent ends as `indeterminate`.",
+        "A request that may have been sent returns `indeterminate` at its deadline.",
         sent,
     ),
     Case::new(
         "client/deadline/closes-exactly-that-connection",
         &["CA-4", "CA-5"],
-        "At the deadline of a sent request, writing is shut down on exactly its connection.",
+        "At a sent request's deadline, the client half-closes that request's connection and no other.",
         closes_exactly_that_connection,
     ),
     Case::new(
         "client/deadline/grant-while-closing",
         &["CA-5", "CR-3"],
-        "A grant for the overdue request that comes while its connection is closed is released over another one.",
+        "A late grant that arrives on a draining connection is released over another connection.",
         grant_while_closing,
     ),
     Case::new(
         "client/deadline/others-while-closing",
         &["CA-5"],
-        "What the server had under way for others on that connection is read and counts.",
+        "Replies to other requests on a draining connection are still delivered.",
         others_while_closing,
     ),
     Case::new(
         "client/deadline/closing-is-bounded",
         &["CA-5"],
-        "A connection that is closed is read for 2 s at most; then what is unanswered is `indeterminate`.",
+        "A connection drains for at most 2 s; unanswered acquires then return `indeterminate`.",
         closing_is_bounded,
     ),
     Case::new(
@@ -59,20 +59,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/deadline/wait-of-zero",
         &["CA-6"],
-        "A wait of 0 is 0 in the frame, also when the connection took 2 s of its transport's 5 s.",
+        "A wait of 0 is sent as 0, even if connecting used 2 s of the 5 s transport deadline.",
         wait_of_zero,
     ),
     Case::new(
         "client/deadline/wait-of-zero-unsent",
         &["CA-6", "CA-4"],
-        "An acquire with a wait of 0 that stays unsent ends as `timeout` after 5 s.",
+        "An unsent acquire with wait 0 returns `timeout` after 5 s.",
         wait_of_zero_unsent,
     )
     .slow(),
     Case::new(
         "client/deadline/wait-of-zero-sent",
         &["CA-6", "CA-4"],
-        "An acquire with a wait of 0 that stays unanswered ends as `indeterminate` after 5 s.",
+        "An unanswered acquire with wait 0 returns `indeterminate` after 5 s.",
         wait_of_zero_sent,
     )
     .slow(),
@@ -118,7 +118,7 @@ fn closes_exactly_that_connection(harness: &mut Harness) -> Verdict {
     let call = harness.acquire(&Ask::new("k").wait(secs(2)).grace(secs(0)))?;
     let overdue = harness.asked_for("k")?.peer;
     let ended_at = harness.ended(overdue)?;
-    harness.on_time("the connection is shut down", ended_at, call.at + secs(2))?;
+    harness.on_time("the half-close", ended_at, call.at + secs(2))?;
     harness.sentinel()?;
     // Time for the other one's end to be seen.
     harness.pass(secs(1));
@@ -135,7 +135,10 @@ fn grant_while_closing(harness: &mut Harness) -> Verdict {
     harness.expect(&call, "indeterminate")?;
     let given_back = harness.given_back(token, "k")?;
     match given_back.peer == asked.peer {
-        true => Err(Stop::failed("a release over the connection that is shut down", "over another one")),
+        true => Err(Stop::failed(
+            "a release over the half-closed connection",
+            "a release over another connection",
+        )),
         false => Ok(()),
     }
 }

@@ -10,43 +10,43 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/durations/wait-is-rounded-up",
         &["CD-1"],
-        "A wait of 9.1 s is 10 s in the frame: fractions are rounded up, not down and not to the nearest.",
+        "A wait of 9.1 s is rounded up and sent as 10 s.",
         wait_is_rounded_up,
     ),
     Case::new(
         "client/durations/lease-is-rounded-up",
         &["CD-1"],
-        "A lease of 9.1 s is 10 s in the frame.",
+        "A lease of 9.1 s is rounded up and sent as 10 s.",
         lease_is_rounded_up,
     ),
     Case::new(
         "client/durations/greatest",
         &["CD-1", "FI-1", "FI-2"],
-        "A wait of 255 s and a lease of 250 s are permitted, and go on the wire as they are.",
+        "A wait of 255 s and a lease of 250 s are accepted and sent unchanged.",
         greatest,
     ),
     Case::new(
         "client/durations/wait-out-of-range",
         &["CD-1"],
-        "A wait above 255 s is `unsupported_duration` before anything is sent; it is not clamped.",
+        "A wait above 255 s is rejected locally with `unsupported_duration`, not clamped.",
         |harness| refused(harness, &Ask::new("k").wait(millis(255_001)), "wait", 255_000),
     ),
     Case::new(
         "client/durations/lease-out-of-range",
         &["CD-1", "FI-2"],
-        "A lease above 250 s is `unsupported_duration` before anything is sent; it is not clamped.",
+        "A lease above 250 s is rejected locally with `unsupported_duration`, not clamped.",
         |harness| refused(harness, &Ask::new("k").lease(millis(250_001)), "lease", 250_000),
     ),
     Case::new(
         "client/durations/lease-of-zero",
         &["CD-1", "FI-2"],
-        "A lease of 0 is `unsupported_duration` before anything is sent.",
+        "A lease of 0 is rejected locally with `unsupported_duration`.",
         |harness| refused(harness, &Ask::new("k").lease(Duration::ZERO), "lease", 250_000),
     ),
     Case::new(
         "client/durations/budget-out-of-range",
         &["CD-2"],
-        "A `min_work_budget` above 250 s is `unsupported_duration` before anything is sent.",
+        "A `min_work_budget` above 250 s is rejected locally with `unsupported_duration`.",
         |harness| {
             let ask = Ask::new("k").lease(secs(250)).budget(millis(250_001));
             refused(harness, &ask, "min_work_budget", 250_000)
@@ -55,19 +55,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/durations/budget-above-the-lease",
         &["CD-2"],
-        "A `min_work_budget` above the rounded lease is `insufficient_lease` before anything is sent.",
+        "A `min_work_budget` above the rounded lease is rejected locally with `insufficient_lease`.",
         budget_above_the_lease,
     ),
     Case::new(
         "client/durations/budget-within-the-rounded-lease",
         &["CD-2"],
-        "A `min_work_budget` of 10 s is held against the rounded lease: with 9.1 s, which is 10 s, the request goes out.",
+        "`min_work_budget` is compared with the rounded lease: a request with a 10 s budget and a 9.1 s \
+         lease is sent.",
         budget_within_the_rounded_lease,
     ),
     Case::new(
         "client/durations/budget-is-exact",
         &["CD-2", "CD-3"],
-        "`min_work_budget` is not rounded: with a lease of 10 s, 9.001 s are left when a grant comes at once.",
+        "`min_work_budget` is not rounded: an immediate grant of a 10 s lease satisfies a budget of 9.001 s.",
         budget_is_exact,
     ),
     Case::new(
@@ -80,22 +81,17 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/durations/valid-from-the-send",
         &["CD-3"],
-        "A ticket's validity is counted from just before the request's first byte was handed out: neither from the \
-         call nor from the grant.",
+        "A ticket's validity is measured from just before the request's first byte was written, not from \
+         the call or the grant.",
         valid_from_the_send,
     ),
     Case::new(
         "client/durations/valid-for-less-than-the-lease",
         &["CD-3"],
-        "A thousandth of the lease is taken off a ticket's validity, for clocks of different rates.",
+        "A ticket's validity is reduced by 0.1% of the lease to allow for clock drift.",
         valid_for_less_than_the_lease,
     ),
-    Case::new(
-        "client/durations/default-lease",
-        &["CD-4"],
-        "The lease is 30 s unless the caller says otherwise.",
-        default_lease,
-    ),
+    Case::new("client/durations/default-lease", &["CD-4"], "The default lease is 30 s.", default_lease),
 ];
 
 fn wait_is_rounded_up(harness: &mut Harness) -> Verdict {
@@ -206,8 +202,12 @@ fn valid_from_the_send(harness: &mut Harness) -> Verdict {
     // The request was sent between the challenge and its arrival, and the client looked at its clock between the
     // grant and its answer.
     let valid = secs(20) - millis(20);
-    harness.not_before("the ticket ends", ending.at + remaining, greeted_at + valid)?;
-    harness.not_before("the ticket ends too late: it", asked.at + valid, granted_at + remaining)
+    harness.not_before("the ticket's expiry", ending.at + remaining, greeted_at + valid)?;
+    harness.not_before(
+        "the lease's expiry relative to the ticket's reported validity",
+        asked.at + valid,
+        granted_at + remaining,
+    )
 }
 
 fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
@@ -231,6 +231,6 @@ fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
 }
 
 fn remaining(answer: &super::super::protocol::Answer) -> Result<Duration, Stop> {
-    let missing = || Stop::failed("a ticket without remaining_ms", "how much of the lease is left");
+    let missing = || Stop::failed("a ticket without remaining_ms", "the remaining lease in remaining_ms");
     answer.remaining_ms.map(Duration::from_millis).ok_or_else(missing)
 }

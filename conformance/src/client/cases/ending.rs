@@ -15,69 +15,70 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/cancel/late-grant",
         &["CA-11", "CR-3"],
-        "The grant of an acquire that was cancelled after it was sent is released at once; the connection stays open.",
+        "If a cancelled acquire is granted, the client releases the token immediately and keeps the \
+         connection open.",
         cancelled_grant,
     ),
     Case::new(
         "client/cancel/overdue",
         &["CA-11", "CA-5"],
-        "A cancelled acquire that is unanswered at its deadline closes its connection, as any other does.",
+        "If a cancelled acquire is unanswered at its deadline, the client closes its connection.",
         cancelled_and_overdue,
     ),
     Case::new(
         "client/close/unsent",
         &["CC-6"],
-        "An acquire that is unsent when the client is closed ends as `closed`.",
+        "Closing the client fails an unsent acquire with `closed`.",
         close_unsent,
     ),
     Case::new(
         "client/close/sent",
         &["CC-6", "CR-3"],
-        "An acquire that was sent when the client is closed ends as `indeterminate`, and its late grant is released.",
+        "Closing the client fails a sent acquire with `indeterminate`, and a late grant is released.",
         close_sent,
     ),
     Case::new(
         "client/close/new-acquires",
         &["CC-6"],
-        "An acquire behind the close ends as `closed`, and nothing is sent.",
+        "An acquire after close is rejected locally with `closed`.",
         close_and_acquire,
     ),
     Case::new(
         "client/close/releases-go-on",
         &["CC-6"],
-        "Behind the close a ticket can still be released.",
+        "A ticket can still be released after close.",
         close_and_release,
     ),
     Case::new(
         "client/close/dropped-tickets",
         &["CC-6", "CR-3"],
-        "A ticket that is dropped behind the close is released.",
+        "A ticket dropped after close is released.",
         close_and_drop,
     ),
     Case::new(
         "client/close/ends-its-connections",
         &["CC-6"],
-        "A closed client with nothing left to send ends all its connections.",
+        "A closed client disconnects once it has nothing left to send.",
         close_ends_connections,
     ),
     Case::new(
         "client/close/later-releases",
         &["CC-6"],
-        "5 s after the close a release is `unconfirmed`.",
+        "A release more than 5 s after close returns `unconfirmed`.",
         close_and_release_late,
     )
     .slow(),
     Case::new(
         "client/results/certain",
         &["CA-8", "CC-6", "CK-1"],
-        "Of every result but `indeterminate` and `unconfirmed` a client can say that it is certain.",
+        "The client reports every result except `indeterminate` and `unconfirmed` as certain.",
         certain,
     )
     .should(),
     Case::new(
         "client/results/uncertain",
         &["CA-4", "CR-2"],
-        "Of `indeterminate` and `unconfirmed` a client can say that they are not certain.",
+        "The client reports `indeterminate` and `unconfirmed` as uncertain.",
         uncertain,
     )
     .should()
@@ -117,7 +118,7 @@ fn cancelled_and_overdue(harness: &mut Harness) -> Verdict {
     let asked = harness.asked_for("k")?;
     harness.cancel(&call)?;
     let ended_at = harness.ended(asked.peer)?;
-    harness.on_time("the connection is shut down", ended_at, call.at + secs(2))?;
+    harness.on_time("the half-close", ended_at, call.at + secs(2))?;
     harness.sentinel()
 }
 
@@ -179,7 +180,7 @@ fn close_ends_connections(harness: &mut Harness) -> Verdict {
     let close = harness.close()?;
     for peer in peers {
         let ended_at = harness.ended(peer)?;
-        harness.by("the connection is ended", ended_at, close.at)?;
+        harness.by("the disconnect", ended_at, close.at)?;
     }
     harness.expect(&close, "closed").map(drop)
 }
@@ -235,7 +236,7 @@ fn says(ending: &Ending, certain: bool) -> Verdict {
     match ending.answer.certain {
         Some(said) if said == certain => Ok(()),
         said => Err(Stop::failed(
-            format!("{} says certain: {said:?}", ending.answer.result),
+            format!("{} with certain: {said:?}", ending.answer.result),
             format!("certain: {certain}"),
         )),
     }

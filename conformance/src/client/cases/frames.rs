@@ -9,26 +9,26 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/frames/requests",
         &["FR-1", "TR-4", "FI-2", "FI-3"],
-        "An acquire's frame has the wait, the lease, an owner that is not 0, and the key that was asked for.",
+        "An acquire frame carries the requested wait, lease and key, and a nonzero owner.",
         requests,
     ),
     Case::new(
         "client/frames/header-with-lf",
         &["FR-2"],
-        "A header is read by count: a token of bytes `0a` is a token.",
+        "Headers are read by length, so a token may contain `0a` bytes.",
         header_with_lf,
     ),
     Case::new(
         "client/frames/byte-by-byte",
         &["FR-2", "FR-1"],
-        "A reply that comes byte by byte is the same reply.",
+        "A reply that arrives one byte at a time is decoded correctly.",
         byte_by_byte,
     ),
-    Case::new("client/frames/empty", &["FR-4"], "Empty frames are ignored, wherever they stand.", empty),
+    Case::new("client/frames/empty", &["FR-4"], "Empty frames are ignored before and after a reply.", empty),
     Case::new(
         "client/frames/several-at-once",
         &["TR-6", "FR-1"],
-        "Replies may come in another order than the requests, and several in one segment.",
+        "The client accepts replies out of order, and several replies in one segment.",
         several_at_once,
     ),
     Case::new(
@@ -40,19 +40,19 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/frames/oversized",
         &["FR-10", "FR-5"],
-        "A frame of 193 bytes without LF is fatal for the connection, with that byte.",
+        "The client closes the connection as soon as a frame reaches 193 bytes without an LF.",
         |harness| fatal(harness, &[b'E'; 193]),
     ),
     Case::new(
         "client/frames/unknown-reason",
         &["FR-10"],
-        "An `E` with a reason that is not in the table is fatal for the connection.",
+        "An `E` with an unknown reason is fatal for the connection.",
         |harness| fatal(harness, b"Esomething\n"),
     ),
     Case::new(
         "client/frames/error-of-the-connection",
         &["FR-10", "ER-4"],
-        "An `E` that fits no request, such as `line_too_long`, is fatal for the connection.",
+        "An `E` that matches no request, such as `line_too_long`, is fatal for the connection.",
         |harness| fatal(harness, b"Eline_too_long\n"),
     ),
     Case::new(
@@ -64,27 +64,27 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/frames/bad-key",
         &["FR-10", "FI-4"],
-        "A grant whose key is none is malformed, and fatal for the connection.",
+        "A grant with an invalid key is fatal for the connection.",
         |harness| fatal_grant(harness, 7, Some(b"a key")),
     ),
     Case::new(
         "client/frames/nothing-behind-a-bad-one",
         &["FR-10"],
-        "Behind a malformed frame nothing is looked at: a client does not go on at the next LF.",
+        "The client discards all input after a malformed frame and does not resynchronize at the next LF.",
         nothing_behind_a_bad_one,
     ),
     Case::new(
         "client/frames/correlated-error",
         &["ER-5", "ER-6"],
-        "`bad_key` and `bad_lease` are the answer to the only request in flight on the connection: `rejected`; the \
-         connection stays open.",
+        "With one request in flight, `bad_key` or `bad_lease` fails it with `rejected`, and the connection \
+         stays open.",
         correlated_error,
     ),
     Case::new(
         "client/frames/uncorrelated-error",
         &["FR-10", "ER-5"],
-        "With two requests in flight on the connection `bad_key` fits neither: it is fatal, and both are \
-         `indeterminate`.",
+        "With two requests in flight, `bad_key` is ambiguous: the client closes the connection and both \
+         return `indeterminate`.",
         uncorrelated_error,
     ),
 ];
@@ -115,7 +115,7 @@ fn requests(harness: &mut Harness) -> Verdict {
     let Asked { wait, lease, owner, key, .. } = asked;
     Err(Stop::failed(
         format!("wait {wait}, lease {lease}, owner {owner}, key {}", key.escape_ascii()),
-        "wait 200, lease 10, any owner but 0, and the key",
+        "wait 200, lease 10, a nonzero owner, and the requested key",
     ))
 }
 
@@ -167,7 +167,7 @@ fn fatal(harness: &mut Harness, bytes: &[u8]) -> Verdict {
 }
 
 fn is_fatal(harness: &mut Harness, call: &Call, asked: &Asked, bytes: &[u8]) -> Verdict {
-    harness.servers.say(asked.peer, bytes, "what no server may send");
+    harness.servers.say(asked.peer, bytes, "an invalid frame");
     harness.ended(asked.peer)?;
     harness.expect(call, "indeterminate")?;
     harness.sentinel()

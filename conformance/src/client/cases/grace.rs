@@ -8,20 +8,22 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/grace/timeout-is-certain",
         &["CA-12", "CA-8"],
-        "With `response_grace` a sent acquire waits past its deadline for a definite answer: a `T` then is `timeout`.",
+        "With `response_grace`, a sent acquire waits past its deadline for a reply, and reports a `T` as \
+         `timeout`.",
         timeout_is_certain,
     ),
     Case::new(
         "client/grace/grant-is-late",
         &["CA-7", "CA-12", "CR-3"],
-        "A grant behind the deadline makes no ticket, grace or not: exactly its token is released, the connection \
-         stays open, and the result is `indeterminate`.",
+        "A grant after the deadline returns `indeterminate`, even within the grace period. The client \
+         releases that token and keeps the connection open.",
         |harness| grant_is_late(harness, &Ask::new("k").wait(secs(1)).lease(secs(60)).grace(secs(9))),
     ),
     Case::new(
         "client/grace/late-grant-with-too-little-left",
         &["CA-7"],
-        "A grant behind the deadline is `indeterminate` also where too little of its lease is left.",
+        "A grant after the deadline returns `indeterminate` even if its remaining lease is also \
+         insufficient.",
         |harness| {
             grant_is_late(harness, &Ask::new("k").wait(secs(1)).lease(secs(2)).budget(secs(2)).grace(secs(9)))
         },
@@ -29,20 +31,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/grace/ends",
         &["CA-12", "CA-4"],
-        "Without an answer until the end of the grace the result is `indeterminate`, then and not before, and the \
+        "An unanswered acquire returns `indeterminate` when the grace period expires, not earlier, and its \
          connection is closed.",
         ends,
     ),
     Case::new(
         "client/grace/is-not-for-unsent",
         &["CA-12", "CA-4"],
-        "`response_grace` is for what was sent: an unsent acquire ends as `timeout` at its deadline.",
+        "`response_grace` does not apply to an unsent acquire, which returns `timeout` at its deadline.",
         is_not_for_unsent,
     ),
     Case::new(
         "client/grace/out-of-range",
         &["CA-12"],
-        "A `response_grace` above 10 s is an error before anything is sent.",
+        "A `response_grace` above 10 s is rejected locally.",
         out_of_range,
     ),
 ];

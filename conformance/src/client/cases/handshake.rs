@@ -23,67 +23,68 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/handshake/shortest-nonce",
         &["AU-7", "AU-2"],
-        "A nonce of 8 characters is answered, text as it came.",
+        "The client accepts an 8-character nonce and hashes it verbatim.",
         |harness| responds_to(harness, Some(SECRET), "aB3dEf_g"),
     ),
     Case::new(
         "client/handshake/longest-nonce",
         &["AU-7", "AU-2"],
-        "A nonce of 128 characters is answered, text as it came.",
+        "The client accepts a 128-character nonce and hashes it verbatim.",
         |harness| responds_to(harness, Some(SECRET), &"aB3dEf_-".repeat(16)),
     ),
     Case::new(
         "client/handshake/server-speaks-first",
         &["AU-1", "TR-3"],
-        "The first bytes of a client are its response: it says nothing before the challenge, however long it takes.",
+        "The client sends nothing until it receives the challenge.",
         server_speaks_first,
     ),
     Case::new(
         "client/handshake/other-algorithm",
         &["AU-7"],
-        "A challenge of another algorithm than `sha256` is not answered, and ends the connection.",
+        "The client disconnects without responding if the algorithm is not `sha256`.",
         |harness| not_answered(harness, b"sha512 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaBc\n"),
     ),
     Case::new(
         "client/handshake/algorithm-in-capitals",
         &["AU-7"],
-        "The algorithm is exactly `sha256`.",
+        "The algorithm name `sha256` is case-sensitive.",
         |harness| not_answered(harness, b"SHA256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaBc\n"),
     ),
     Case::new(
         "client/handshake/nonce-too-short",
         &["AU-7"],
-        "A nonce of 7 characters is not answered, and ends the connection.",
+        "The client disconnects without responding to a 7-character nonce.",
         |harness| not_answered(harness, b"sha256 aB3dEf_\n"),
     ),
     Case::new(
         "client/handshake/nonce-too-long",
         &["AU-7"],
-        "A nonce of 129 characters is not answered, and ends the connection.",
+        "The client disconnects without responding to a 129-character nonce.",
         |harness| not_answered(harness, format!("sha256 {}\n", "x".repeat(129)).as_bytes()),
     ),
     Case::new(
         "client/handshake/nonce-of-other-characters",
         &["AU-7"],
-        "A nonce that is not base64url is not answered, and ends the connection.",
+        "The client disconnects without responding to a nonce that is not base64url.",
         |harness| not_answered(harness, b"sha256 aB3dEf+gaB3dEf/gaB3dEf_gaB3dEf_gaB3dEf_gaB=\n"),
     ),
     Case::new(
         "client/handshake/endless-line",
         &["AU-7", "AU-1"],
-        "A challenge of more than 192 bytes without LF ends the connection.",
+        "The client disconnects if the challenge exceeds 192 bytes without an LF.",
         |harness| not_answered(harness, &[b'x'; 193]),
     ),
     Case::new(
         "client/handshake/refused-everywhere",
         &["CC-3", "ER-1"],
-        "When every connection was refused, an acquire ends as `auth`, without waiting for its deadline.",
+        "If authentication fails on every connection, an acquire returns `auth` without waiting for its \
+         deadline.",
         refused_everywhere,
     ),
     Case::new(
         "client/handshake/refused-is-not-retried-fast",
         &["CC-3"],
-        "After `Eauth_failed` a connection is not tried again before the longest pause, 3.2 s.",
+        "After `Eauth_failed`, the client waits for the maximum backoff of 3.2 s before reconnecting.",
         refused_is_not_retried_fast,
     ),
 ];
@@ -103,7 +104,7 @@ fn is_right(harness: &Harness) -> Verdict {
         Event::Responded { is_right, .. } => Some(*is_right),
         _ => None,
     })?;
-    if is_right { Ok(()) } else { Err(Stop::failed("a line that is not the response", "the response")) }
+    if is_right { Ok(()) } else { Err(Stop::failed("an incorrect response", "the response")) }
 }
 
 fn responds_to(harness: &mut Harness, secret: Option<&str>, nonce: &str) -> Verdict {
@@ -138,7 +139,7 @@ fn not_answered(harness: &mut Harness, challenge: &[u8]) -> Verdict {
     let peer = harness.connected()?;
     harness.ended(peer)?;
     if let Some((_, line)) = harness.seen(answer_of).into_iter().next() {
-        return Err(Stop::failed(format!("the answer {}", String::from_utf8_lossy(&line)), "no answer"));
+        return Err(Stop::failed(format!("the response {}", String::from_utf8_lossy(&line)), "no response"));
     }
     harness.expect_one_of(&call, &["protocol", "timeout"])?;
     harness.is_at_work_again()

@@ -7,37 +7,38 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/keys/empty",
         &["CK-1"],
-        "An empty key is `invalid_key` (`empty`) before anything is sent.",
+        "An empty key is rejected locally with `invalid_key` (`empty`).",
         |harness| refused(harness, "", "empty"),
     ),
     Case::new(
         "client/keys/too-long",
         &["CK-1", "FI-4"],
-        "A key of 129 bytes is `invalid_key` (`too_long`) before anything is sent, and its length is said.",
+        "A 129-byte key is rejected locally with `invalid_key` (`too_long`), and the error reports its \
+         length.",
         |harness| refused(harness, &"\u{d55c}".repeat(43), "too_long"),
     ),
     Case::new(
         "client/keys/space",
         &["CK-1"],
-        "A key with a space is `invalid_key` (`space`) before anything is sent.",
+        "A key containing a space is rejected locally with `invalid_key` (`space`).",
         |harness| refused(harness, "a key", "space"),
     ),
     Case::new(
         "client/keys/lf",
         &["CK-1"],
-        "A key with LF is `invalid_key` (`lf`) before anything is sent.",
+        "A key containing LF is rejected locally with `invalid_key` (`lf`).",
         |harness| refused(harness, "key\n", "lf"),
     ),
     Case::new(
         "client/keys/cr",
         &["CK-1", "FI-5"],
-        "A key with CR is `invalid_key` (`cr`) before anything is sent, although a server would take it.",
+        "A key containing CR is rejected locally with `invalid_key` (`cr`), although servers accept it.",
         |harness| refused(harness, "key\r", "cr"),
     ),
     Case::new(
         "client/keys/legal-ones-are-sent-as-they-are",
         &["CK-1", "FI-4", "TR-4"],
-        "128 bytes, and any other characters, are legal; nothing is trimmed, folded or normalized.",
+        "Valid keys of up to 128 bytes are sent without trimming, case folding or normalization.",
         legal_ones_are_sent_as_they_are,
     ),
 ];

@@ -13,37 +13,38 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/owners/distinct",
         &["CO-1", "FI-3", "TR-6"],
-        "Owners in flight at once are distinct and not 0, over all connections, and answers find their requests.",
+        "In-flight owners are nonzero and unique across connections, and each reply is matched to its \
+         request.",
         distinct_owners,
     ),
     Case::new(
         "client/owners/not-used-again",
         &["CO-1", "CA-11"],
-        "The owners of acquires that were cancelled, and may still be answered, are not given again.",
+        "The owner of a cancelled acquire is not reused while a reply may still arrive.",
         owners_are_not_used_again,
     ),
     Case::new(
         "client/owners/exhausted",
         &["CO-1"],
-        "Behind the greatest owner an acquire ends as `owners_exhausted` and nothing is sent: no owner is used again.",
+        "After the maximum owner is used, acquires are rejected locally with `owners_exhausted`.",
         exhausted,
     ),
     Case::new(
         "client/owners/each-byte-counts",
         &["CA-13", "FI-3", "TR-4"],
-        "A grant whose owner differs from the request's in a single byte, whichever, fits no request.",
+        "A grant does not match a request if any byte of the owner differs.",
         each_byte_of_the_owner,
     ),
     Case::new(
         "client/keys/each-byte-counts",
         &["CA-13", "FI-4", "TR-4"],
-        "A grant whose key differs from the request's in a single byte, or in its length, fits no request.",
+        "A grant does not match a request if the key differs in length or in any byte.",
         each_byte_of_the_key,
     ),
     Case::new(
         "client/release/each-byte-counts",
         &["CR-2", "FI-6", "FI-4", "TR-4"],
-        "An `R` whose token or key differs from the release's in a single byte does not confirm it.",
+        "An `R` does not confirm a release if any byte of the token or key differs.",
         each_byte_of_the_release,
     ),
 ];
@@ -68,7 +69,7 @@ fn owners_are_distinct<'a>(asked: impl IntoIterator<Item = &'a Asked>) -> Verdic
     let mut owners = BTreeSet::from([0]);
     match asked.into_iter().find(|asked| !owners.insert(asked.owner)) {
         Some(asked) => {
-            Err(Stop::failed(format!("owner {} twice, or 0", asked.owner), "distinct owners, none of them 0"))
+            Err(Stop::failed(format!("duplicate or zero owner {}", asked.owner), "distinct nonzero owners"))
         }
         None => Ok(()),
     }
@@ -103,10 +104,7 @@ fn exhausted(harness: &mut Harness) -> Verdict {
     });
     let owners: Vec<_> = owners.into_iter().map(|(_, owner)| owner).collect();
     if owners != [u64::MAX - 1, u64::MAX] {
-        return Err(Stop::failed(
-            format!("the owners {owners:?}"),
-            "the first one as told, and the one behind it",
-        ));
+        return Err(Stop::failed(format!("the owners {owners:?}"), "first_owner and its successor"));
     }
     for key in ["c", "d"] {
         let call = harness.acquire(&Ask::new(key).wait(secs(30)))?;

@@ -13,43 +13,43 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/redirects/moved",
         &["CA-10", "RD-1", "RD-2", "CC-2"],
-        "After `M` the unanswered acquire goes to the leader that it names, with the same owner.",
+        "After `M`, the client resends an unanswered acquire to the named leader with the same owner.",
         moved,
     ),
     Case::new(
         "client/redirects/not-active",
         &["CA-10", "RD-1", "ER-7"],
-        "After `Enot_active` the unanswered acquire is tried again, with the same owner.",
+        "After `Enot_active`, the client retries an unanswered acquire with the same owner.",
         |harness| tried_again(harness, "not_active"),
     ),
     Case::new(
         "client/redirects/no-leader",
         &["CA-10", "RD-1", "ER-8"],
-        "After `Eno_leader` the unanswered acquire is tried again, with the same owner.",
+        "After `Eno_leader`, the client retries an unanswered acquire with the same owner.",
         |harness| tried_again(harness, "no_leader"),
     ),
     Case::new(
         "client/redirects/auth-failed",
         &["CA-10", "RD-1", "ER-1", "CC-3"],
-        "After `Eauth_failed` on one connection the unanswered acquire goes over another one.",
+        "After `Eauth_failed`, the client retries an unanswered acquire on another connection.",
         |harness| tried_again(harness, "auth_failed"),
     ),
     Case::new(
         "client/redirects/wait-goes-on",
         &["CA-10", "CA-2"],
-        "A redirect does not restart the wait: the frame for the leader carries what is left of it.",
+        "A redirect does not restart the wait: the resent frame carries the remaining wait.",
         wait_goes_on,
     ),
     Case::new(
         "client/redirects/all-of-the-connection",
         &["CA-10", "RD-1"],
-        "A redirect speaks for all unanswered acquires of its connection: each goes to the leader.",
+        "After a redirect, all unanswered acquires on the connection are resent to the leader.",
         all_of_the_connection,
     ),
     Case::new(
         "client/redirects/not-for-ghosts",
         &["CA-10", "CA-11"],
-        "An acquire that was cancelled is dropped by a redirect: it does not go to the leader.",
+        "A cancelled acquire is not resent after a redirect.",
         not_for_ghosts,
     ),
     Case::new(
@@ -61,20 +61,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/redirects/unknown-leader",
         &["CC-2"],
-        "An address that is not configured is not connected to; the acquire is tried again where it can be.",
+        "The client does not follow a redirect to an unconfigured address; it retries on a configured one.",
         unknown_leader,
     ),
     Case::new(
         "client/redirects/capital-letters",
         &["CC-2"],
-        "A leader's address is compared without regard to the case of ASCII letters.",
+        "Leader addresses are compared ignoring ASCII case.",
         capital_letters,
     ),
     Case::new(
         "client/redirects/malformed-leader",
         &["CC-2", "FR-10"],
-        "An `M` whose text is not `host:port` is malformed: its connection ends, and what was sent over it is \
-         `indeterminate`.",
+        "An `M` that is not `host:port` is malformed: the client closes the connection, and its sent \
+         acquires return `indeterminate`.",
         malformed_leader,
     ),
     Case::new(
@@ -86,32 +86,34 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/redirects/pauses",
         &["CC-2"],
-        "Retries pause, 10 ms at first and up to 100 ms: nodes that name each other are not flooded.",
+        "Retries back off from 10 ms to 100 ms, so a redirect loop does not flood the nodes.",
         pauses,
     ),
     Case::new(
         "client/redirects/leader-changed",
         &["RD-3", "CC-2"],
-        "After `L` requests go to the leader that it names. It answers nothing and closes nothing.",
+        "An `L` routes later requests to the named leader. It neither completes a request nor closes the \
+         connection.",
         leader_changed,
     ),
     Case::new(
         "client/redirects/no-leader-known",
         &["RD-3", "CC-2"],
-        "After an empty `L` requests go to the usable connections in turn.",
+        "After an empty `L`, requests are distributed round-robin over the usable connections.",
         |harness| leader_cleared(harness, b""),
     ),
     Case::new(
         "client/redirects/leader-is-not-configured",
         &["RD-3", "CC-2"],
-        "After an `L` with an address that is not configured requests go to the usable connections in turn.",
+        "After an `L` with an unconfigured address, requests are distributed round-robin over the usable \
+         connections.",
         |harness| leader_cleared(harness, b"192.0.2.1:5225"),
     ),
     Case::new(
         "client/redirects/leader-is-not-there",
         &["CC-2"],
-        "A leader that is only being connected to is waited for at most a tenth of the wait and 250 ms, and not at all \
-         with wait 0; then the usable connections serve.",
+        "While connecting to the leader, the client delays an acquire by at most a tenth of its wait, \
+         capped at 250 ms (no delay for wait 0), then uses another connection.",
         leader_is_not_there,
     ),
 ];
@@ -238,9 +240,10 @@ fn unknown_leader(harness: &mut Harness) -> Verdict {
         harness.seen(|event| matches!(event, Event::Connected(peer) if peer.node == 2).then_some(()));
     match strangers.is_empty() {
         true => Ok(()),
-        false => {
-            Err(Stop::failed("a connection to it", "no connection to an address that is not configured"))
-        }
+        false => Err(Stop::failed(
+            "a connection to the unconfigured address",
+            "connections to configured addresses only",
+        )),
     }
 }
 
@@ -324,9 +327,7 @@ fn all_go_to(harness: &mut Harness, leader: usize) -> Verdict {
     let nodes = where_requests_go(harness)?;
     match nodes == BTreeSet::from([leader]) {
         true => Ok(()),
-        false => {
-            Err(Stop::failed(format!("requests at the nodes {nodes:?}"), format!("only at node {leader}")))
-        }
+        false => Err(Stop::failed(format!("requests at nodes {nodes:?}"), format!("only at node {leader}"))),
     }
 }
 
@@ -366,8 +367,8 @@ fn leader_cleared(harness: &mut Harness, text: &[u8]) -> Verdict {
     match nodes == BTreeSet::from([0, 1]) {
         true => Ok(()),
         false => Err(Stop::failed(
-            format!("requests at the nodes {nodes:?}; the leader was node {leader}"),
-            "at both, in turn",
+            format!("requests at nodes {nodes:?}; the leader was node {leader}"),
+            "requests alternating between both nodes",
         )),
     }
 }

@@ -9,45 +9,55 @@ use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
 pub(super) const CASES: &[Case<Harness>] = &[
-    Case::new("client/release/released", &["CR-2", "OP-5"], "`R` is `released`.", |harness| {
-        let (release, given_back) = released(harness)?;
-        harness.confirm(&given_back);
-        harness.expect(&release, "released").map(drop)
-    }),
-    Case::new("client/release/not-held", &["CR-2", "OP-5"], "`N` is `not_held`.", |harness| {
-        let (release, GivenBack { peer, token, key, .. }) = released(harness)?;
-        harness.servers.reply(peer, &Reply::NotHeld { token, key });
-        harness.expect(&release, "not_held").map(drop)
-    }),
+    Case::new(
+        "client/release/released",
+        &["CR-2", "OP-5"],
+        "An `R` reply is reported as `released`.",
+        |harness| {
+            let (release, given_back) = released(harness)?;
+            harness.confirm(&given_back);
+            harness.expect(&release, "released").map(drop)
+        },
+    ),
+    Case::new(
+        "client/release/not-held",
+        &["CR-2", "OP-5"],
+        "An `N` reply is reported as `not_held`.",
+        |harness| {
+            let (release, GivenBack { peer, token, key, .. }) = released(harness)?;
+            harness.servers.reply(peer, &Reply::NotHeld { token, key });
+            harness.expect(&release, "not_held").map(drop)
+        },
+    ),
     Case::new(
         "client/release/whole-token",
         &["FI-6", "TR-4"],
-        "Tokens are u64: one near the top is handed over, and released, digit by digit.",
+        "A token near the u64 maximum is returned and released without loss of precision.",
         whole_token,
     ),
     Case::new(
         "client/release/sent-again",
         &["CR-2", "CR-1"],
-        "A release whose connection is lost before the answer is sent again over another one.",
+        "If its connection is lost before the reply, a release is resent on another connection.",
         sent_again,
     ),
     Case::new(
         "client/release/where-it-was-granted",
         &["CR-2"],
-        "A release goes over the connection that granted while that is usable.",
+        "A release uses the connection that delivered the grant, if that connection is usable.",
         where_it_was_granted,
     ),
     Case::new(
         "client/release/over-another-too",
         &["CR-2"],
-        "A release without an answer for 1 s goes over another connection too; the first `R` counts, and a later \
-         answer is no fault.",
+        "A release unanswered for 1 s is also sent on another connection. The first `R` completes it, and \
+         a later reply is not an error.",
         over_another_too,
     ),
     Case::new(
         "client/release/unconfirmed",
         &["CR-1", "CR-2"],
-        "A release that is not answered is `unconfirmed` after 5 s.",
+        "An unanswered release returns `unconfirmed` after 5 s.",
         |harness| {
             let (release, _) = released(harness)?;
             let ending = harness.expect(&release, "unconfirmed")?;
@@ -58,25 +68,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/release/time-includes-retries",
         &["CR-1"],
-        "The 5 s of a release are absolute: connections that are lost meanwhile, and retries, are part of them.",
+        "The 5 s release timeout includes reconnects and retries.",
         time_includes_retries,
     )
     .slow(),
-    Case::new(
-        "client/release/dropped-ticket",
-        &["CR-3"],
-        "A ticket that is dropped is released.",
-        |harness| {
-            harness.open_ready()?;
-            let (ticket, token) = harness.hold("k")?;
-            harness.drop_ticket(&ticket)?;
-            harness.given_back(token, "k").map(drop)
-        },
-    ),
+    Case::new("client/release/dropped-ticket", &["CR-3"], "Dropping a ticket releases it.", |harness| {
+        harness.open_ready()?;
+        let (ticket, token) = harness.hold("k")?;
+        harness.drop_ticket(&ticket)?;
+        harness.given_back(token, "k").map(drop)
+    }),
     Case::new(
         "client/release/dropped-ticket-is-sent-again",
         &["CR-3"],
-        "Also the release of a dropped ticket is sent again when its connection is lost.",
+        "The release of a dropped ticket is resent if its connection is lost.",
         |harness| {
             harness.open_ready()?;
             let (ticket, token) = harness.hold("k")?;
@@ -89,20 +94,20 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/release/before-acquires",
         &["CR-4"],
-        "Releases are sent before acquires, also before those that were asked for earlier.",
+        "Releases are sent before acquires, even before acquires that were queued earlier.",
         before_acquires,
     ),
     Case::new(
         "client/release/not-starved",
         &["CR-4", "CC-5"],
-        "A release is sent also while as many acquires are in flight as may be.",
+        "A release is sent even when the in-flight acquire limit is reached.",
         not_starved,
     ),
     Case::new(
         "client/release/512-places",
         &["CR-3"],
-        "512 releases that nobody waits for may be under way at once; one more is given up, and an answer makes room for \
-         another.",
+        "Up to 512 background releases may be pending. Further ones are discarded until a reply frees a \
+         slot.",
         places,
     ),
 ];
@@ -158,7 +163,7 @@ fn where_it_was_granted(harness: &mut Harness) -> Verdict {
         if given_back.peer != peer {
             return Err(Stop::failed(
                 format!("the release over connection {}", given_back.peer.number),
-                format!("over connection {}, which granted", peer.number),
+                format!("over connection {}, which delivered the grant", peer.number),
             ));
         }
         harness.confirm(&given_back);
@@ -176,7 +181,10 @@ fn over_another_too(harness: &mut Harness) -> Verdict {
     let silent = harness.given_back(token, "k")?;
     let other = harness.given_back(token, "k")?;
     if other.peer == silent.peer {
-        return Err(Stop::failed("the release twice over one connection", "over another one"));
+        return Err(Stop::failed(
+            "the release twice over one connection",
+            "a release over another connection",
+        ));
     }
     harness.not_before("the release over another connection", other.at, release.at + secs(1))?;
     harness.by("the release over another connection", other.at, silent.at + secs(1))?;
@@ -215,7 +223,7 @@ fn before_acquires(harness: &mut Harness) -> Verdict {
         Event::Asked(_) => Some(false),
         _ => None,
     })?;
-    if is_release { Ok(()) } else { Err(Stop::failed("an acquire goes first", "the release goes first")) }
+    if is_release { Ok(()) } else { Err(Stop::failed("an acquire sent first", "the release sent first")) }
 }
 
 fn not_starved(harness: &mut Harness) -> Verdict {

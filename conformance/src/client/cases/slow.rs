@@ -13,15 +13,15 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/slow/quiet-connections",
         &["TR-5", "CC-1"],
-        "A client keeps connections that are quiet for more than a minute, and uses them afterwards.",
+        "The client keeps and reuses connections that are idle for more than a minute.",
         quiet_connections,
     )
     .long(),
     Case::new(
         "client/slow/longest-wait-and-lease",
         &["CA-1", "CA-4", "CD-3"],
-        "After more than a minute an acquire with a wait of 255 s still waits, and its ticket is valid for what is left of \
-         its lease of 250 s.",
+        "An acquire with a 255 s wait is still pending after a minute, and its ticket is valid for the \
+         remainder of its 250 s lease.",
         longest_wait_and_lease,
     )
     .long(),
@@ -35,7 +35,7 @@ fn quiet_connections(harness: &mut Harness) -> Verdict {
     let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
     match connections {
         2 => Ok(()),
-        _ => Err(Stop::failed(format!("{connections} connections"), "the first two, as nobody closed them")),
+        _ => Err(Stop::failed(format!("{connections} connections"), "only the original two connections")),
     }
 }
 
@@ -50,6 +50,6 @@ fn longest_wait_and_lease(harness: &mut Harness) -> Verdict {
     let remaining = Duration::from_millis(ending.answer.remaining_ms.unwrap_or_default());
     // The lease counts from when the request was sent: after the call, and before it was seen.
     let (ends, valid) = (ending.at + remaining, secs(250) - millis(250));
-    harness.not_before("the ticket ends", ends, call.at + valid)?;
-    harness.by("the ticket ends", ends, asked.at + valid)
+    harness.not_before("the ticket's expiry", ends, call.at + valid)?;
+    harness.by("the ticket's expiry", ends, asked.at + valid)
 }

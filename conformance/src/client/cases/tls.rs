@@ -11,38 +11,38 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/tls/served",
         &["TR-2", "TR-3"],
-        "A server whose certificate holds for the host in the address, and is of a trusted authority, is used.",
+        "The client accepts a certificate that matches the host and is issued by a trusted CA.",
         served,
     ),
     Case::new(
         "client/tls/unknown-authority",
         &["TR-2"],
-        "A server whose certificate is of another authority gets neither response nor request.",
+        "The client sends no response or request if the certificate is issued by an untrusted CA.",
         |harness| refused(harness, Certificate::OfAnotherAuthority),
     ),
     Case::new(
         "client/tls/wrong-name",
         &["TR-2"],
-        "A server whose certificate holds for another name gets neither response nor request.",
+        "The client sends no response or request if the certificate does not match the host.",
         |harness| refused(harness, Certificate::ForAnotherName),
     ),
     Case::new(
         "client/tls/expired",
         &["TR-2"],
-        "A server whose certificate has expired gets neither response nor request.",
+        "The client sends no response or request if the certificate has expired.",
         |harness| refused(harness, Certificate::Expired),
     ),
     Case::new(
         "client/tls/plain-text",
         &["TR-2", "TR-3"],
-        "A client that is to use TLS does not answer a server that speaks plain text.",
+        "A client configured for TLS does not respond to a plaintext server.",
         |harness| refused(harness, Certificate::None),
     ),
     Case::new(
         "client/tls/end-without-close-notify",
         &["TR-12", "CA-9"],
-        "The end of a TLS stream without `close_notify` is an end of stream: answers before it count, what is unanswered \
-         is `indeterminate`, and the client connects again.",
+        "A TLS close without `close_notify` is a normal EOF: earlier replies are delivered, unanswered \
+         acquires return `indeterminate`, and the client reconnects.",
         end_without_close_notify,
     ),
 ];
@@ -72,7 +72,7 @@ fn open(harness: &mut Harness, greeting: &Greeting, certificates: &[Certificate]
 fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
     open(harness, &Greeting::Challenge, &[certificate, Certificate::Right])?;
     harness.responded_at(1)?;
-    let (_, peer) = harness.take("a connection to the node that is to be refused", |event| match event {
+    let (_, peer) = harness.take("a connection to the untrusted node", |event| match event {
         Event::Connected(peer) if peer.node == 0 => Some(*peer),
         _ => None,
     })?;
@@ -86,7 +86,7 @@ fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
     });
     match answered.is_empty() {
         true => Ok(()),
-        false => Err(Stop::failed("a response to its challenge", "no response: the connection is ended")),
+        false => Err(Stop::failed("a response to its challenge", "a disconnect without a response")),
     }
 }
 

@@ -12,7 +12,7 @@ const ROUNDING: Duration = Duration::from_millis(20);
 impl Harness {
     /// Lets time pass: for a server that is slow.
     pub(in crate::client) fn pass(&self, time: Duration) {
-        self.transcript.event("server", format!("lets {} ms pass", time.as_millis()));
+        self.transcript.event("server", format!("waits {} ms", time.as_millis()));
         std::thread::sleep(time);
     }
 
@@ -40,7 +40,7 @@ impl Harness {
             true => Ok(()),
             false => Err(Stop::failed(
                 format!("{what}, {} ms too early", early.as_millis()),
-                format!("{what}, not so early"),
+                format!("{what}, no earlier than specified"),
             )),
         }
     }
@@ -52,7 +52,7 @@ impl Harness {
             true => Ok(()),
             false => Err(Stop::late(
                 format!("{what}, {} ms too late", late.as_millis()),
-                format!("{what}, in time"),
+                format!("{what}, within the tolerance"),
             )),
         }
     }
@@ -78,13 +78,13 @@ impl Harness {
         if !(least..=most).contains(&u128::from(asked.wait)) {
             return Err(Stop::failed(
                 format!("wait {} s in the frame", asked.wait),
-                format!("what was left, rounded up: {least} to {most} s"),
+                format!("the remaining wait, rounded up: {least} to {most} s"),
             ));
         }
         // Another second has begun: what was rounded down would look the same.
         if least < left_at(earliest).as_millis().div_ceil(1000) {
             return Err(Stop::disturbed(
-                "the acquire came too late to tell",
+                "the acquire arrived too late to check its wait",
                 "an acquire within half a second",
             ));
         }

@@ -14,7 +14,8 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "back-pressure/slow-reader",
         &["AD-5", "TR-6"],
-        "A peer that sends more than it reads is slowed down, not cut off: it gets every reply, in the end.",
+        "The server applies back-pressure to a slow reader without disconnecting it, and eventually \
+         delivers every reply.",
         slow_reader,
     )
     .slow(),
@@ -28,7 +29,8 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "back-pressure/undelivered-grant-is-released",
         &["OP-7", "AD-6"],
-        "A grant whose reply was never handed over is released with the end of its connection, and not with its lease.",
+        "A grant that was never written to the transport is released when its connection closes, without \
+         waiting for lease expiry.",
         undelivered_grant_is_released,
     )
     .slow(),
@@ -38,7 +40,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
 const BATCH: usize = 7_600;
 /// No transport holds so many of them.
 const MOST: usize = 16;
-const MEANING: &str = "7600 releases of nothing, reading no reply";
+const MEANING: &str = "7600 no-op releases, without reading replies";
 
 fn batch(key: &[u8]) -> Vec<u8> {
     wire::release(1, key).repeat(BATCH)
@@ -69,7 +71,10 @@ fn slow_reader(bench: &mut Bench) -> Verdict {
         }
     }
     if !is_taken && !peer.is_taken(bench.settings().timeout)? {
-        return Err(Stop::failed("the server does not take what it has answered", "it takes all of it"));
+        return Err(Stop::failed(
+            "the write is still blocked after all replies arrived",
+            "the server reads all input",
+        ));
     }
     peer.sentinel(&bench.key("after"))
 }
@@ -97,7 +102,7 @@ fn no_reader(bench: &mut Bench) -> Verdict {
     deaf.flood_until_cut(&batch, MEANING, patience)?;
     if start.elapsed() < WRITE_STALL_TIMEOUT {
         let got = format!("a close after {:.3} s", start.elapsed().as_secs_f64());
-        return Err(Stop::failed(got, "a close 10 s after the last byte was taken"));
+        return Err(Stop::failed(got, "a close 10 s after the last byte was read"));
     }
     holder.give_back(token, &key)?;
     let token = next.granted(3, &key)?;
@@ -124,8 +129,8 @@ fn undelivered_grant_is_released(bench: &mut Bench) -> Verdict {
         }
         if batches == MOST {
             return Err(Stop::disturbed(
-                "the transport takes whatever is sent",
-                "buffers that are full at last",
+                "the transport never applied back-pressure",
+                "the transport buffers fill up",
             ));
         }
     }

@@ -10,27 +10,27 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "fields/each-bit-of-a-token",
         &["OP-5", "FI-6", "TR-4"],
-        "A release with a token that differs from the current one in a single bit, whichever, gets `N` with the token \
-         that was sent, and the hold stays.",
+        "If any bit of a release's token is wrong, the server replies `N` with that token and keeps the \
+         hold.",
         each_bit_of_a_token,
     ),
     Case::new(
         "fields/each-byte-of-an-owner",
         &["FI-3", "TR-4", "OP-8"],
-        "Acquires of one connection whose owners differ in a single byte are different requests: each is answered, with \
+        "Acquires on one connection whose owners differ in any byte are distinct, and each reply echoes \
          its own owner.",
         each_byte_of_an_owner,
     ),
     Case::new(
         "fields/each-byte-of-a-key",
         &["FI-4", "TR-4", "OP-5"],
-        "Keys that differ in a single byte, wherever it stands, are different locks.",
+        "Keys that differ in any byte are different locks.",
         each_byte_of_a_key,
     ),
     Case::new(
         "handshake/each-character-of-the-response",
         &["AU-4"],
-        "A response that is wrong in a single character, whichever, gets `Eauth_failed`.",
+        "A response with any one character wrong gets `Eauth_failed`.",
         each_character_of_the_response,
     ),
 ];
@@ -41,10 +41,10 @@ fn each_bit_of_a_token(bench: &mut Bench) -> Verdict {
     let token = peer.take(60, 1, &key)?;
     let others: Vec<u64> = (0..u64::BITS).map(|bit| token ^ 1 << bit).collect();
     let frames: Vec<u8> = others.iter().flat_map(|&other| wire::release(other, &key)).collect();
-    peer.send_meaning(&frames, "64 releases, each with another bit of the token turned over")?;
+    peer.send_meaning(&frames, "64 releases, each with a different token bit flipped")?;
     let replies = others.iter().map(|&token| Reply::NotHeld { token, key: key.clone() });
     super::expect_in_any_order(&mut peer, replies)?;
-    bench.expect_held(&key, "a release with another token changes nothing")?;
+    bench.expect_held(&key, "a release with the wrong token has no effect")?;
     peer.give_back(token, &key)
 }
 
@@ -109,7 +109,7 @@ fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
     peer.send(&frames)?;
     let mut tokens = Vec::new();
     for _ in 0..2 * keys.len() {
-        let right = "N for each key that nobody holds, and A for it";
+        let right = "N, then A, for each free key";
         match peer.hear(right)? {
             Heard::Reply(Reply::NotHeld { token: echoed, key }) if echoed == token && keys.contains(&key) => {
             }
@@ -122,7 +122,8 @@ fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
         }
     }
     if tokens.len() != keys.len() {
-        let got = format!("{} of {} keys granted, from {} on", tokens.len(), keys.len(), readable(&keys[0]));
+        let got =
+            format!("{} of {} keys granted, starting at {}", tokens.len(), keys.len(), readable(&keys[0]));
         return Err(Stop::failed(got, "A for each"));
     }
     tokens.iter().try_for_each(|(token, key)| peer.give_back(*token, key))

@@ -12,38 +12,38 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "closing/replies-before-the-end",
         &["TR-10", "TR-9"],
-        "Frames that came whole before the end of the client's stream are executed and answered, then the server closes.",
+        "The server executes and answers all complete frames received before EOF, then closes.",
         replies_before_the_end,
     ),
     Case::new(
         "closing/many-replies-before-the-end",
         &["TR-10", "TR-9"],
-        "Also if there are hundreds of them.",
+        "The server answers hundreds of pipelined frames received before EOF.",
         many_replies_before_the_end,
     ),
     Case::new(
         "closing/unread-input",
         &["TR-9", "FR-9"],
-        "Input that the server no longer reads does not destroy the replies: all of them, the `E` and an end of stream come.",
+        "Closing with unread input loses no output: the client receives every reply, the `E` and EOF.",
         unread_input,
     ),
     Case::new(
         "closing/end-comes-by-itself",
         &["TR-9"],
-        "After the last word the server ends its stream, and does not wait for the peer's end.",
+        "After its final frame, the server shuts down writing without waiting for the client's EOF.",
         end_comes_by_itself,
     ),
     Case::new(
         "closing/end-without-close-notify",
         &["TR-12", "TR-10"],
-        "The end of a TLS stream without `close_notify` is an end of stream.",
+        "A TLS close without `close_notify` is treated as a normal EOF.",
         end_without_close_notify,
     ),
     Case::new(
         "closing/shut-down",
         &["TR-8", "TR-9", "ER-7", "RD-1"],
-        "A server that shuts down says `Enot_active` to each authenticated connection, waiters included, nothing to the \
-         others, closes them all, and accepts no more.",
+        "On shutdown, the server stops accepting, sends `Enot_active` to authenticated connections only \
+         (including waiters), and closes all connections.",
         shut_down,
     )
     .last(),
@@ -84,7 +84,7 @@ fn replies_before_the_end(bench: &mut Bench) -> Verdict {
 fn many_replies_before_the_end(bench: &mut Bench) -> Verdict {
     let (frames, replies) = releases_of_nothing(bench, 500);
     let mut peer = bench.peer()?;
-    peer.send_meaning(&frames, "500 releases of nothing")?;
+    peer.send_meaning(&frames, "500 no-op releases")?;
     peer.end_writing()?;
     super::expect_in_any_order(&mut peer, replies)?;
     expect_end(&mut peer)
@@ -99,7 +99,7 @@ fn unread_input(bench: &mut Bench) -> Verdict {
     let replies = std::iter::repeat_n(Reply::NotHeld { token: 1, key }, FRAMES);
     let mut peer = bench.peer()?;
     let bytes = [&frames[..], b"Q", &[b'x'; 100_000]].concat();
-    peer.send_meaning(&bytes, "2500 releases of nothing, an unknown op, and 100 kB of rubbish")?;
+    peer.send_meaning(&bytes, "2500 no-op releases, an unknown op, and 100 kB of garbage")?;
     // Longer than the server reads and discards: whatever it destroys is destroyed now.
     sleep(Duration::from_millis(1500));
     super::expect_in_any_order(&mut peer, replies)?;
@@ -145,8 +145,9 @@ fn shut_down(bench: &mut Bench) -> Verdict {
     match bench.stranger().and_then(|mut late| late.challenge()) {
         Err(Stop::Failed(_)) => Ok(()),
         Err(stop) => Err(stop),
-        Ok(_) => {
-            Err(Stop::failed("a challenge for a connection that came later", "the server accepts no more"))
-        }
+        Ok(_) => Err(Stop::failed(
+            "a challenge on a connection opened after shutdown",
+            "the server stops accepting connections",
+        )),
     }
 }

@@ -13,34 +13,35 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "cluster/redirect",
         &["RD-1"],
-        "A node that does not lead answers an acquire by `M` with the leader's address, ends the connection, and has not \
-         executed it.",
+        "A follower does not execute an acquire: it replies `M` with the leader's address and closes the \
+         connection.",
         redirect,
     ),
     Case::new(
         "cluster/redirect-speaks-for-all",
         &["RD-1", "RD-2"],
-        "One `M` answers all that came over a connection, releases too: none of it is executed.",
+        "One `M` covers all requests on the connection, including releases, and none is executed.",
         redirect_speaks_for_all,
     ),
     Case::new(
         "cluster/leader-is-named",
         &["RD-3"],
-        "Each node names the leader by `L` once right after authentication, and the connection stays open.",
+        "Each node announces the leader with one `L` after authentication and keeps the connection open.",
         leader_is_named,
     ),
     Case::new(
         "cluster/fail-over",
         &["RD-1", "RD-3", "OP-6", "FI-6"],
-        "When the leader ends, its waiters are sent away or lose their connections, another node leads and is named by \
-         `L`, what was held is held, and tokens go on rising.",
+        "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
+         holds survive, and tokens keep increasing.",
         fail_over,
     )
     .last(),
     Case::new(
         "cluster/no-leader",
         &["ER-8", "RD-1", "RD-3"],
-        "Without a majority nothing is granted: who asks gets `Eno_leader`, and who does not ask an `L` without an address.",
+        "Without a quorum, nothing is granted: requests get `Eno_leader`, and idle connections get an \
+         empty `L`.",
         no_leader,
     )
     .last(),
@@ -116,18 +117,18 @@ fn fail_over(bench: &mut Bench) -> Verdict {
         Heard::Reply(Reply::Moved { .. }) | Heard::End | Heard::Reset => {}
         Heard::Reply(Reply::Error { reason })
             if [&b"not_active"[..], b"no_leader"].contains(&&reason[..]) => {}
-        other => return Err(Stop::failed(other.to_string(), "no answer, as the key is held")),
+        other => return Err(Stop::failed(other.to_string(), "no reply, because the key is held")),
     }
     find_leader(bench)?;
     let new = &cluster.nodes[cluster.leader()].address;
     quiet.iter_mut().try_for_each(|peer| names(peer, new))?;
-    bench.expect_held(&held, "it was held when the leader ended")?;
+    bench.expect_held(&held, "holds survive a failover")?;
     let (mut peer, key) = (bench.peer()?, bench.key("next"));
     let next = peer.take(60, 3, &key)?;
     if next <= token {
         return Err(Stop::failed(
             format!("token {next}"),
-            format!("one above {token}, which was granted before"),
+            format!("a token greater than the earlier token {token}"),
         ));
     }
     peer.give_back(next, &key)?;

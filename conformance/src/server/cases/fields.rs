@@ -6,8 +6,8 @@ use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
 pub(super) const CASES: &[Case<Bench>] = &[
-    Case::new("fields/waits", &["FI-1"], "A wait may be anything from 0 to 255 s.", waits),
-    Case::new("fields/leases", &["FI-2"], "A lease may be anything from 1 to 250 s.", leases),
+    Case::new("fields/waits", &["FI-1"], "The server accepts every wait from 0 to 255 s.", waits),
+    Case::new("fields/leases", &["FI-2"], "The server accepts every lease from 1 to 250 s.", leases),
     Case::new(
         "fields/bad-leases",
         &["FI-2", "ER-6"],
@@ -17,7 +17,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "fields/owner-0",
         &["FI-3", "FR-9", "ER-3"],
-        "Owner 0 gets `Ebad_request` and a close; neither it nor what stands behind it is executed.",
+        "Owner 0 gets `Ebad_request` and a close. Neither that frame nor any later frame is executed.",
         owner_0,
     ),
     Case::new(
@@ -29,7 +29,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "fields/same-owner-again",
         &["FI-3", "OP-8", "FI-6"],
-        "An owner that comes again is a new request: it does not give back the token that is active.",
+        "Reusing an owner starts a new request and does not return the active token.",
         same_owner_again,
     ),
     Case::new(
@@ -48,7 +48,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "fields/legal-keys",
         &["FI-4", "FI-5"],
-        "NUL, CR, TAB, U+00A0, U+FEFF and noncharacters are legal in a key and are echoed as they came.",
+        "NUL, CR, TAB, U+00A0, U+FEFF and noncharacters are valid in a key and are echoed unchanged.",
         legal_keys,
     ),
     Case::new(
@@ -60,19 +60,19 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "fields/keys-are-bytes",
         &["FI-4", "TR-4"],
-        "Two keys are the same if their bytes are: nothing is trimmed, folded or normalized.",
+        "Keys are compared bytewise, without trimming, case folding or normalization.",
         keys_are_bytes,
     ),
     Case::new(
         "fields/tokens-rise",
         &["FI-6"],
-        "Tokens are not 0 and strictly rise from grant to grant, over all keys and connections.",
+        "Tokens are nonzero and strictly increase across all keys and connections.",
         tokens_rise,
     ),
     Case::new(
         "fields/first-fault-counts",
         &["ER-3", "ER-6"],
-        "Of several faults in one frame owner 0 counts before the lease, and the lease before the key.",
+        "The server validates the owner, then the lease, then the key, and reports the first error.",
         first_fault_counts,
     ),
 ];
@@ -124,7 +124,7 @@ fn bad_leases(bench: &mut Bench) -> Verdict {
         let key = bench.key(&lease.to_string());
         peer.acquire(0, lease, 1, &key)?;
         peer.expect_error("bad_lease")?;
-        bench.expect_free(&key, "an acquire with a bad lease makes no hold")?;
+        bench.expect_free(&key, "an acquire with an invalid lease creates no hold")?;
     }
     peer.sentinel(&bench.key("sentinel"))
 }
@@ -137,7 +137,7 @@ fn owner_0(bench: &mut Bench) -> Verdict {
     peer.expect_error("bad_request")?;
     peer.expect_closed()?;
     bench.expect_free(&key, "owner 0 is refused")?;
-    bench.expect_free(&behind, "what stands behind is not executed")
+    bench.expect_free(&behind, "later frames are not executed")
 }
 
 fn owners_are_echoed(bench: &mut Bench) -> Verdict {
@@ -304,7 +304,7 @@ fn tokens_rise(bench: &mut Bench) -> Verdict {
             if token <= last {
                 return Err(Stop::failed(
                     format!("token {token} after {last}"),
-                    "a token above all before it",
+                    "a token greater than all earlier tokens",
                 ));
             }
             last = token;

@@ -15,19 +15,19 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "framing/header-with-lf",
         &["FR-2", "TR-4"],
-        "The fixed header is read by count: 0a in any of its bytes is no end of a frame.",
+        "The fixed header is read by length, so a `0a` byte in it does not terminate the frame.",
         header_with_lf,
     ),
     Case::new(
         "framing/split-frames",
         &["FR-1", "FR-2"],
-        "A frame that comes in two pieces, cut anywhere, is the same frame.",
+        "A frame split at any position is decoded correctly.",
         split_frames,
     ),
     Case::new(
         "framing/byte-by-byte",
         &["FR-1", "FR-2", "FR-4"],
-        "Frames and empty frames that come byte by byte are the same frames.",
+        "Frames, including empty frames, are decoded correctly when sent one byte at a time.",
         byte_by_byte,
     ),
     Case::new(
@@ -39,44 +39,39 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "framing/keep-alives",
         &["FR-4"],
-        "An LF in an op's place is ignored silently, any number of times.",
+        "An LF in the op position is silently ignored, any number of times.",
         keep_alives,
     ),
     Case::new(
         "framing/192-bytes",
         &["FR-5", "ER-5"],
-        "A frame of 192 bytes is not too long: its key is, and the connection stays open.",
+        "A 192-byte frame is within the size limit: only its key is rejected, and the connection stays open.",
         frame_of_192_bytes,
     ),
     Case::new(
         "framing/193-bytes",
         &["FR-5", "FR-9", "ER-4"],
-        "Byte 193 without LF gets `Eline_too_long` and a close, and no LF is waited for.",
+        "At byte 193 of a frame, the server sends `Eline_too_long` and closes without waiting for an LF.",
         frame_of_193_bytes,
     ),
     Case::new(
         "framing/193-bytes-with-lf",
         &["FR-5", "FR-9", "ER-4"],
-        "A frame of 193 bytes is too long, also with its LF; nothing behind it is executed.",
+        "A 193-byte frame is rejected even if an LF follows, and no later frame is executed.",
         frame_of_193_bytes_with_lf,
     ),
     Case::new(
         "framing/nothing-before-the-lf",
         &["FR-5", "FR-7"],
-        "A frame whose LF has not come is neither judged nor executed.",
+        "A frame is neither validated nor executed until its LF arrives.",
         nothing_before_the_lf,
     ),
-    Case::new(
-        "framing/slow-frame",
-        &["FR-6"],
-        "A frame that takes 3 s is served.",
-        slow_frame,
-    ),
+    Case::new("framing/slow-frame", &["FR-6"], "A frame that takes 3 s to arrive is executed.", slow_frame),
     Case::new(
         "framing/trickling-frame",
         &["FR-6", "ER-3"],
-        "A frame has 5 s from its op to its LF, and bytes that trickle in extend nothing: then `Ebad_request`, a close, \
-         and no hold.",
+        "A frame still incomplete after 5 s gets `Ebad_request` and a close and creates no hold, even if \
+         bytes keep arriving.",
         trickling_frame,
     )
     .slow(),
@@ -90,20 +85,21 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "framing/finished-frame-has-no-timer",
         &["FR-4", "FR-6", "TR-5"],
-        "A connection may be quiet for longer than 5 s behind a frame that came in pieces, and behind empty frames.",
+        "The 5 s frame timeout does not apply after a fragmented frame completes, or after empty frames.",
         finished_frame_has_no_timer,
     )
     .slow(),
     Case::new(
         "framing/unknown-op",
         &["FR-8", "FR-9", "ER-2"],
-        "An unknown op gets `Ebad_op` and a close; what stood before it is answered, nothing behind it is executed.",
+        "An unknown op gets `Ebad_op` and a close. Earlier frames are answered, and later frames are not \
+         executed.",
         unknown_op,
     ),
     Case::new(
         "framing/unknown-op-at-once",
         &["FR-8"],
-        "An unknown op is judged with its byte, without an LF.",
+        "An unknown op is rejected immediately, without waiting for an LF.",
         unknown_op_at_once,
     ),
     Case::new(
@@ -115,20 +111,20 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "framing/waiters-leave-unanswered",
         &["FR-9"],
-        "Behind a malformed frame the connection's waiters leave their queues without an answer; the `E` is the last \
-         frame.",
+        "After a malformed frame, the connection's waiters are dequeued without a reply, and the `E` is \
+         the last frame.",
         waiters_leave_unanswered,
     ),
     Case::new(
         "framing/carriage-return",
         &["FR-3", "FI-5"],
-        "CR has no meaning: a key that ends in CR is another key.",
+        "CR is an ordinary byte: a trailing CR makes a different key.",
         carriage_return,
     ),
     Case::new(
         "framing/half-a-frame-while-a-reply-goes-out",
         &["FR-2", "OP-3"],
-        "A frame of which a part has come survives a reply that is sent meanwhile.",
+        "Sending a reply does not discard a partially received frame.",
         half_a_frame_while_a_reply_goes_out,
     ),
 ];
@@ -194,7 +190,7 @@ fn many_in_one_segment(bench: &mut Bench) -> Verdict {
     let keys: Vec<_> = (0..300).map(|index| bench.key(&index.to_string())).collect();
     let frames: Vec<u8> =
         keys.iter().flat_map(|key| [wire::release(1, key), b"\n".to_vec()].concat()).collect();
-    peer.send_meaning(&frames, "300 releases of nothing, with an empty frame behind each")?;
+    peer.send_meaning(&frames, "300 no-op releases, each followed by an empty frame")?;
     super::expect_in_any_order(&mut peer, keys.into_iter().map(|key| Reply::NotHeld { token: 1, key }))
 }
 
@@ -241,7 +237,7 @@ fn frame_of_193_bytes_with_lf(bench: &mut Bench) -> Verdict {
         peer.expect_error("line_too_long")?;
         peer.expect_closed()?;
     }
-    bench.expect_free(&behind, "the acquire behind the frame is not executed")
+    bench.expect_free(&behind, "the acquire after the oversized frame is not executed")
 }
 
 /// F11
@@ -259,7 +255,7 @@ fn nothing_before_the_lf(bench: &mut Bench) -> Verdict {
             _ => _ = peer.granted(owner, &key)?,
         }
         if peer.heard_at() < line_feed {
-            return Err(Stop::failed("an answer before the LF", "an answer to the LF"));
+            return Err(Stop::failed("a reply before the LF", "a reply after the LF"));
         }
     }
     Ok(())
@@ -292,7 +288,7 @@ fn trickling_frame(bench: &mut Bench) -> Verdict {
         sleep(Duration::from_millis(500));
     }
     expect_stall(bench, &mut peer, start)?;
-    bench.expect_free(&key, "a frame that was too slow is not executed")
+    bench.expect_free(&key, "a frame that timed out is not executed")
 }
 
 /// F09
@@ -301,7 +297,7 @@ fn stalled_frame(bench: &mut Bench) -> Verdict {
     let mut stalled = Vec::new();
     for bytes in [&wire::acquire(0, 5, 1, b"k")[..5], &wire::acquire(0, 5, 1, bench.key_of_len(181))[..192]] {
         let mut peer = bench.peer()?;
-        peer.send_meaning(bytes, "a part of a frame")?;
+        peer.send_meaning(bytes, "a partial frame")?;
         stalled.push(peer);
     }
     stalled.iter_mut().try_for_each(|peer| expect_stall(bench, peer, start))
@@ -344,13 +340,13 @@ fn unknown_op(bench: &mut Bench) -> Verdict {
             let before = bench.key("before");
             let bytes =
                 [&wire::release(1, &before), &[op][..], lf, &wire::acquire(0, 30, 1, &victim)].concat();
-            peer.send_meaning(&bytes, &format!("a release, the op {op:02x}, and an acquire behind it"))?;
+            peer.send_meaning(&bytes, &format!("a release, op {op:02x}, then an acquire"))?;
             peer.expect(&Reply::NotHeld { token: 1, key: before })?;
             peer.expect_error("bad_op")?;
             peer.expect_closed()?;
         }
     }
-    bench.expect_free(&victim, "what stands behind an unknown op is not executed")
+    bench.expect_free(&victim, "frames after an unknown op are not executed")
 }
 
 fn unknown_op_at_once(bench: &mut Bench) -> Verdict {
@@ -365,7 +361,7 @@ fn end_inside_a_frame(bench: &mut Bench) -> Verdict {
     let frame = wire::acquire(0, 30, 1, &key);
     for len in [1, 5, frame.len() - 1] {
         let mut peer = bench.peer()?;
-        peer.send_meaning(&frame[..len], "a part of a frame")?;
+        peer.send_meaning(&frame[..len], "a partial frame")?;
         peer.end_writing()?;
         peer.expect_error("bad_request")?;
         peer.expect_closed()?;
@@ -412,10 +408,10 @@ fn half_a_frame_while_a_reply_goes_out(bench: &mut Bench) -> Verdict {
         let token = holder.take(60, 1, &contended)?;
         waiter.acquire(60, 60, 2, &contended)?;
         waiter.sentinel(&bench.key("queued"))?;
-        waiter.send_meaning(&frame[..cut], "a part of a frame")?;
+        waiter.send_meaning(&frame[..cut], "a partial frame")?;
         holder.give_back(token, &contended)?;
         let token = waiter.granted(2, &contended)?;
-        waiter.send_meaning(&frame[cut..], "the rest of it")?;
+        waiter.send_meaning(&frame[cut..], "the rest of the frame")?;
         let other_token = waiter.granted(3, &other)?;
         waiter.give_back(token, &contended)?;
         waiter.give_back(other_token, &other)?;

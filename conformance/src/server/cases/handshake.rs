@@ -17,25 +17,26 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "handshake/challenge",
         &["AU-1", "TR-3"],
-        "The server speaks first: `sha256`, one space, a nonce of 43 base64url characters, LF.",
+        "The server sends the challenge first: `sha256`, one space, a nonce of 43 base64url characters, LF.",
         challenge,
     ),
     Case::new(
         "handshake/fresh-nonces",
         &["AU-1", "AU-6"],
-        "Each connection gets a nonce of its own.",
+        "Each connection gets a unique nonce.",
         fresh_nonces,
     ),
     Case::new(
         "handshake/frame-behind-response",
         &["AU-2", "AU-3", "TR-3"],
-        "Success is silent, and the first frame may come in the response's segment.",
+        "Successful authentication is not acknowledged, and the first frame may share a segment with the \
+         response.",
         frame_behind_response,
     ),
     Case::new(
         "handshake/response-in-pieces",
         &["AU-2", "AU-4"],
-        "A response that comes byte by byte is the same response.",
+        "A response sent one byte at a time is accepted.",
         response_in_pieces,
     ),
     Case::new(
@@ -47,25 +48,26 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "handshake/wrong-response",
         &["AU-4", "ER-1", "RD-1"],
-        "A wrong response gets `Eauth_failed` and a close, and no frame behind it is executed.",
+        "A wrong response gets `Eauth_failed` and a close, and no later frame is executed.",
         wrong_response,
     ),
     Case::new(
         "handshake/no-second-try",
         &["AU-4", "AU-6"],
-        "After a wrong response the right one comes too late.",
+        "The server does not accept a correct response after a wrong one.",
         no_second_try,
     ),
     Case::new(
         "handshake/replayed-response",
         &["AU-6"],
-        "A response serves on its own connection only.",
+        "A response replayed on another connection is rejected.",
         replayed_response,
     ),
     Case::new(
         "handshake/spare-bits",
         &["AU-4"],
-        "Texts are compared, not what they decode to: another last character with the same bytes is wrong.",
+        "Responses are compared as text: a different last character is rejected even if it decodes to the \
+         same bytes.",
         spare_bits,
     ),
     Case::new(
@@ -77,40 +79,45 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "handshake/response-of-192-bytes",
         &["AU-1", "AU-4"],
-        "A line of 192 bytes is not too long, only malformed.",
+        "A 192-byte response is rejected as malformed, not as too long.",
         response_of_192_bytes,
     ),
     Case::new(
         "handshake/response-of-193-bytes",
         &["AU-1", "AU-4", "ER-4"],
-        "193 bytes without LF get `Eline_too_long` and a close, and no LF is waited for.",
+        "At byte 193 of a response, the server sends `Eline_too_long` and closes without waiting for an LF.",
         response_of_193_bytes,
     ),
     Case::new(
         "handshake/frame-before-response",
         &["AU-4", "TR-3"],
-        "A frame in the response's place is a malformed response, and is not executed.",
+        "A frame sent instead of the response is treated as a malformed response and is not executed.",
         frame_before_response,
     ),
     Case::new(
         "handshake/end-inside",
         &["TR-7"],
-        "A connection that ends in the midst of the handshake is closed silently.",
+        "On EOF during the handshake, the server closes without sending an error.",
         end_inside,
     ),
     Case::new(
         "handshake/silence",
         &["TR-7"],
-        "A connection that is not authenticated after 10 s is closed, silently.",
+        "The server silently closes a connection that has not authenticated within 10 s.",
         silence,
     )
     .slow(),
-    Case::new("handshake/trickle", &["TR-7"], "Bytes that trickle in do not extend the 10 s.", trickle)
-        .slow(),
+    Case::new(
+        "handshake/trickle",
+        &["TR-7"],
+        "Partial input does not extend the 10 s handshake timeout.",
+        trickle,
+    )
+    .slow(),
     Case::new(
         "handshake/quiet-afterwards",
         &["TR-5", "TR-7"],
-        "An authenticated connection that is quiet for longer than 10 s stays open.",
+        "An authenticated connection stays open when idle for more than 10 s.",
         quiet_afterwards,
     )
     .slow(),
@@ -142,7 +149,7 @@ fn frame_behind_response(bench: &mut Bench) -> Verdict {
     let (key, owner) = (bench.key("k"), bench.owner());
     let nonce = peer.challenge()?;
     let bytes = [peer.response(&nonce), wire::acquire(0, 60, owner, &key)].concat();
-    peer.send_meaning(&bytes, "the response, and an acquire behind it")?;
+    peer.send_meaning(&bytes, "the response, then an acquire")?;
     let token = peer.granted(owner, &key)?;
     peer.give_back(token, &key)
 }
@@ -159,7 +166,7 @@ fn response_in_pieces(bench: &mut Bench) -> Verdict {
 
 fn any_response_without_secret(bench: &mut Bench) -> Verdict {
     if !bench.settings().secret.is_empty() {
-        return Err(Stop::not_run("the server has a secret"));
+        return Err(Stop::not_run("requires a server without a secret"));
     }
     let mut peer = bench.stranger()?;
     peer.challenge()?;
@@ -169,7 +176,7 @@ fn any_response_without_secret(bench: &mut Bench) -> Verdict {
 
 pub(super) fn needs_token(bench: &Bench) -> Verdict {
     match bench.settings().secret.is_empty() {
-        true => Err(Stop::not_run("the server has no secret")),
+        true => Err(Stop::not_run("requires a server with a secret (--secret-file)")),
         false => Ok(()),
     }
 }
@@ -193,9 +200,9 @@ fn wrong_response(bench: &mut Bench) -> Verdict {
     let (key, owner) = (bench.key("k"), bench.owner());
     let nonce = peer.challenge()?;
     let bytes = [wrong(&peer.response(&nonce)), wire::acquire(0, 30, owner, &key)].concat();
-    peer.send_meaning(&bytes, "a wrong response, and an acquire behind it")?;
+    peer.send_meaning(&bytes, "a wrong response, then an acquire")?;
     expect_refusal(&mut peer, "auth_failed")?;
-    bench.expect_free(&key, "the acquire behind the wrong response is not executed")
+    bench.expect_free(&key, "the acquire after the wrong response is not executed")
 }
 
 fn no_second_try(bench: &mut Bench) -> Verdict {
@@ -203,7 +210,7 @@ fn no_second_try(bench: &mut Bench) -> Verdict {
     let mut peer = bench.stranger()?;
     let nonce = peer.challenge()?;
     let right = peer.response(&nonce);
-    peer.send_meaning(&[wrong(&right), right].concat(), "a wrong response, and the right one behind it")?;
+    peer.send_meaning(&[wrong(&right), right].concat(), "a wrong response, then the correct one")?;
     expect_refusal(&mut peer, "auth_failed")
 }
 
@@ -277,7 +284,7 @@ fn frame_before_response(bench: &mut Bench) -> Verdict {
     let key = bench.key("k");
     let nonce = peer.challenge()?;
     let bytes = [wire::acquire(0, 30, 1, &key), peer.response(&nonce)].concat();
-    peer.send_meaning(&bytes, "an acquire, and the response behind it")?;
+    peer.send_meaning(&bytes, "an acquire, then the response")?;
     expect_refusal(&mut peer, "bad_request")?;
     bench.expect_free(&key, "the acquire before the response is not executed")
 }

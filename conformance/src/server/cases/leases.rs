@@ -16,61 +16,62 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "leases/end-for-waiters",
         &["OP-6", "EX-2", "OP-1"],
-        "A lease ends at its deadline and the first waiter is granted then, not earlier and not with some sweep.",
+        "The first waiter is granted when the lease expires, neither earlier nor at a later sweep.",
         end_for_waiters,
     )
     .slow(),
     Case::new(
         "leases/end-when-touched",
         &["OP-6", "EX-2"],
-        "Whoever asks for a key after the lease's end finds it free, and before it held, whatever housekeeping has run.",
+        "A key is held until its lease expires and free afterwards, regardless of sweeps.",
         end_when_touched,
     )
     .slow(),
     Case::new(
         "leases/run-from-the-grant",
         &["OP-1", "OP-6"],
-        "A waiter's lease runs from the moment at which its turn comes, not from its request.",
+        "A waiter's lease starts at the grant, not at the request.",
         run_from_the_grant,
     )
     .slow(),
     Case::new(
         "leases/no-renewal",
         &["FI-3", "OP-6"],
-        "The holder's owner in another request does not renew its lease.",
+        "Another acquire with the holder's owner does not renew the lease.",
         no_renewal,
     )
     .slow(),
     Case::new(
         "leases/release-too-late",
         &["OP-5", "OP-6"],
-        "A release after the lease's end gets `N`, and the next hold is not touched by it.",
+        "A release after lease expiry gets `N` and does not affect the next hold.",
         release_too_late,
     ),
     Case::new(
         "leases/earlier-deadline-is-forgotten",
         &["OP-6", "OP-5"],
-        "The deadline of a hold that was released does not end a later hold of the key.",
+        "The deadline of a released hold does not expire a later hold on the same key.",
         earlier_deadline_is_forgotten,
     )
     .slow(),
     Case::new(
         "leases/outlive-their-connection",
         &["OP-7"],
-        "A grant that was delivered outlives its connection, until it is released or its lease ends.",
+        "A delivered grant outlives its connection and lasts until release or lease expiry.",
         outlive_their_connection,
     ),
     Case::new(
         "leases/not-ended-by-a-close",
         &["OP-6", "OP-7"],
-        "When the holder's connection closes, a waiter is not granted before the lease's end, and then at once.",
+        "If the holder disconnects, the next waiter is granted when the lease expires and no earlier.",
         not_ended_by_a_close,
     )
     .slow(),
     Case::new(
         "leases/end-together-with-a-wait",
         &["OP-3", "OP-4", "OP-6"],
-        "Where a lease and a wait end together the waiter gets one answer, and after a `T` the key is free.",
+        "If a lease and a wait expire together, the waiter gets exactly one reply. If the reply is `T`, \
+         the key is free.",
         end_together_with_a_wait,
     ),
 ];
@@ -132,7 +133,7 @@ fn ask_all(
     let mut kept = Vec::new();
     for (key, start) in held.drain(..) {
         if try_take(asker, &key)? {
-            bench.in_time("the key's becoming free", start, lease, asker.heard_at())?;
+            bench.in_time("the lease's expiry", start, lease, asker.heard_at())?;
         } else {
             bench.not_overdue(start, lease)?;
             kept.push((key, start));
@@ -222,7 +223,7 @@ fn earlier_deadline_is_forgotten(bench: &mut Bench) -> Verdict {
     let token = holder.take(60, 1, &key)?;
     // Past the first deadline, and past a sweep of every 5 s.
     sleep(Duration::from_secs(9));
-    bench.expect_held(&key, "only the lease that runs ends the hold")?;
+    bench.expect_held(&key, "only the current lease can expire the hold")?;
     holder.give_back(token, &key)
 }
 
@@ -268,7 +269,7 @@ fn end_together_with_a_wait(bench: &mut Bench) -> Verdict {
         };
         if !keys.contains(&key) || answers.iter().any(|(known, _)| *known == key) {
             return Err(Stop::failed(
-                format!("a second answer for {}", readable(&key)),
+                format!("a second reply for {}", readable(&key)),
                 "one A or one T for each key",
             ));
         }

@@ -12,66 +12,68 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "limits/keys",
         &["AD-1", "AD-2", "OP-10"],
-        "The gate for new keys closes at 90 % of the keys and opens below 75 %. While it is closed a new key gets `B`, a \
-         held key `T` or a place in its queue, a release `R`.",
+        "New keys get `B` from 90% of the key limit until usage drops below 75%. Meanwhile, acquires of \
+         held keys still queue or get `T`, and releases get `R`.",
         keys,
     )
     .alone(),
     Case::new(
         "limits/expired-keys-do-not-count",
         &["AD-1", "EX-2"],
-        "A hold past its deadline does not count, swept or not: the gate opens by itself.",
+        "Expired holds do not count toward the key limit, even before a sweep, so admission resumes \
+         automatically.",
         expired_keys_do_not_count,
     )
     .alone(),
     Case::new(
         "limits/waiters",
         &["AD-1", "OP-10"],
-        "The gate for waiters closes at 90 % and opens below 75 %. While it is closed, who would wait gets `B`, and a free \
-         key is granted.",
+        "New waiters get `B` from 90% of the waiter limit until usage drops below 75%. Free keys are still \
+         granted.",
         waiters,
     )
     .alone(),
     Case::new(
         "limits/in-flight",
         &["AD-1", "AD-2", "OP-10"],
-        "The gate for all acquires closes at 90 % of those in flight and opens below 75 %. While it is closed every \
-         acquire gets `B`, also for a held key with wait 0; releases are answered.",
+        "All acquires, even of a held key with wait 0, get `B` from 90% of the in-flight limit until usage \
+         drops below 75%. Releases are still answered.",
         in_flight,
     )
     .alone(),
     Case::new(
         "limits/waiters-of-one-key",
         &["AD-3"],
-        "An acquire that finds its key's queue full gets `B`; whoever leaves makes room for exactly one.",
+        "An acquire gets `B` if its key's queue is full. Each departing waiter frees exactly one slot.",
         waiters_of_one_key,
     )
     .alone(),
     Case::new(
         "limits/in-flight-on-one-connection",
         &["AD-4"],
-        "An acquire beyond the limit in flight on its connection gets `B`, and others are not concerned.",
+        "An acquire over the per-connection in-flight limit gets `B`. Other connections are unaffected.",
         in_flight_on_one_connection,
     )
     .alone(),
     Case::new(
         "limits/connections",
         &["AD-4"],
-        "A connection beyond the limit is closed right after accept; when one has gone, another is let in.",
+        "A connection over the limit is closed immediately after accept. A disconnect frees a slot.",
         connections,
     )
     .alone(),
     Case::new(
         "limits/unauthenticated",
         &["AU-8", "TR-7"],
-        "An unauthenticated connection beyond their limit is closed right after accept; authentication makes room.",
+        "A connection over the unauthenticated limit is closed immediately after accept. Authenticating \
+         frees a slot.",
         unauthenticated,
     )
     .alone(),
 ];
 
 fn known(limit: Option<u32>, name: &str) -> Result<u32, Stop> {
-    limit.ok_or_else(|| Stop::not_run(format!("needs --limits {name}=N")))
+    limit.ok_or_else(|| Stop::not_run(format!("requires --limits {name}=N")))
 }
 
 /// The least usage at which a gate is closed.
@@ -105,7 +107,7 @@ fn expect_busy(peer: &mut Peer, wait: u8, owner: u64, key: &[u8]) -> Verdict {
 /// An acquire that is granted as soon as there is room: who has a reply may know of it a moment before the server has
 /// noted that it is handed over.
 fn take_soon(bench: &Bench, peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
-    const RIGHT: &str = "A: there is room again";
+    const RIGHT: &str = "A, because capacity is available again";
     let start = Instant::now();
     loop {
         peer.acquire(0, 20, owner, key)?;
@@ -206,13 +208,13 @@ fn expired_keys_do_not_count(bench: &mut Bench) -> Verdict {
     let new = bench.key("new");
     loop {
         peer.acquire(0, 20, 2, &new)?;
-        match peer.hear("B while the leases run, then A")? {
+        match peer.hear("B until the leases expire, then A")? {
             Heard::Reply(Reply::Acquired { token, .. }) => break peer.give_back(token, &new),
             Heard::Reply(reply) if reply == busy(2, &new) => {
                 bench.not_overdue(start, Duration::from_secs(LEASE.into()))?;
                 sleep(Duration::from_millis(50));
             }
-            other => return Err(Stop::failed(other.to_string(), "B while the leases run, then A")),
+            other => return Err(Stop::failed(other.to_string(), "B until the leases expire, then A")),
         }
     }
 }
@@ -271,7 +273,9 @@ fn waiters(bench: &mut Bench) -> Verdict {
     let limits = bench.settings().limits;
     let limit = known(limits.waiters, "waiters")?;
     if limits.in_flight.is_some_and(|in_flight| closing(in_flight) <= closing(limit)) {
-        return Err(Stop::not_run("in_flight is not greater than waiters, so its gate closes first"));
+        return Err(Stop::not_run(
+            "requires in_flight > waiters; otherwise the in_flight limit applies first",
+        ));
     }
     let mut crowd = Crowd::gather(bench, closing(limit))?;
     let mut other = bench.peer()?;
@@ -295,7 +299,7 @@ fn in_flight(bench: &mut Bench) -> Verdict {
     let limits = bench.settings().limits;
     let limit = known(limits.in_flight, "in_flight")?;
     if limits.waiters.is_some_and(|waiters| closing(waiters) <= closing(limit)) {
-        return Err(Stop::not_run("waiters is not greater than in_flight, so its gate closes first"));
+        return Err(Stop::not_run("requires waiters > in_flight; otherwise the waiters limit applies first"));
     }
     let mut crowd = Crowd::gather(bench, closing(limit))?;
     let mut other = bench.peer()?;
@@ -387,10 +391,7 @@ fn let_in(bench: &mut Bench) -> Result<(Peer, Vec<u8>), Stop> {
             Ok(nonce) => return Ok((stranger, nonce)),
             Err(_) if stranger.is_over() && Instant::now() < deadline => sleep(Duration::from_millis(50)),
             Err(_) if stranger.is_over() => {
-                return Err(Stop::failed(
-                    "no connection is let in",
-                    "one that has gone makes room for another",
-                ));
+                return Err(Stop::failed("no new connection is admitted", "a disconnect frees a slot"));
             }
             Err(stop) => return Err(stop),
         }
@@ -405,7 +406,7 @@ fn see_off(bench: &Bench, mut peers: Vec<Peer>) {
         while !peer.is_over()
             && let left = deadline.saturating_duration_since(Instant::now())
             && !left.is_zero()
-            && peer.hear_within(left, "the end").is_ok()
+            && peer.hear_within(left, "the connection is closed").is_ok()
         {}
     }
 }
@@ -429,8 +430,8 @@ fn fill_connections(bench: &mut Bench, limit: u32, peers: &mut Vec<Peer>) -> Ver
     for _ in 0..3 {
         if is_let_in(&mut bench.stranger()?)? {
             return Err(Stop::failed(
-                format!("connection {} is let in", limit + 1),
-                "it is closed right after accept",
+                format!("connection {} is admitted", limit + 1),
+                "a close immediately after accept",
             ));
         }
     }
@@ -461,8 +462,8 @@ fn fill_unauthenticated(bench: &mut Bench, limit: u32, strangers: &mut Vec<Peer>
     if is_let_in(&mut bench.stranger()?)? {
         // The first of them have 10 s (TR-7), and then there is room.
         bench.not_later_than(start, Duration::from_secs(9))?;
-        let got = format!("unauthenticated connection {} is let in", limit + 1);
-        return Err(Stop::failed(got, "it is closed right after accept"));
+        let got = format!("unauthenticated connection {} is admitted", limit + 1);
+        return Err(Stop::failed(got, "a close immediately after accept"));
     }
     old.sentinel(&bench.key("still-in"))?;
     if let Some(stranger) = strangers.last_mut() {

@@ -8,26 +8,26 @@ use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
 pub(super) const CASES: &[Case<Bench>] = &[
-    Case::new("locks/free-key", &["OP-1"], "An acquire of a free key makes a hold and gets `A`.", free_key),
+    Case::new("locks/free-key", &["OP-1"], "An acquire of a free key creates a hold and gets `A`.", free_key),
     Case::new(
         "locks/held-key-wait-0",
         &["OP-2", "OP-10"],
-        "An acquire of a held key with wait 0 gets `T` at once, and is not queued.",
+        "An acquire of a held key with wait 0 gets `T` immediately and is not queued.",
         held_key_wait_0,
     ),
     Case::new(
         "locks/release",
         &["OP-5"],
-        "A release with the current token ends the hold and gets `R`; the same once more gets `N`.",
+        "A release with the current token ends the hold and gets `R`. Repeating it gets `N`.",
         release,
     ),
     Case::new(
         "locks/grant-on-release",
         &["OP-3", "OP-5"],
-        "The first waiter is granted when the holder releases, with a token of its own.",
+        "When the holder releases, the first waiter is granted with a new token.",
         grant_on_release,
     ),
-    Case::new("locks/wait-runs-out", &["OP-3"], "A waiter gets `T` when its wait is over.", wait_runs_out),
+    Case::new("locks/wait-runs-out", &["OP-3"], "A waiter gets `T` when its wait expires.", wait_runs_out),
     Case::new(
         "locks/nothing-after-t",
         &["OP-4"],
@@ -37,7 +37,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "locks/wrong-releases",
         &["OP-5"],
-        "A release of an unknown key, with token 0, or with another token than the key's gets `N` and changes nothing.",
+        "A release with an unknown key, token 0 or the wrong token gets `N` and has no effect.",
         wrong_releases,
     ),
     Case::new(
@@ -49,7 +49,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "locks/release-twice-in-one-write",
         &["OP-5", "OP-8"],
-        "Of two equal releases one gets `R`, one `N`, and the next holder keeps the lock.",
+        "Two identical releases get one `R` and one `N`, and the next holder keeps the lock.",
         release_twice_in_one_write,
     ),
     Case::new(
@@ -61,13 +61,13 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "locks/waiting-blocks-nobody",
         &["TR-6"],
-        "While an acquire waits, later requests of its connection are answered.",
+        "A waiting acquire does not block later requests on its connection.",
         waiting_blocks_nobody,
     ),
     Case::new(
         "locks/two-owners-two-answers",
         &["FI-3", "TR-6", "OP-8"],
-        "Each of several acquires in flight gets an answer with its own owner and key.",
+        "Each concurrent acquire gets a reply with its own owner and key.",
         two_owners_two_answers,
     ),
 ];
@@ -78,7 +78,7 @@ fn free_key(bench: &mut Bench) -> Verdict {
         let (key, owner) = (bench.key(name), bench.owner());
         peer.acquire(wait, 30, owner, &key)?;
         let token = peer.granted(owner, &key)?;
-        bench.expect_held(&key, "a grant makes a hold")?;
+        bench.expect_held(&key, "a grant creates a hold")?;
         peer.give_back(token, &key)?;
     }
     Ok(())
@@ -95,10 +95,10 @@ fn held_key_wait_0(bench: &mut Bench) -> Verdict {
     peer.release(1, &bench.key("sentinel"))?;
     let mut is_answered = false;
     loop {
-        match peer.hear("T, and N for the release behind it")? {
+        match peer.hear("T, and N for the following release")? {
             Heard::Reply(reply) if reply == sentinel => break,
             Heard::Reply(reply) if reply == timed_out && !is_answered => is_answered = true,
-            other => return Err(Stop::failed(other.to_string(), "T, and N for the release behind it")),
+            other => return Err(Stop::failed(other.to_string(), "T, and N for the following release")),
         }
     }
     holder.give_back(token, &key)?;
@@ -174,7 +174,7 @@ fn wrong_releases(bench: &mut Bench) -> Verdict {
         peer.expect(&Reply::NotHeld { token, key: key.clone() })?;
     }
     for (token, key) in [(token_a, &a), (token_b, &b)] {
-        bench.expect_held(key, "a release with another token changes nothing")?;
+        bench.expect_held(key, "a release with the wrong token has no effect")?;
         peer.give_back(token, key)?;
     }
     Ok(())
@@ -185,7 +185,7 @@ fn release_elsewhere(bench: &mut Bench) -> Verdict {
     let key = bench.key("k");
     let token = holder.take(60, 1, &key)?;
     other.give_back(token, &key)?;
-    bench.expect_free(&key, "the token is the only authority")
+    bench.expect_free(&key, "the token alone authorizes a release")
 }
 
 /// L05
@@ -225,7 +225,7 @@ fn in_order(bench: &mut Bench) -> Verdict {
                 token = Some(new);
             }
             Heard::Reply(reply) => others.push(reply),
-            over => return Err(Stop::failed(over.to_string(), "four answers")),
+            over => return Err(Stop::failed(over.to_string(), "four replies")),
         }
     }
     for right in [

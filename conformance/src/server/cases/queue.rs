@@ -18,25 +18,25 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "queue/one-connection-in-order",
         &["OP-8", "OP-9"],
-        "Several waiters of one connection are served in order of arrival, too.",
+        "Waiters that share a connection are served in order of arrival.",
         one_connection_in_order,
     ),
     Case::new(
         "queue/no-overtaking",
         &["OP-9", "OP-8"],
-        "A holder that releases and asks again in one write goes to the end of the queue.",
+        "A holder that releases and reacquires in one write joins the back of the queue.",
         no_overtaking,
     ),
     Case::new(
         "queue/no-overtaking-at-expiry",
         &["OP-9", "OP-6"],
-        "A new acquire does not overtake a waiter, also not at the instant of an expiry.",
+        "A new acquire never overtakes a waiter, even at the instant a lease expires.",
         no_overtaking_at_expiry,
     ),
     Case::new(
         "queue/half-closed-waiter-leaves",
         &["OP-7", "TR-10"],
-        "A waiter whose stream ends leaves its queue at once and gets no reply; then the server closes.",
+        "A waiter that half-closes is dequeued immediately without a reply, and the server then closes.",
         half_closed_waiter_leaves,
     ),
     Case::new(
@@ -48,13 +48,13 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "queue/reset-waiter-leaves",
         &["OP-7"],
-        "A waiter whose connection is reset leaves its queue, and no grant is lost on it.",
+        "A waiter whose connection is reset is dequeued and does not consume a grant.",
         reset_waiter_leaves,
     ),
     Case::new(
         "queue/middle-leaves",
         &["OP-7", "OP-9"],
-        "When waiters in the middle leave, the others keep their order and nobody is granted early.",
+        "When waiters leave the middle of a queue, the others keep their order and none is granted early.",
         middle_leaves,
     ),
     Case::new(
@@ -66,14 +66,14 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "queue/each-wait-by-itself",
         &["OP-3", "OP-7"],
-        "Each waiter of a queue gets `T` at its own time, whoever else leaves.",
+        "Each waiter gets `T` at its own deadline, regardless of other waiters leaving.",
         each_wait_by_itself,
     )
     .slow(),
     Case::new(
         "queue/long-queue",
         &["OP-3", "OP-9"],
-        "A hundred waiters are served one after the other.",
+        "A queue of 100 waiters is served in order.",
         long_queue,
     ),
 ];
@@ -160,7 +160,7 @@ fn no_overtaking_at_expiry(bench: &mut Bench) -> Verdict {
         intruder.acquire(0, 60, 3, &key)?;
         match intruder.hear("T")? {
             Heard::Reply(Reply::TimedOut { owner: 3, .. }) => {}
-            other => return Err(Stop::failed(other.to_string(), "T: somebody waits for the key")),
+            other => return Err(Stop::failed(other.to_string(), "T, because the key has a waiter")),
         }
     }
     let token = queued.granted(2, &key)?;
@@ -213,7 +213,7 @@ fn leavers_are_passed_over(bench: &mut Bench, leave: fn(Peer) -> Verdict) -> Ver
         leavers.into_iter().try_for_each(leave)?;
         sleep(Duration::from_millis(pause));
         holder.give_back(token, &key)?;
-        let right = "A for owner 4, whom nobody is in front of any more";
+        let right = "A for owner 4, now first in the queue";
         match next.hear_within(bench.settings().tolerance, right) {
             Ok(Heard::Reply(Reply::Acquired { token, owner: 4, .. })) => return next.give_back(token, &key),
             Ok(other) => return Err(Stop::failed(other.to_string(), right)),

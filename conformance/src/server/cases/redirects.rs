@@ -6,13 +6,13 @@ use crate::case::{Case, Stop, Verdict};
 pub(super) const CASES: &[Case<Bench>] = &[Case::new(
     "redirects/single-server-sends-none",
     &["RD-3", "RD-1"],
-    "A single server sends neither `M` nor `L`, also not right after authentication.",
+    "A standalone server never sends `M` or `L`, even after authentication.",
     single_server_sends_none,
 )];
 
 fn single_server_sends_none(bench: &mut Bench) -> Verdict {
     if bench.cluster().is_ok() {
-        return Err(Stop::not_run("the server is part of a cluster"));
+        return Err(Stop::not_run("requires a standalone server"));
     }
     let mut peer = bench.peer()?;
     peer.sentinel(&bench.key("first"))?;
@@ -22,6 +22,6 @@ fn single_server_sends_none(bench: &mut Bench) -> Verdict {
     peer.sentinel(&bench.key("last"))?;
     match peer.has_heard_leader() {
         false => Ok(()),
-        true => Err(Stop::failed("L", "a single server has no leader to speak of")),
+        true => Err(Stop::failed("L", "no L from a standalone server")),
     }
 }

@@ -14,27 +14,32 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "slow/quiet-connections",
         &["TR-5"],
-        "An authenticated connection that is quiet for more than a minute stays open, be it fresh or used.",
+        "An authenticated connection stays open when idle for more than a minute, whether or not it has \
+         sent requests.",
         quiet_connections,
     )
     .long(),
     Case::new(
         "slow/longest-wait-and-lease",
         &["FI-1", "FI-2", "OP-3", "OP-6", "TR-5"],
-        "After more than a minute a lease of 250 s still runs, and a wait of 255 s still stands, on connections that were \
-         quiet all the time.",
+        "A 250 s lease and a 255 s wait remain active after more than a minute on idle connections.",
         longest_wait_and_lease,
     )
     .long(),
     Case::new(
         "slow/lease-of-a-minute",
         &["FI-2", "OP-6"],
-        "A lease of 60 s ends after 60 s.",
+        "A 60 s lease expires after 60 s.",
         lease_of_a_minute,
     )
     .long(),
-    Case::new("slow/wait-of-a-minute", &["FI-1", "OP-3"], "A wait of 60 s ends after 60 s.", wait_of_a_minute)
-        .long(),
+    Case::new(
+        "slow/wait-of-a-minute",
+        &["FI-1", "OP-3"],
+        "A 60 s wait expires after 60 s.",
+        wait_of_a_minute,
+    )
+    .long(),
 ];
 
 fn quiet_connections(bench: &mut Bench) -> Verdict {

@@ -14,45 +14,53 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "t2/wrong-response",
         &["W2-6"],
-        "A wrong response ends the connection, and nothing is said: its client would be back at once.",
+        "The server closes silently after a wrong response, because an error makes T2 clients reconnect \
+         without backoff.",
         wrong_response,
     ),
     Case::new(
         "t2/grant-and-release",
         &["W2-1"],
-        "Waits and leases have two bytes, of which each may be `0a`, and any owner is echoed, 0 too.",
+        "Wait and lease are 16-bit fields that may contain `0a`. Every owner is echoed, including 0.",
         grant_and_release,
     ),
-    Case::new("t2/wait-ends", &["W2-1"], "A wait that has passed gets `T`, not earlier.", wait_ends),
+    Case::new(
+        "t2/wait-ends",
+        &["W2-1"],
+        "A waiter gets `T` when its wait expires and no earlier.",
+        wait_ends,
+    ),
     Case::new("t2/endless-wait", &["W2-2"], "A wait of 0 queues until it is granted.", endless_wait),
     Case::new(
         "t2/lease-is-not-shortened",
         &["W2-3"],
-        "A lease of 257 s is granted and lasts, or gets `T` at once.",
+        "A 257 s lease is either granted in full or rejected immediately with `T`.",
         lease_is_not_shortened,
     ),
     Case::new(
         "t2/each-request-is-answered",
         &["W2-5"],
-        "An acquire that cannot be served gets `T`, such a release `N`, and the connection stays.",
+        "An invalid acquire gets `T`, an invalid release gets `N`, and the connection stays open.",
         each_request_is_answered,
     ),
     Case::new(
         "t2/same-acquire-that-waits",
         &["W2-4"],
-        "The acquire of a waiter once more, over another connection, takes its place in the queue, and that one gets `B`.",
+        "A waiting acquire repeated on another connection takes over the queue position, and the original \
+         gets `B`.",
         same_acquire_that_waits,
     ),
     Case::new(
         "t2/same-acquire-that-holds",
         &["W2-4"],
-        "The acquire of a hold once more gets `B`, and a new token before all who wait when the earlier connection has ended.",
+        "A repeat of a granted acquire gets `B` while the original connection is open. After that, it gets \
+         a new token ahead of all waiters.",
         same_acquire_that_holds,
     ),
     Case::new(
         "t2/token-is-good-elsewhere",
         &["WA-1"],
-        "A lock that was granted over T2 is held for the protocol of SPEC.md, and its token releases it there.",
+        "A lock granted over T2 is also held, and can be released, over the protocol of SPEC.md.",
         token_is_good_elsewhere,
     ),
 ];
@@ -70,7 +78,7 @@ fn take(peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
 
 fn wrong_response(bench: &mut Bench) -> Verdict {
     if bench.settings().secret.is_empty() {
-        return Err(Stop::not_run("the server has no secret"));
+        return Err(Stop::not_run("requires a server with a secret (--secret-file)"));
     }
     let mut peer = bench.stranger_over(Wire::T2)?;
     peer.challenge()?;
@@ -172,7 +180,7 @@ fn same_acquire_that_holds(bench: &mut Bench) -> Verdict {
     let start = Instant::now();
     let token = loop {
         acquire(&mut again, 0, 60, owner, &key)?;
-        let right = "A, or B until the server knows of the end";
+        let right = "A, or B until the server detects the disconnect";
         match again.hear(right)? {
             super::Heard::Reply(Reply::Acquired { token, .. }) => break token,
             super::Heard::Reply(Reply::Busy { .. }) => bench.not_overdue(start, Duration::ZERO)?,
@@ -200,7 +208,10 @@ fn token_is_good_elsewhere(bench: &mut Bench) -> Verdict {
     other.give_back(token, &key)?;
     let next = other.take(60, 2, &key)?;
     if next <= token {
-        return Err(Stop::failed(format!("token {next} after {token}"), "tokens rise over all wires"));
+        return Err(Stop::failed(
+            format!("token {next} after {token}"),
+            "tokens increase across all protocol variants",
+        ));
     }
     peer.give_back(next, &key)
 }

@@ -13,14 +13,14 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "tls/plain-text",
         &["TR-2", "TR-3"],
-        "A client that speaks plain text to a TLS server is disconnected, and no plain text is said to it.",
+        "A TLS server disconnects a plaintext client without sending it plaintext.",
         plain_text,
     )
     .slow(),
     Case::new(
         "tls/silence",
         &["TR-2", "TR-3", "TR-7"],
-        "A TLS server says nothing to a client that is silent, and closes after 10 s.",
+        "A TLS server sends nothing to a silent client and closes after 10 s.",
         silence,
     )
     .slow(),
@@ -31,7 +31,7 @@ fn plain_text(bench: &mut Bench) -> Verdict {
     for text in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n"] {
         let start = Instant::now();
         let mut peer = bench.beneath_tls()?;
-        peer.send_meaning(text, "plain text")?;
+        peer.send_meaning(text, "plaintext")?;
         expect_disconnected(bench, &mut peer)?;
         bench.not_overdue(start, HANDSHAKE_TIMEOUT)?;
     }
@@ -49,7 +49,7 @@ fn silence(bench: &mut Bench) -> Verdict {
 /// The end, and before it nothing but a TLS alert.
 fn expect_disconnected(bench: &Bench, peer: &mut Peer) -> Verdict {
     const ALERT: u8 = 0x15;
-    const RIGHT: &str = "a close, perhaps with a TLS alert before it";
+    const RIGHT: &str = "a close, optionally preceded by a TLS alert";
     match peer.hear_raw(HANDSHAKE_TIMEOUT + bench.settings().timeout, RIGHT)? {
         (bytes, Heard::End | Heard::Reset) if bytes.first().is_none_or(|&byte| byte == ALERT) => Ok(()),
         (bytes, _) => Err(Stop::failed(crate::transcript::readable(&bytes), RIGHT)),

@@ -14,17 +14,24 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "v3/fresh-nonces",
         &["W3-1"],
-        "The server speaks first, 28 bytes, with another nonce for each connection.",
+        "The server first sends a 28-byte greeting with a unique nonce.",
         fresh_nonces,
     ),
     Case::new("v3/wrong-proof", &["W3-2", "W3-3"], "A wrong proof gets `00` and a close.", wrong_proof),
     Case::new(
         "v3/end-inside-the-proof",
         &["W3-3"],
-        "A handshake that ends early is closed silently: `00` would keep the client away for good.",
+        "On EOF during the handshake, the server closes silently, because clients never reconnect after \
+         `00`.",
         end_inside_the_proof,
     ),
-    Case::new("v3/silence", &["W3-3"], "A handshake that takes 10 s is closed silently.", silence).slow(),
+    Case::new(
+        "v3/silence",
+        &["W3-3"],
+        "The server closes silently if the handshake does not complete within 10 s.",
+        silence,
+    )
+    .slow(),
     Case::new(
         "v3/grant-and-release",
         &["W3-4"],
@@ -34,61 +41,61 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "v3/byte-by-byte",
         &["W3-4"],
-        "Requests may be split anyhow, and lengths and ids may have any byte.",
+        "Requests may be split at any position, and lengths and ids may contain any byte.",
         byte_by_byte,
     ),
     Case::new(
         "v3/each-reply-its-id",
         &["W3-4"],
-        "Of several waiters on one connection each is answered with its own id.",
+        "Each waiter on a connection gets a reply with its own id.",
         each_reply_its_id,
     ),
     Case::new(
         "v3/refused-requests",
         &["W3-5"],
-        "What is wrong with a request is said with its id and a code, and the connection stays.",
+        "An invalid request gets an error with its id and a code, and the connection stays open.",
         refused_requests,
     ),
     Case::new(
         "v3/no-requests",
         &["W3-6"],
-        "What is no request ends the connection, and nothing is said.",
+        "The server closes silently after a malformed frame.",
         no_requests,
     ),
     Case::new(
         "v3/early-timeout",
         &["W3-8"],
-        "`T` comes before the wait has passed, and less than 1 s before.",
+        "`T` arrives before the wait expires, by less than 1 s.",
         early_timeout,
     ),
     Case::new(
         "v3/set-has-one-token",
         &["W3-7"],
-        "A set has one token, and is released as a whole, by exactly its keys.",
+        "A set has one token and is released atomically, only by naming exactly its keys.",
         set_has_one_token,
     ),
     Case::new(
         "v3/set-all-or-none",
         &["W3-7"],
-        "A set of which one key is held gets none of them.",
+        "A set acquires none of its keys if any of them is held.",
         set_all_or_none,
     ),
     Case::new(
         "v3/set-is-not-overtaken",
         &["W3-7"],
-        "A free key that a set waits for is not granted to a newcomer, and the set is granted when all are free.",
+        "A free key is reserved for a waiting set, and the set is granted when all its keys are free.",
         set_is_not_overtaken,
     ),
     Case::new(
         "v3/sets-end-as-a-whole",
         &["W3-7"],
-        "The end of a set's lease frees all of its keys.",
+        "When a set's lease expires, all its keys become free.",
         sets_end_as_a_whole,
     ),
     Case::new(
         "v3/token-is-good-elsewhere",
         &["WA-1"],
-        "A lock that was granted over V3 is held for the other wires, and its token releases it there.",
+        "A lock granted over V3 is also held, and can be released, over the other protocol variants.",
         token_is_good_elsewhere,
     ),
 ];
@@ -99,7 +106,7 @@ fn fresh_nonces(bench: &mut Bench) -> Verdict {
         let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
         let nonce = peer.hello()?.nonce;
         if nonces.contains(&nonce) {
-            return Err(Stop::failed("the same nonce twice", "another one"));
+            return Err(Stop::failed("the same nonce twice", "a unique nonce"));
         }
         nonces.push(nonce);
     }
@@ -124,7 +131,7 @@ fn wrong_proof(bench: &mut Bench) -> Verdict {
 fn end_inside_the_proof(bench: &mut Bench) -> Verdict {
     let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
     let proof = peer.hello()?.proof(b"whatever");
-    peer.stream.send_meaning(&proof[..31], "all of a proof but its last byte")?;
+    peer.stream.send_meaning(&proof[..31], "a proof without its last byte")?;
     peer.stream.end_writing()?;
     peer.expect_silent_close()
 }
@@ -149,7 +156,7 @@ fn grant_and_release(bench: &mut Bench) -> Verdict {
     peer.expect(b'N', id, &[])?;
     let next = peer.take(60, &key)?;
     if next <= token {
-        return Err(Stop::failed(format!("token {next} after {token}"), "tokens rise"));
+        return Err(Stop::failed(format!("token {next} after {token}"), "increasing tokens"));
     }
     peer.give_back(next, &key)
 }
@@ -222,7 +229,7 @@ fn refused_requests(bench: &mut Bench) -> Verdict {
 fn no_requests(bench: &mut Bench) -> Verdict {
     let key = bench.key("k");
     let frames = [
-        ("an op that there is not", b"Z\0\x08".to_vec()),
+        ("an unknown op", b"Z\0\x08".to_vec()),
         ("an acquire without a lease", Frame::new(b'A', 1, [5]).encode()),
         ("a frame that is too long", b"S\xff\xff".to_vec()),
         ("id 0", Frame::new(b'A', 0, acquire(0, 5, &key)).encode()),

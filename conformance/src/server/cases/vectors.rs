@@ -9,13 +9,13 @@ pub(super) const CASES: &[Case<Bench>] = &[
     Case::new(
         "vectors/requests",
         &["FR-5", "FR-8", "FI-2", "FI-3", "FI-4", "ER-2", "ER-3", "ER-4", "ER-5", "ER-6"],
-        "Each frame of vectors/requests.txt that is to be refused is refused, for its reason.",
+        "Each invalid frame in vectors/requests.txt is rejected with the specified reason.",
         requests,
     ),
     Case::new(
         "vectors/responses",
         &["AU-1", "AU-4", "ER-3", "ER-4"],
-        "Each malformed response of vectors/handshake.txt is refused, for its reason.",
+        "Each malformed response in vectors/handshake.txt is rejected with the specified reason.",
         responses,
     ),
 ];
