@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use crate::aliases;
 use crate::case::{CaseInfo, Outcome};
 use crate::report::CaseReport;
 use crate::select::NoMatch;
@@ -18,6 +19,12 @@ pub struct Gaps {
 struct Gap {
     glob: String,
     reason: String,
+}
+
+impl Gap {
+    fn matches(&self, id: &str) -> bool {
+        aliases::names(id).any(|name| fits(&self.glob, name))
+    }
 }
 
 impl Gaps {
@@ -48,7 +55,7 @@ impl Gaps {
     /// # Errors
     /// Returns [`NoMatch`] for the first entry that matches no case.
     pub fn check(&self, cases: &[CaseInfo]) -> Result<(), NoMatch> {
-        match self.entries.iter().find(|gap| !cases.iter().any(|case| fits(&gap.glob, case.id))) {
+        match self.entries.iter().find(|gap| !cases.iter().any(|case| gap.matches(case.id))) {
             Some(gap) => Err(NoMatch { prefix: gap.glob.clone() }),
             None => Ok(()),
         }
@@ -61,7 +68,7 @@ impl Gaps {
         let mut stale = Vec::new();
         for gap in &self.entries {
             let (mut fails, mut passes) = (false, false);
-            for case in cases.iter_mut().filter(|case| fits(&gap.glob, case.info.id)) {
+            for case in cases.iter_mut().filter(|case| gap.matches(case.info.id)) {
                 match &case.outcome {
                     Outcome::Failed(failure) => {
                         let (reason, failure) = (gap.reason.clone(), failure.clone());

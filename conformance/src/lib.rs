@@ -16,6 +16,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod aliases;
 pub mod case;
 pub mod clauses;
 pub mod client;

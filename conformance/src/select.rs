@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::aliases::has_prefix;
 use crate::case::{CaseInfo, Pace};
 
 /// Which cases of a suite run: all but the long ones, unless told otherwise.
@@ -29,12 +30,12 @@ impl Selection {
     ) -> Result<Vec<T>, NoMatch> {
         let cases: Vec<T> = cases.into_iter().collect();
         for prefix in self.prefixes.iter().chain(&self.skipped) {
-            if !cases.iter().any(|case| info(case).id.starts_with(prefix)) {
+            if !cases.iter().any(|case| has_prefix(info(case).id, prefix)) {
                 return Err(NoMatch { prefix: prefix.clone() });
             }
         }
         let is_selected = |case: &CaseInfo| {
-            let begins_with = |prefix: &String| case.id.starts_with(prefix);
+            let begins_with = |prefix: &String| has_prefix(case.id, prefix);
             (self.prefixes.is_empty() || self.prefixes.iter().any(begins_with))
                 && !self.skipped.iter().any(begins_with)
                 && !(self.quick && case.pace == Pace::Slow)

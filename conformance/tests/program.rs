@@ -232,3 +232,46 @@ fn cases_are_listed_without_a_server_and_a_prefix_that_fits_none_is_an_error() {
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(program(&["server"]).status.code(), Some(2));
 }
+
+#[test]
+fn deprecated_flags_still_work() {
+    let server = Running::start(Some(Fault::PushesLeader), Limits::default());
+    let (address, secret) = (server.address.to_string(), File::new("token-file", SECRET));
+    let arguments = [
+        "server",
+        &address,
+        "--token-file",
+        secret.path(),
+        "--only",
+        "redirects/",
+        "--only",
+        "locks/free-key",
+    ];
+    assert_eq!(program(&arguments).status.code(), Some(1));
+    let output = program(&[&arguments[..], &["--cluster"]].concat());
+    assert!(stdout(&output).contains(": 1 passed, 0 failed, 1 not run"), "{}", stdout(&output));
+}
+
+#[test]
+fn deprecated_case_ids_still_match() {
+    for (side, old) in [
+        ("server", "handshake/any-response-without-token"),
+        ("client", "client/handshake/response-without-a-token"),
+    ] {
+        let current = old.replace("token", "secret");
+        let gaps = File::new("deprecated-id", format!("{old} = not implemented").as_bytes());
+        let only = program(&[side, "--list", "--only", old, "--known-gaps", gaps.path()]);
+        assert!(stdout(&only).starts_with(&current), "{only:?}");
+        let skipped = program(&[side, "--list", "--skip", old]);
+        assert!(skipped.status.success() && !stdout(&skipped).contains(&current), "{skipped:?}");
+    }
+}
+
+#[test]
+fn shims_receive_the_secret_under_both_names() {
+    let file = File::new("open-command", b"");
+    program(&["client", "--", "sh", "-c", r#"line=$(head -n 1); echo "$line" > "$0""#, file.path()]);
+    let open: serde_json::Value = serde_json::from_slice(&std::fs::read(&file.0).unwrap()).unwrap();
+    assert!(open["secret"].is_string(), "{open}");
+    assert_eq!(open["token"], open["secret"]);
+}

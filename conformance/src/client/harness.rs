@@ -118,7 +118,7 @@ impl Harness {
             Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
         })?;
         self.shim = Some(Running::new(shim, &self.timeline, &self.transcript));
-        let call = self.call("open", |id| Command::Open { id, setting })?;
+        let call = self.call("open", |id| Command::Open { id, token: setting.secret.clone(), setting })?;
         self.expect(&call, "opened").map(drop)
     }
 

@@ -11,6 +11,9 @@ pub(super) enum Command {
         id: u64,
         #[serde(flatten)]
         setting: Setting,
+        /// A copy of the secret under its deprecated name, which older shims read.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        token: Option<String>,
     },
     /// Ask for a lock.
     Acquire(Acquire),
@@ -129,7 +132,7 @@ mod tests {
             ..Setting::default()
         };
         assert_eq!(
-            text(&Command::Open { id: 1, setting }),
+            text(&Command::Open { id: 1, setting, token: None }),
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);

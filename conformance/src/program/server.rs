@@ -50,6 +50,9 @@ pub(crate) struct Server {
     /// whose address is in the NODE environment variable.
     #[arg(long, value_name = "COMMAND", help_heading = "Optional cases")]
     stop: Option<String>,
+    /// Deprecated: pass the address of every cluster node instead
+    #[arg(long, hide = true)]
+    cluster: bool,
     #[command(flatten)]
     run: RunOptions,
 }
@@ -85,6 +88,10 @@ impl Server {
             .timeout(self.run.timeout())
             .tolerance(self.run.tolerance()?)
             .seed(self.run.seed());
+        #[expect(deprecated, reason = "implements the deprecated --cluster flag")]
+        if self.cluster {
+            suite = suite.cluster();
+        }
         // Of several nodes one is named each time: a command that is not told which could end all, or none.
         if let Some(command) = self.stop {
             suite = match self.addresses.len() {

@@ -16,6 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::aliases::has_prefix;
 use crate::case::CaseInfo;
 use crate::gaps::Gaps;
 use crate::report::Report;
@@ -51,6 +52,8 @@ pub(crate) struct Settings {
     pub(crate) tolerance: Duration,
     pub(crate) limits: Limits,
     pub(crate) cluster: Option<Arc<Cluster>>,
+    /// Whether the server belongs to a cluster, even if its other nodes are unknown.
+    pub(crate) is_cluster: bool,
     pub(crate) seed: u64,
     pub(crate) stop: Option<Stopper>,
     pub(crate) stop_node: Option<NodeStopper>,
@@ -85,6 +88,7 @@ impl Suite {
                 tolerance: Duration::from_secs(2),
                 limits: Limits::default(),
                 cluster: None,
+                is_cluster: false,
                 seed: fastrand::u64(..),
                 stop: None,
                 stop_node: None,
@@ -112,7 +116,16 @@ impl Suite {
         let cluster = Arc::new(Cluster::new(nodes));
         let mut suite = Self::new(Node::new("the leader", Arc::clone(&cluster)));
         suite.settings.cluster = Some(cluster);
+        suite.settings.is_cluster = true;
         suite
+    }
+
+    /// Declares that the server is a cluster leader and may therefore send `L` (`RD-3`).
+    #[deprecated(note = "use `Suite::of_cluster`, which also tests the followers")]
+    #[must_use]
+    pub const fn cluster(mut self) -> Self {
+        self.settings.is_cluster = true;
+        self
     }
 
     /// Sets the server's name in the report.
@@ -193,7 +206,7 @@ impl Suite {
     pub fn run(self) -> Report {
         let Self { connectors, settings, course } = self;
         let wires = connectors.clone();
-        let is_asked_for = |id: &str| course.selection.prefixes.iter().any(|prefix| id.starts_with(prefix));
+        let is_asked_for = |id: &str| course.selection.prefixes.iter().any(|prefix| has_prefix(id, prefix));
         // A server alone has ended when the last cases begin, and those of clusters are among them.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))

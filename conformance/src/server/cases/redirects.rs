@@ -11,7 +11,7 @@ pub(super) const CASES: &[Case<Bench>] = &[Case::new(
 )];
 
 fn single_server_sends_none(bench: &mut Bench) -> Verdict {
-    if bench.cluster().is_ok() {
+    if bench.settings().is_cluster {
         return Err(Stop::not_run("requires a standalone server"));
     }
     let mut peer = bench.peer()?;
