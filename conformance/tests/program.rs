@@ -134,7 +134,7 @@ fn a_server_whose_bytes_trickle_in_does_not_keep_it_waiting() {
             }
         });
     });
-    let output = program(&["server", &address.to_string(), "--timeout", "5"]);
+    let output = program(&["server", &address.to_string(), "--timeout", "3"]);
     expect_no_judgement(&output, "nothing more than \"s");
 }
 

@@ -353,6 +353,26 @@ pub(crate) const IN_PART: &[(Fault, &str)] = &[
     (Fault::ComparesResponsesWithout(41), RESPONSE),
 ];
 
+/// Mutants that one case detects without waiting for a timeout, for the default test run.
+pub(crate) const QUICK: &[(Fault, &str)] = &[
+    (Fault::FixedNonce, "handshake/fresh-nonces"),
+    (Fault::AcceptsAnyResponse, "handshake/wrong-response"),
+    (Fault::ClosesWithoutError, "framing/unknown-op-at-once"),
+    (Fault::StripsCarriageReturn, "framing/carriage-return"),
+    (Fault::ClampsLeases, "fields/bad-leases"),
+    (Fault::AcceptsAnyBytes, "fields/not-utf-8"),
+    (Fault::TokensPerKey, "fields/tokens-rise"),
+    (Fault::ComparesTokensBy(0xffff_ffff), TOKEN),
+    (Fault::ComparesKeysTo(127), KEY),
+    (Fault::ReleasesWithoutToken, "locks/wrong-releases"),
+    (Fault::GrantsAfterTimeout, "locks/nothing-after-t"),
+    (Fault::HoldsEndWithConnection, "leases/outlive-their-connection"),
+    (Fault::ServesLastFirst, "queue/one-connection-in-order"),
+    (Fault::NoGateBeforeLimit, "limits/keys"),
+    (Fault::KeyBeforeLease, "vectors/requests"),
+    (Fault::PushesLeader, "redirects/single-server-sends-none"),
+];
+
 const QUIET: &str = "slow/quiet-connections";
 const LONGEST: &str = "slow/longest-wait-and-lease";
 const LEASE: &str = "slow/lease-of-a-minute";

@@ -3,17 +3,19 @@
 mod expected;
 mod fault;
 mod model;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::io::{self, Read};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use expected::{CLUSTERS, EXPECTED, IN_PART, LONG};
+use expected::{CLUSTERS, EXPECTED, IN_PART, LONG, QUICK};
 use fault::{Fault, Instead};
 use model::{Cluster, Running, SECRET};
+use support::{check_all, check_staggered};
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::{CaseReport, Report};
 use ticketing_conformance::select::Selection;
@@ -43,6 +45,7 @@ fn judge(fault: Option<Fault>, selection: Selection) -> Report {
 }
 
 #[test]
+#[ignore = "waits for 10 s protocol timeouts"]
 fn a_server_that_is_right_fails_no_case() {
     let report = judge(None, Selection::default());
     assert_eq!(report.failed_ids(), [""; 0], "{report}");
@@ -96,6 +99,7 @@ impl Read for Distant {
 
 /// U06
 #[test]
+#[ignore = "waits for leases to expire over a delayed link"]
 fn a_network_that_takes_its_time_is_not_the_servers_fault() {
     let server = Running::start(None, Limits::default());
     let address = server.address;
@@ -111,28 +115,12 @@ fn a_network_that_takes_its_time_is_not_the_servers_fault() {
 }
 
 /// How many servers are judged at once.
-const AT_ONCE: usize = 8;
-
-/// Judges all, many at once, and collects what surprises.
-fn surprises<T: Sync>(all: &[T], judge: impl Fn(&T) -> Option<String> + Sync) -> String {
-    let next = AtomicUsize::new(0);
-    let surprises = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
-            scope.spawn(|| {
-                while let Some(one) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let surprise = judge(one);
-                    surprises.lock().unwrap().extend(surprise);
-                }
-            });
-        }
-    });
-    surprises.into_inner().unwrap().join("\n")
-}
+const AT_ONCE: usize = 24;
 
 #[test]
+#[ignore = "runs the whole suite against every server mutant"]
 fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
-    let surprises = surprises(EXPECTED, |(fault, expected)| {
+    check_staggered(EXPECTED, AT_ONCE, Duration::from_secs(1), |(fault, expected)| {
         let mut report = judge(Some(*fault), Selection::default());
         // Where this machine is late itself, what is wrong by a moment cannot be seen.
         for _ in 0..3 {
@@ -152,26 +140,36 @@ fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
         let is_expected = report.failed_ids() == *expected && !report.is_success();
         (!is_expected).then(|| surprise(*fault, expected, report))
     });
-    assert!(surprises.is_empty(), "{surprises}");
 }
 
 /// A part of a field that is not looked at is seen by the case about it, wherever it stands.
 #[test]
+#[ignore = "some mutants are detected only by a 10 s timeout"]
 fn a_field_that_is_compared_or_copied_in_part_is_seen() {
-    let surprises = surprises(IN_PART, |&(fault, case)| {
+    assert_detected(IN_PART);
+}
+
+#[test]
+fn sampled_mutants_are_detected() {
+    assert_detected(QUICK);
+}
+
+/// Runs one case against each mutant and asserts that the case fails.
+fn assert_detected(mutants: &[(Fault, &str)]) {
+    check_all(mutants, |&(fault, case)| {
         let server = Running::start(Some(fault), LIMITS);
         let address = server.address;
         let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-        let report = Suite::new(move || tcp(address)).secret(SECRET).select(selection).run();
+        let report = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS).select(selection).run();
         (report.failed_ids() != [case]).then(|| surprise(fault, &[case], report))
     });
-    assert!(surprises.is_empty(), "{surprises}");
 }
 
 /// All wait for most of the time, so they do at once.
 #[test]
+#[ignore = "takes over a minute"]
 fn what_takes_a_minute_is_seen() {
-    let surprises = surprises(LONG, |(fault, expected)| {
+    check_all(LONG, |(fault, expected)| {
         let server = Running::start(*fault, LIMITS);
         let address = server.address;
         let selection = Selection { prefixes: vec!["slow/".to_owned()], long: true, ..Selection::default() };
@@ -179,12 +177,12 @@ fn what_takes_a_minute_is_seen() {
         (report.failed_ids() != *expected)
             .then(|| format!("{fault:?} failed {:#?}\n{report}", report.failed_ids()))
     });
-    assert!(surprises.is_empty(), "{surprises}");
 }
 
 #[test]
+#[ignore = "waits for failover timeouts on every cluster mutant"]
 fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
-    let surprises = surprises(CLUSTERS, |(fault, expected)| {
+    check_all(CLUSTERS, |(fault, expected)| {
         let cluster = Arc::new(Cluster::start(*fault, 3));
         let nodes: Vec<_> = cluster
             .addresses
@@ -201,11 +199,11 @@ fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
         (report.failed_ids() != *expected || !is_whole)
             .then(|| format!("{fault:?} failed {:#?}\n{report}", report.failed_ids()))
     });
-    assert!(surprises.is_empty(), "{surprises}");
 }
 
 /// What is refused has to be seen beside something that is not: a server that serves nobody passes no case.
 #[test]
+#[ignore = "waits for every case to time out"]
 fn a_server_that_serves_nobody_passes_no_case() {
     let instead = [
         Instead::Close,
@@ -215,7 +213,7 @@ fn a_server_that_serves_nobody_passes_no_case() {
         Instead::Error("bad_key"),
         Instead::DeafEar,
     ];
-    let surprises = surprises(&instead, |&instead| {
+    check_all(&instead, |&instead| {
         let judge = || {
             let server = Running::start(Some(Fault::ServesOnlyTheFirst(instead)), LIMITS);
             let address = server.address;
@@ -229,7 +227,6 @@ fn a_server_that_serves_nobody_passes_no_case() {
         let passed: Vec<_> = passed.map(|case| case.info.id).collect();
         (!passed.is_empty()).then(|| format!("{instead:?} passed {passed:#?}"))
     });
-    assert!(surprises.is_empty(), "{surprises}");
 }
 
 /// Which cases failed, and why those that should not have.

@@ -4,19 +4,17 @@
 mod connection;
 mod fault;
 mod server;
+#[path = "../support/mod.rs"]
+mod support;
 mod table;
-
-use std::thread;
 
 use fault::{EXPECTED, Fault};
 use server::{Running, SECRET};
+use support::check_all;
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{Suite, Wire, tcp};
-
-/// How many servers are judged at once.
-const AT_ONCE: usize = 7;
 
 fn judge(fault: Option<Fault>, selection: Selection) -> Report {
     let server = Running::start(fault);
@@ -35,6 +33,7 @@ fn of_both_wires(quick: bool) -> Selection {
 }
 
 #[test]
+#[ignore = "waits for the 10 s handshake timeout"]
 fn a_server_that_is_right_passes_every_case() {
     let report = judge(None, of_both_wires(false));
     assert!(report.cases.iter().all(|case| case.outcome == Outcome::Passed), "{report}");
@@ -42,20 +41,30 @@ fn a_server_that_is_right_passes_every_case() {
 }
 
 #[test]
+#[ignore = "runs all V3 and T2 cases against every mutant"]
 fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
-    let surprise = |&(fault, expected): &(Fault, &[&str])| {
+    check_all(EXPECTED, |&(fault, expected)| {
         let report = judge(Some(fault), of_both_wires(!expected.contains(&"v3/silence")));
         let failed = report.failed_ids();
         (failed != expected).then(|| format!("{fault:?} failed {failed:#?}\n{report}"))
-    };
-    let surprises: Vec<String> = thread::scope(|scope| {
-        let runs: Vec<_> = EXPECTED
-            .chunks(EXPECTED.len().div_ceil(AT_ONCE))
-            .map(|some| scope.spawn(move || some.iter().filter_map(surprise).collect::<Vec<_>>()))
-            .collect();
-        runs.into_iter().flat_map(|run| run.join().unwrap()).collect()
     });
-    assert!(surprises.is_empty(), "{}", surprises.join("\n"));
+}
+
+#[test]
+fn sampled_mutants_fail_cases_that_a_correct_server_passes() {
+    let mutants = [
+        (Fault::FixedNonce, "v3/fresh-nonces"),
+        (Fault::RefusesSilently, "v3/wrong-proof"),
+        (Fault::ReleasesParts, "v3/set-has-one-token"),
+        (Fault::SaysThatTheResponseIsWrong, "t2/wrong-response"),
+        (Fault::Owner0IsWrong, "t2/grant-and-release"),
+        (Fault::LocksOfEachWire, "t2/token-is-good-elsewhere"),
+    ];
+    check_all(&mutants, |&(fault, case)| {
+        let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
+        let (correct, mutant) = (judge(None, selection.clone()), judge(Some(fault), selection));
+        (!correct.is_success() || mutant.failed_ids() != [case]).then(|| format!("{correct}{mutant}"))
+    });
 }
 
 /// A server may speak one wire alone, and is judged by the cases about it.

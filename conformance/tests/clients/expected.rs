@@ -345,6 +345,21 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::WaitsForCloseNotify, &["client/tls/end-without-close-notify"]),
 ];
 
+/// Mutants that one case detects without waiting for a timeout, for the default test run.
+pub(crate) const QUICK: &[(Fault, &str)] = &[
+    (Fault::RoundsDown, "client/durations/lease-is-rounded-up"),
+    (Fault::BusyIsTimeout, "client/certainty/busy"),
+    (Fault::LossIsTimeout, "client/certainty/closed-after-the-send"),
+    (Fault::AnotherOwnerForRetries, "client/redirects/moved"),
+    (Fault::IgnoresTheLeader, "client/redirects/leader-changed"),
+    (Fault::AcquiresFirst, "client/release/before-acquires"),
+    (Fault::WrongResponse, "client/handshake/shortest-nonce"),
+    (Fault::GuessesWhoseError, "client/frames/uncorrelated-error"),
+    (Fault::OneOwnerForAll, "client/owners/distinct"),
+    (Fault::SendsCancelled, "client/cancel/unsent"),
+    (Fault::TrustsAnyone, "client/tls/unknown-authority"),
+];
+
 /// Clients that do nothing of a kind.
 pub(crate) const IDLE: &[Fault] = &[
     Fault::NeverConnects,

@@ -6,23 +6,25 @@ mod expected;
 mod fault;
 mod incoming;
 mod shim;
+#[path = "../support/mod.rs"]
+mod support;
 mod tls;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
-use expected::{FAULTS, IDLE, LONG};
+use expected::{FAULTS, IDLE, LONG, QUICK};
 use fault::Fault;
+use support::{check_all, check_staggered};
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::client::Suite;
 use ticketing_conformance::report;
 use ticketing_conformance::select::Selection;
 
 /// How many clients are judged at once.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 24;
 /// Of each, so many cases at once besides the slow ones: they are threads, which wait nearly all the time.
 const CASES_AT_ONCE: usize = 40;
 /// How long a case waits for what has to come: here it often does not.
@@ -32,40 +34,28 @@ const PATIENCE: Duration = Duration::from_secs(4);
 static MACHINE: Mutex<()> = Mutex::new(());
 
 #[test]
+#[ignore = "runs the whole suite against every client mutant"]
 fn each_fault_is_failed_by_exactly_its_cases() {
     let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
-    let next = Mutex::new(FAULTS.iter());
-    let wrong = Mutex::new(Vec::new());
-    let judge_all = || {
-        loop {
-            let entry = next.lock().expect("no panic").next();
-            let Some(&(fault, cases)) = entry else { break };
-            let what = judge(fault, cases, Selection::default());
-            wrong.lock().expect("no panic").extend(what);
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
-            scope.spawn(judge_all);
-        }
+    check_staggered(FAULTS, AT_ONCE, Duration::from_millis(1500), |&(fault, cases)| {
+        judge(fault, cases, Selection::default())
     });
-    let wrong = wrong.into_inner().expect("no panic");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
+fn sampled_mutants_fail_cases_that_a_correct_client_passes() {
+    check_all(QUICK, |&(fault, case)| {
+        let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
+        judge(Fault::None, &[], selection.clone()).or_else(|| judge(fault, &[case], selection))
+    });
+}
+
+#[test]
+#[ignore = "takes over a minute"]
 fn what_takes_a_minute_is_seen() {
     let selection =
         Selection { prefixes: vec!["client/slow/".to_owned()], long: true, ..Selection::default() };
-    let wrong: Vec<_> = thread::scope(|scope| {
-        let judge = |&(fault, cases)| {
-            let selection = selection.clone();
-            scope.spawn(move || judge(fault, cases, selection))
-        };
-        let runs: Vec<_> = LONG.iter().map(judge).collect();
-        runs.into_iter().filter_map(|run| run.join().expect("no panic")).collect()
-    });
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    check_all(LONG, |&(fault, cases)| judge(fault, cases, selection.clone()));
 }
 
 /// What is wrong about the suite's judgement of a client, if anything.
@@ -106,9 +96,10 @@ fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<Strin
 
 /// What a client does not do has to be seen beside something that it does: one that does nothing of a kind passes no case.
 #[test]
+#[ignore = "waits for every case to time out"]
 fn a_client_that_does_nothing_passes_no_case() {
     let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
-    let judge = |fault: Fault| {
+    check_all(IDLE, |&fault| {
         let launched = AtomicUsize::new(0);
         let launch = move || match launched.fetch_add(1, Ordering::Relaxed) {
             // Else there would be nothing to judge.
@@ -120,10 +111,5 @@ fn a_client_that_does_nothing_passes_no_case() {
         let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
         let passed: Vec<_> = passed.map(|case| case.info.id).collect();
         (!passed.is_empty()).then(|| format!("{fault:?} passed {passed:#?}"))
-    };
-    let wrong: Vec<_> = thread::scope(|scope| {
-        let runs: Vec<_> = IDLE.iter().map(|&fault| scope.spawn(move || judge(fault))).collect();
-        runs.into_iter().filter_map(|run| run.join().expect("no panic")).collect()
     });
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -1,7 +1,5 @@
 //! What the conformance suite says of an adapter's client, by way of its shim on threads of this process.
 
-use std::env;
-
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::client::{Shim, Suite};
 use ticketing_conformance::report::{self, CaseReport};
@@ -10,7 +8,10 @@ use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::{on_each_adapter, shim};
 
 on_each_adapter! {
+    the_client_passes_the_quick_cases,
+    #[ignore = "waits for 10 s protocol timeouts"]
     the_client_passes_every_case,
+    #[ignore = "takes over a minute"]
     the_client_passes_what_takes_a_minute,
 }
 
@@ -21,14 +22,12 @@ fn the_client_passes_every_case(adapter: Adapter) {
     passes(adapter, Selection::default());
 }
 
-/// What takes a minute, if the variable `CONFORMANCE_SLOW` is set.
+fn the_client_passes_the_quick_cases(adapter: Adapter) {
+    passes(adapter, Selection { quick: true, ..Selection::default() });
+}
+
 fn the_client_passes_what_takes_a_minute(adapter: Adapter) {
-    if env::var_os("CONFORMANCE_SLOW").is_some() {
-        passes(
-            adapter,
-            Selection { prefixes: vec!["client/slow/".into()], long: true, ..Selection::default() },
-        );
-    }
+    passes(adapter, Selection { prefixes: vec!["client/slow/".into()], long: true, ..Selection::default() });
 }
 
 fn passes(adapter: Adapter, selection: Selection) {

@@ -12,22 +12,19 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::{on_each_adapter, shim};
 
 on_each_adapter! {
-    a_process_of_its_own,
     what_had_come_during_a_pause_is_used,
-}
-
-/// The shim's process, and nothing at all where nobody asked for one.
-fn a_process_of_its_own(adapter: Adapter) {
-    if process::asked().is_some() {
-        shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("all is implemented");
-    }
 }
 
 /// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that had come are used, however late it is by then.
 fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
+    // The test re-executes itself to run the shim in a process that it can suspend.
+    if process::asked().is_some() {
+        return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("all is implemented");
+    }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let mut shim = Process::start(process::command(module_path!(), "a_process_of_its_own", adapter, ""));
+    let mut shim =
+        Process::start(process::command(module_path!(), "what_had_come_during_a_pause_is_used", adapter, ""));
     let mut commands = shim.0.stdin.take().unwrap();
     writeln!(commands, r#"{{"do":"open","id":1,"addresses":["{address}"]}}"#).unwrap();
     let [mut greeted, mut other] = [(); 2].map(|()| Peer::over(listener.accept().unwrap().0));

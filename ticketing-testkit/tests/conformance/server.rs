@@ -1,7 +1,6 @@
 //! The conformance suite against a server of each flavour, plain and inside TLS, with a secret and without.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::thread;
@@ -23,7 +22,10 @@ use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::server::{Flavour, Running};
 
 on_each_adapter! {
+    the_server_passes_the_quick_cases,
+    #[ignore = "waits for 10 s protocol timeouts"]
     the_server_passes_every_case,
+    #[ignore = "takes over a minute"]
     the_server_passes_what_takes_a_minute,
 }
 
@@ -95,7 +97,7 @@ fn judge_plain(
     judge(&server, suite.limits(limits).select(selection))
 }
 
-fn judge_tls(flavour: Flavour, limits: limits::Limits) -> Report {
+fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
     let authority = Authority::new("an authority");
     let mut config = config(SECRET);
     config.limits = limits;
@@ -104,19 +106,28 @@ fn judge_tls(flavour: Flavour, limits: limits::Limits) -> Report {
     let connector =
         TlsConnector::new(server.address(), "localhost", Some(authority.pem().as_bytes())).unwrap();
     let suite = Suite::new(connector).subject(format!("{flavour:?} inside TLS")).secret(SECRET);
-    judge(&server, suite.limits(as_stated(&limits)))
+    judge(&server, suite.limits(as_stated(&limits)).select(selection))
 }
 
 /// F25, T07, T12, T14, L05, L18, N04, N06, A04, U08
 fn the_server_passes_every_case(adapter: Adapter) {
+    passes(adapter, &Selection::default());
+}
+
+fn the_server_passes_the_quick_cases(adapter: Adapter) {
+    passes(adapter, &Selection { quick: true, ..Selection::default() });
+}
+
+/// Asserts that no selected case fails, and that each one runs in at least one server configuration.
+fn passes(adapter: Adapter, selection: &Selection) {
     let first = adapter.flavours()[0];
     let reports: Vec<Report> = thread::scope(|scope| {
         let mut suites = vec![
-            scope.spawn(move || judge_plain(first, Some(small(400, 1000)), SECRET, Selection::default())),
-            scope.spawn(move || judge_tls(first, small(1000, 400))),
+            scope.spawn(move || judge_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
+            scope.spawn(move || judge_tls(first, small(1000, 400), selection.clone())),
         ];
         for &flavour in adapter.flavours() {
-            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", Selection::default())));
+            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", selection.clone())));
         }
         suites.into_iter().map(|suite| suite.join().unwrap()).collect()
     });
@@ -131,11 +142,8 @@ fn the_server_passes_every_case(adapter: Adapter) {
     assert!(never.is_empty(), "none of the servers was judged by {never:?}");
 }
 
-/// If the variable `CONFORMANCE_SLOW` is set.
 fn the_server_passes_what_takes_a_minute(adapter: Adapter) {
-    if env::var_os("CONFORMANCE_SLOW").is_some() {
-        let selection = Selection { prefixes: vec!["slow/".into()], long: true, ..Selection::default() };
-        let report = judge_plain(adapter.flavours()[0], None, b"", selection);
-        assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
-    }
+    let selection = Selection { prefixes: vec!["slow/".into()], long: true, ..Selection::default() };
+    let report = judge_plain(adapter.flavours()[0], None, b"", selection);
+    assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
 }
