@@ -1,28 +1,28 @@
-//! Which cases run.
+//! Case selection.
 
 use std::fmt;
 
 use crate::aliases::has_prefix;
 use crate::case::{CaseInfo, Pace};
 
-/// Which cases of a suite run: all but the long ones, unless told otherwise.
+/// A filter on cases. The default selects all cases except the long ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Selection {
-    /// Only cases whose id begins with one of these; all, if there are none.
+    /// Run only cases whose id starts with one of these prefixes. An empty list matches every id.
     pub prefixes: Vec<String>,
-    /// No case whose id begins with one of these.
+    /// Skip cases whose id starts with one of these prefixes.
     pub skipped: Vec<String>,
-    /// No slow case.
+    /// Skip cases that take 5 s or more.
     pub quick: bool,
-    /// Also those that take a minute or more.
+    /// Include cases that take a minute or more.
     pub long: bool,
 }
 
 impl Selection {
-    /// Those of `cases` that are selected, in their order.
+    /// Returns the selected cases in their original order.
     ///
     /// # Errors
-    /// [`NoMatch`] if a prefix fits no case at all.
+    /// Returns [`NoMatch`] if a prefix matches no case.
     pub fn apply<T>(
         &self,
         cases: impl IntoIterator<Item = T>,
@@ -45,10 +45,10 @@ impl Selection {
     }
 }
 
-/// No case has an id that begins so, or that fits so.
+/// A prefix or glob matches no case id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NoMatch {
-    /// What was asked for.
+    /// The prefix or glob.
     pub prefix: String,
 }
 

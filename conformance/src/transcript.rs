@@ -1,4 +1,4 @@
-//! What was sent and received in a case, in order, with times and meaning.
+//! A timestamped, annotated log of a case's traffic.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -10,34 +10,34 @@ const MAX_LINES: usize = 200;
 /// How many bytes of a line are kept.
 const MAX_BYTES: usize = 256;
 
-/// Which way bytes went.
+/// The direction of a transcript entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// From the suite.
+    /// Sent by the suite.
     Sent,
-    /// To the suite.
+    /// Received by the suite.
     Received,
-    /// No bytes: something that happened.
+    /// An event that carries no data.
     Event,
 }
 
 /// One line of a transcript.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Line {
-    /// Since the case began.
+    /// The time since the case started.
     pub at: Duration,
-    /// Which connection or process of the case.
+    /// The name of the connection or process.
     pub who: String,
-    /// Which way.
+    /// The direction of the data.
     pub direction: Direction,
-    /// The bytes; their beginning, if there were many.
+    /// The data, truncated to 256 bytes.
     pub bytes: Vec<u8>,
-    /// How many bytes there were.
+    /// The length of the data before truncation.
     pub len: usize,
-    /// What the bytes mean, or what happened.
+    /// A description of the data or event.
     pub meaning: String,
-    /// Whether it is a part of a handshake that went as it should: one looks like the other.
+    /// Whether the line belongs to a successful handshake, which reports may abbreviate.
     pub is_handshake: bool,
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for Line {
     }
 }
 
-/// Collects the lines of one case. Clones share them.
+/// Records the lines of one case. Clones share the same log.
 #[derive(Clone, Debug)]
 pub struct Transcript {
     start: Instant,
@@ -67,28 +67,28 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    /// An empty one; its time begins now.
+    /// Creates an empty transcript with timestamps relative to now.
     #[must_use]
     pub fn new() -> Self {
         Self { start: Instant::now(), lines: Arc::default() }
     }
 
-    /// The suite sent bytes.
+    /// Records bytes that the suite sent.
     pub fn sent(&self, who: &str, bytes: &[u8], meaning: impl Into<String>) {
         self.add(Instant::now(), who, Direction::Sent, bytes, meaning.into());
     }
 
-    /// Bytes came, at this moment.
+    /// Records bytes that the suite received at `at`.
     pub fn received(&self, at: Instant, who: &str, bytes: &[u8], meaning: impl Into<String>) {
         self.add(at, who, Direction::Received, bytes, meaning.into());
     }
 
-    /// Something happened that is no bytes.
+    /// Records an event that carries no data.
     pub fn event(&self, who: &str, meaning: impl Into<String>) {
         self.add(Instant::now(), who, Direction::Event, &[], meaning.into());
     }
 
-    /// What was collected.
+    /// Returns the recorded lines.
     #[must_use]
     pub fn lines(&self) -> Vec<Line> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
@@ -129,7 +129,7 @@ impl Default for Transcript {
     }
 }
 
-/// Pairs of hexadecimal digits.
+/// Formats bytes as pairs of hexadecimal digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 3);
@@ -141,7 +141,7 @@ pub fn hex(bytes: &[u8]) -> String {
     text
 }
 
-/// Bytes as text for people: what is no printable ASCII is escaped, and what is long is cut.
+/// Formats bytes for display. Escapes everything except printable ASCII and truncates long input.
 #[must_use]
 pub fn readable(bytes: &[u8]) -> String {
     const MAX: usize = 64;

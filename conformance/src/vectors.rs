@@ -1,13 +1,13 @@
-//! Reads the text format of `conformance/vectors`; the README there describes it.
+//! A parser for the test vectors. `conformance/vectors/README.md` specifies the format.
 
-/// A case: its fields in the order in which they stand.
+/// One test vector, with its fields in file order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Vector<'a> {
     fields: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Vector<'a> {
-    /// All cases of a file's text.
+    /// Parses all vectors in the contents of a file.
     #[must_use]
     pub fn parse(text: &'a str) -> Vec<Self> {
         let mut vectors = vec![Self::default()];
@@ -25,25 +25,25 @@ impl<'a> Vector<'a> {
         vectors
     }
 
-    /// The values of a field, in order.
+    /// Returns all values of a field, in order.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &'a str> {
         self.fields.iter().filter(move |(field, _)| *field == name).map(|&(_, value)| value)
     }
 
-    /// The value of a field that stands there once; nothing, if it does not.
+    /// Returns the first value of a field, or an empty string if the field is absent.
     #[must_use]
     pub fn one(&self, name: &str) -> &'a str {
         self.all(name).next().unwrap_or_default()
     }
 
-    /// The stream of all `bytes` lines.
+    /// Returns the decoded and concatenated `bytes` fields.
     #[must_use]
     pub fn stream(&self) -> Vec<u8> {
         self.all("bytes").flat_map(bytes).collect()
     }
 }
 
-/// Bytes in the notation of the files: pairs of digits, `xx*N` for one N times. What is none of it is left out.
+/// Decodes pairs of hexadecimal digits, where `xx*N` repeats a byte N times. Ignores invalid input.
 #[must_use]
 pub fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! The protocol's bytes: a codec of the suite's own, which can write what a sound implementation refuses to.
+//! The suite's independent codec, which can also encode invalid frames.
 
 pub mod v3;
 
@@ -10,28 +10,28 @@ use sha2::{Digest as _, Sha256};
 
 use crate::transcript::readable;
 
-/// The greatest length of a frame or a handshake line, LF excluded (`FR-5`, `AU-1`).
+/// The maximum length of a frame or handshake line, excluding the LF (`FR-5`, `AU-1`).
 pub const MAX_FRAME_LEN: usize = 192;
 
 /// A frame from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// `A`
+    /// `A`: acquire a lock.
     Acquire {
-        /// Seconds.
+        /// The wait, in seconds.
         wait: u8,
-        /// Seconds.
+        /// The lease, in seconds.
         lease: u8,
         /// The correlation id.
         owner: u64,
-        /// The lock's name, any bytes.
+        /// The key, which is not validated.
         key: Vec<u8>,
     },
-    /// `R`
+    /// `R`: release a lock.
     Release {
-        /// The grant's number.
+        /// The fencing token.
         token: u64,
-        /// The lock's name, any bytes.
+        /// The key, which is not validated.
         key: Vec<u8>,
     },
 }
@@ -39,69 +39,69 @@ pub enum Request {
 /// A frame from a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// `A`
+    /// `A`: the lock was granted.
     Acquired {
-        /// The grant's number.
+        /// The fencing token.
         token: u64,
         /// The request's owner.
         owner: u64,
         /// The request's key.
         key: Vec<u8>,
     },
-    /// `T`
+    /// `T`: the wait expired.
     TimedOut {
         /// The request's owner.
         owner: u64,
         /// The request's key.
         key: Vec<u8>,
     },
-    /// `B`
+    /// `B`: an admission limit was reached.
     Busy {
         /// The request's owner.
         owner: u64,
         /// The request's key.
         key: Vec<u8>,
     },
-    /// `R`
+    /// `R`: the lock was released.
     Released {
         /// The request's token.
         token: u64,
         /// The request's key.
         key: Vec<u8>,
     },
-    /// `N`
+    /// `N`: the token does not hold the lock.
     NotHeld {
         /// The request's token.
         token: u64,
         /// The request's key.
         key: Vec<u8>,
     },
-    /// `M`
+    /// `M`: a redirect to the leader.
     Moved {
-        /// `host:port`
+        /// The leader's `host:port`.
         leader: Vec<u8>,
     },
-    /// `L`
+    /// `L`: the leader changed.
     LeaderChanged {
-        /// `host:port`, or nothing.
+        /// The leader's `host:port`, or empty if no leader is known.
         leader: Vec<u8>,
     },
-    /// `E`
+    /// `E`: an error.
     Error {
-        /// A word of `ER`.
+        /// One of the reasons in `ER-1` to `ER-8`.
         reason: Vec<u8>,
     },
 }
 
-/// What a decoder reads: requests or replies.
+/// A request or reply that can be encoded and decoded.
 pub trait Message: Sized {
-    /// How long the fixed header of an op is; `None` if there is no such op.
+    /// Returns the length of the fixed header of `op`, or `None` if the op is unknown.
     fn header_len(op: u8) -> Option<usize>;
 
-    /// A message from a whole frame's parts. The header has the length that [`header_len`](Self::header_len) says.
+    /// Builds a message from a complete frame. `header` must be [`header_len`](Self::header_len) bytes long.
     fn from_parts(op: u8, header: &[u8], body: &[u8]) -> Self;
 
-    /// The frame's bytes, LF included. Whatever the fields hold is written as it is.
+    /// Encodes the frame, including the LF, without validating its fields.
     fn encode(&self) -> Vec<u8>;
 }
 
@@ -176,7 +176,7 @@ impl Message for Reply {
 }
 
 impl Reply {
-    /// An `E` with this reason.
+    /// Creates an `E` reply with the given reason.
     #[must_use]
     pub fn error(reason: &str) -> Self {
         Self::Error { reason: reason.as_bytes().to_vec() }
@@ -211,10 +211,10 @@ impl fmt::Display for Reply {
     }
 }
 
-/// Bytes that are no frame.
+/// A framing error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Malformed {
-    /// An op that is not in the table (`FR-8`).
+    /// An unknown op (`FR-8`).
     UnknownOp(u8),
     /// More than 192 bytes without LF (`FR-5`).
     TooLong,
@@ -229,23 +229,23 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// Splits bytes into frames (`FR-2`). It judges no field: cases do.
+/// Splits a byte stream into frames (`FR-2`) without validating their fields.
 #[derive(Debug, Default)]
 pub struct Decoder {
     buffer: Vec<u8>,
 }
 
 impl Decoder {
-    /// Bytes came.
+    /// Appends received bytes to the buffer.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame and its bytes, or what is wrong with the bytes at hand; `None` until more have come. Empty
-    /// frames (`FR-4`) are skipped.
+    /// Returns the next message and its raw bytes, or `None` if the frame is incomplete. Skips empty frames
+    /// (`FR-4`).
     ///
     /// # Errors
-    /// [`Malformed`]; the bytes stay where they are.
+    /// Returns [`Malformed`] on a framing error, without consuming the bytes.
     pub fn message<M: Message>(&mut self) -> Option<Result<(M, Vec<u8>), Malformed>> {
         let empty = self.buffer.iter().take_while(|&&byte| byte == b'\n').count();
         self.buffer.drain(..empty);
@@ -261,21 +261,21 @@ impl Decoder {
         Some(Ok((M::from_parts(op, header, body), frame)))
     }
 
-    /// The bytes that are no whole frame yet.
+    /// Returns the buffered bytes that have not been decoded.
     #[must_use]
     pub fn rest(&self) -> &[u8] {
         &self.buffer
     }
 
-    /// Takes so many bytes out, once they have come.
+    /// Removes and returns `len` bytes, or returns `None` if fewer are buffered.
     pub fn take(&mut self, len: usize) -> Option<Vec<u8>> {
         (self.buffer.len() >= len).then(|| self.buffer.drain(..len).collect())
     }
 
-    /// Takes a handshake line out, without its LF.
+    /// Removes and returns a handshake line, without its LF.
     ///
     /// # Errors
-    /// [`Malformed::TooLong`] as soon as there are 193 bytes without LF.
+    /// Returns [`Malformed::TooLong`] once 193 bytes have arrived without an LF.
     pub fn line(&mut self) -> Option<Result<Vec<u8>, Malformed>> {
         match self.buffer.iter().position(|&byte| byte == b'\n') {
             Some(len) if len <= MAX_FRAME_LEN => {
@@ -308,33 +308,33 @@ pub(crate) fn meaning(bytes: &[u8]) -> String {
     if parts.is_empty() { "empty frames".to_owned() } else { parts.join("; ") }
 }
 
-/// An acquire's bytes.
+/// Encodes an acquire.
 #[must_use]
 pub fn acquire(wait: u8, lease: u8, owner: u64, key: impl AsRef<[u8]>) -> Vec<u8> {
     [&[b'A', wait, lease][..], &owner.to_be_bytes(), key.as_ref(), b"\n"].concat()
 }
 
-/// An acquire's bytes over T2 (`W2-1`).
+/// Encodes a T2 acquire (`W2-1`).
 #[must_use]
 pub fn acquire_t2(wait: u16, lease: u16, owner: u64, key: impl AsRef<[u8]>) -> Vec<u8> {
     let [wait, lease] = [wait, lease].map(u16::to_be_bytes);
     [b"A", &wait[..], &lease, &owner.to_be_bytes(), key.as_ref(), b"\n"].concat()
 }
 
-/// A release's bytes.
+/// Encodes a release.
 #[must_use]
 pub fn release(token: u64, key: impl AsRef<[u8]>) -> Vec<u8> {
     [&b"R"[..], &token.to_be_bytes(), key.as_ref(), b"\n"].concat()
 }
 
-/// The 43 characters that answer a challenge with this nonce (`AU-2`).
+/// Computes the 43-character response to a challenge (`AU-2`).
 #[must_use]
 pub fn response(secret: &[u8], nonce: &[u8]) -> String {
     let digest = Sha256::new().chain_update(secret).chain_update(nonce).finalize();
     URL_SAFE_NO_PAD.encode(digest)
 }
 
-/// Whether all of it is base64url characters.
+/// Returns whether every byte is a base64url character.
 #[must_use]
 pub fn is_base64url(text: &[u8]) -> bool {
     text.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))

@@ -1,4 +1,4 @@
-//! The binary wire V3 of `WIRES.md`: bytes of both directions, whatever the fields hold.
+//! A non-validating codec for the V3 binary protocol of `WIRES.md`.
 
 use std::fmt;
 
@@ -8,39 +8,39 @@ use sha2::{Digest as _, Sha256};
 use super::number;
 use crate::transcript::readable;
 
-/// How long a server's first words are (`W3-1`).
+/// The length of the server greeting (`W3-1`).
 pub const HELLO_LEN: usize = 28;
-/// How long a client's answer to them is (`W3-2`).
+/// The length of the client proof (`W3-2`).
 pub const PROOF_LEN: usize = 32;
 
 const MAGIC: &[u8] = b"TCKCLI3\0\0\x03";
 
-/// What a server says first (`W3-1`).
+/// The server greeting (`W3-1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// 0: a server alone.
+    /// 0 for a standalone server, 1 for a cluster node.
     pub mode: u8,
-    /// Which node of several; 255: none.
+    /// The node's index in the cluster, or 255 for a standalone server.
     pub slot: u8,
-    /// Another one each time.
+    /// A random value, unique to the connection.
     pub nonce: [u8; 16],
 }
 
 impl Hello {
-    /// Its 28 bytes.
+    /// Encodes the 28-byte greeting.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         [MAGIC, &[self.mode, self.slot], &self.nonce].concat()
     }
 
-    /// Reads 28 bytes; `None` if they begin otherwise.
+    /// Decodes a 28-byte greeting. Returns `None` if the magic or version is wrong.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[mode, slot], nonce) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         Some(Self { mode, slot, nonce: nonce.try_into().ok()? })
     }
 
-    /// What a client says who knows the secret of a server alone (`W3-2`).
+    /// Computes the client proof for a standalone server (`W3-2`).
     #[must_use]
     pub fn proof(&self, secret: &[u8]) -> Vec<u8> {
         let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
@@ -56,22 +56,22 @@ impl Hello {
 /// A frame of either direction (`W3-4`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame {
-    /// What it is.
+    /// The opcode.
     pub op: u8,
-    /// The id that a request and its reply begin with; `None` for what is shorter.
+    /// The request id, or `None` if the body is too short to contain one.
     pub id: Option<u64>,
-    /// What stands behind the id.
+    /// The rest of the body, after the id.
     pub fields: Vec<u8>,
 }
 
 impl Frame {
-    /// A request or a reply with this id.
+    /// Creates a request or reply with the given id.
     #[must_use]
     pub fn new(op: u8, id: u64, fields: impl Into<Vec<u8>>) -> Self {
         Self { op, id: Some(id), fields: fields.into() }
     }
 
-    /// Its bytes.
+    /// Encodes the frame.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let id = self.id.map(u64::to_be_bytes);
@@ -80,7 +80,7 @@ impl Frame {
         [&[self.op][..], &(body.len() as u16).to_be_bytes(), &body].concat()
     }
 
-    /// The frame that `bytes` begin with, and how many bytes it has; `None` until it is whole.
+    /// Decodes the first frame in `bytes` and returns it with its length, or `None` if it is incomplete.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let (&[op, high, low], rest) = bytes.split_first_chunk()?;
@@ -107,19 +107,19 @@ impl fmt::Display for Frame {
     }
 }
 
-/// What an acquire says behind its id.
+/// Encodes the fields that follow the id in an acquire.
 #[must_use]
 pub fn acquire(wait: u8, lease: u8, key: &[u8]) -> Vec<u8> {
     [&[wait, lease], key].concat()
 }
 
-/// What a release says behind its id.
+/// Encodes the fields that follow the id in a release.
 #[must_use]
 pub fn release(token: u64, key: &[u8]) -> Vec<u8> {
     [&token.to_be_bytes(), key].concat()
 }
 
-/// How a set stands in the place of a key: in the order in which it is given.
+/// Encodes a key set in the given order, for use in place of a single key.
 #[must_use]
 pub fn set(keys: &[&[u8]]) -> Vec<u8> {
     // Numbers wrap where a case says too much.
