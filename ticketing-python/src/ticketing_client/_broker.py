@@ -174,6 +174,9 @@ class Broker:
 
     def handle_connected(self, now: float, link: Link) -> None:
         link.state = State.GREETING
+        link.expect_first_byte(now)
+        if link.first_byte_until is not None:
+            self._timers.wake(link.first_byte_until, link)
         if self._tls:
             try:
                 link.secure(self._tls)
@@ -249,6 +252,7 @@ class Broker:
 
     def poll_transmit(self, now: float) -> tuple[Link, bytes] | None:
         """Bytes for a link's transport; `handle_written` or `handle_write_error` has to follow."""
+        self._links.probe_suspects(now, self._timers)
         for link in self._links:
             if link.output and not link.is_full and link.state in (State.GREETING, State.READY):
                 return link, bytes(link.output)
@@ -328,9 +332,15 @@ class Broker:
             else:
                 text = f"{link.address}: connecting and authenticating took more than 10 s"
                 self._end_session(now, link, Failure(Kind.HANDSHAKE, text))
+        elif link.first_byte_until is not None and now >= link.first_byte_until:
+            link.double_first_byte_timeout()
+            self._end_session(now, link, Failure(Kind.HANDSHAKE, f"{link.address}: connected but received no data"))
+        elif link.probe.has_failed(now) and self._links.is_suspect(link):
+            text = f"{link.address}: node is unresponsive and another node is the leader"
+            self._end_session(now, link, Failure(Kind.UNRESPONSIVE, text))
         elif any(now >= at + ANSWER_TIMEOUT for at in link.releases.values()):
             # A connection that leaves a release unanswered for so long does not serve.
-            self._drain(now, link, Failure(Kind.LOST, f"{link.address}: a release was not answered"))
+            self._drain(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: release timed out"))
 
     def _hang_up(self, link: Link) -> None:
         # A server that was frozen will read the acquires yet, and takes back only what it cannot deliver (OP-7). Of
@@ -358,6 +368,7 @@ class Broker:
             link.state, link.until, link.ready_at, link.failure = State.READY, None, now, None
 
     def _handle_reply(self, now: float, link: Link, reply: Reply) -> None:
+        link.probe.handle_reply(reply)
         if reply.op == b"A":
             self._handle_grant(now, link, reply)
         elif reply.op in b"TB":
@@ -372,9 +383,13 @@ class Broker:
                 del link.releases[release]
             self._releases.answered(link, reply.body, reply.number, reply.op == b"R")
         elif reply.op in b"ML":
-            self._links.set_leader(reply.body.decode().lower())  # CC-2
+            leader = reply.body.decode().lower()
+            self._links.set_leader(leader)  # CC-2
             if reply.op == b"M":
-                self._redirect(now, link, Failure(Kind.REDIRECTED, f"{link.address}: another node leads"))
+                link.was_moved = True
+                self._redirect(now, link, Failure(Kind.REDIRECTED, f"{link.address}: redirected to leader {leader}"))
+            elif leader:
+                link.named_leader = leader
         else:
             self._handle_error(now, link, reply.body.decode())
 
@@ -405,6 +420,7 @@ class Broker:
             text = f"{link.address}: the server refuses the secret"
             self._redirect(now, link, Failure(Kind.AUTH, text))
         elif reason in ("not_active", "no_leader"):
+            link.was_moved = False
             text = f"{link.address}: no locks are granted there now ({reason})"
             self._redirect(now, link, Failure(Kind.REDIRECTED, text))
         elif reason in ("bad_key", "bad_lease") and len(link.acquires) == 1 and not link.releases:
@@ -419,7 +435,7 @@ class Broker:
         """A final answer: of what is unanswered nothing was executed (CA-10)."""
         for acquire in list(link.acquires.values()):
             if not acquire.is_wanted or now >= acquire.deadline:
-                self._end(acquire, Timeout(failure.text))
+                self._end(acquire, self._links.redirect_timeout(failure.text))
                 continue
             del link.acquires[acquire.owner]
             acquire.link = acquire.awaits_leader_until = None
@@ -462,7 +478,7 @@ class Broker:
         # CC-3
         is_failed = failure.kind is Kind.AUTH or not (has_lived or failure.kind in (Kind.REDIRECTED, Kind.OVERDUE))
         link.failures = min(link.failures + 1, 6) if is_failed else 0
-        if not is_failed and failure.kind is not Kind.REDIRECTED:
+        if not is_failed and failure.kind not in (Kind.REDIRECTED, Kind.OVERDUE, Kind.UNRESPONSIVE):
             del link.tried[-1:]  # it was of use (CC-4)
         pause = LONGEST_PAUSE if failure.kind is Kind.AUTH else 0.1 * 2 ** max(0, link.failures - 1)
         link.clear()

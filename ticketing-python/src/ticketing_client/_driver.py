@@ -29,9 +29,6 @@ Question = Callable[[Broker, float, Tell[T]], object]
 # A select does not count the time that the host sleeps, and so must not last long.
 LONGEST_SELECT = 1.0
 
-# For so long an address that could not be reached comes last: each try may take 3 s.
-UNREACHED = 30.0
-
 # The clock that goes on while the host sleeps (CD-5), where `time.monotonic` does not.
 _CLOCK = time.CLOCK_MONOTONIC if sys.platform == "darwin" else getattr(time, "CLOCK_BOOTTIME", None)
 
@@ -219,10 +216,11 @@ class Driver:
 def _reach(link: Link, session: int) -> socket.socket:
     """Tries the addresses that a name has: at the end those that were of no use, and then those not reached (CC-4)."""
     found = {each[-1]: each[0] for each in socket.getaddrinfo(link.host, link.port, type=socket.SOCK_STREAM)}
+    link.resolved = list(found)
     link.tried = [address for address in link.tried if address in found]
     failure = OSError("the name has no addresses")
     in_turn = [*(address for address in found if address not in link.tried), *link.tried]
-    for address in sorted(in_turn, key=lambda address: now() < link.unreached.get(address, -UNREACHED) + UNREACHED):
+    for address in sorted(in_turn, key=lambda address: link.is_unreachable(now(), address)):
         if link.session != session:
             break
         link.tried = [*(other for other in link.tried if other != address), address]

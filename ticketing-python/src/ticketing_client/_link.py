@@ -7,10 +7,15 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._probe import Probe
 from ._wire import ProtocolError
 
 if TYPE_CHECKING:
     from ._requests import Acquire, Release
+
+# How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
+UNREACHED = 30.0
+FIRST_BYTE_TIMEOUT = 0.5  # CC-4
 
 
 class State(enum.Enum):
@@ -29,6 +34,7 @@ class Kind(enum.Enum):
     AUTH = enum.auto()
     REDIRECTED = enum.auto()
     OVERDUE = enum.auto()
+    UNRESPONSIVE = enum.auto()
 
 
 class Failure(NamedTuple):
@@ -92,6 +98,10 @@ class Link:
         # Addresses of its name that were of no use, and behind them the one in use, by when they were tried last.
         self.tried: list[tuple[Any, ...]] = []
         self.unreached: dict[tuple[Any, ...], float] = {}  # when it was not possible to connect to them
+        self.resolved: list[tuple[Any, ...]] = []
+        self._first_byte_timeouts: dict[tuple[Any, ...], float] = {}  # doubled for addresses that stayed silent
+        self._peer: tuple[Any, ...] = ()  # the resolved address in use
+        self.was_moved = False  # whether the latest redirect was an M
         self.acquires: dict[int, Acquire] = {}  # that it may have carried, by owner
         self.releases: dict[Release, float] = {}  # that it owes an answer, and since when
         self._tls: _Tls | None = None
@@ -103,6 +113,25 @@ class Link:
         self.is_full = False  # the transport has taken less than it was given
         self.is_ended = False  # by TLS, perhaps before the transport is
         self._tls = None
+        self.first_byte_until: float | None = None
+        self.named_leader: str | None = None  # the last address in an L on this connection
+        self.probe = Probe()
+
+    def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
+        return address in self.unreached and now < self.unreached[address] + UNREACHED
+
+    def expect_first_byte(self, now: float) -> None:
+        """Starts the first-byte timeout if the hostname has another address worth trying (CC-4)."""
+        timeouts = {address: self._first_byte_timeouts.get(address, FIRST_BYTE_TIMEOUT) for address in self.resolved}
+        self._first_byte_timeouts = timeouts
+        self._peer = self.tried[-1] if self.tried else ()
+        if self._peer in timeouts and any(
+            address != self._peer and not self.is_unreachable(now, address) for address in timeouts
+        ):
+            self.first_byte_until = now + timeouts[self._peer]
+
+    def double_first_byte_timeout(self) -> None:
+        self._first_byte_timeouts[self._peer] *= 2
 
     def secure(self, context: ssl.SSLContext) -> None:
         self._tls = _Tls(context, self.host)
@@ -126,6 +155,9 @@ class Link:
         return bool(self.acquires or self.releases)
 
     def receive(self, data: bytes) -> None:
+        if data and self.state is State.GREETING:
+            self.first_byte_until = None
+            self._first_byte_timeouts.pop(self._peer, None)
         if self._tls is None:
             self.input += data
             return

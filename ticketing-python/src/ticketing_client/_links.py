@@ -15,6 +15,7 @@ class Links:
         each = 2 if len(addresses) == 1 else 1  # CC-1
         self._links = [Link(*address, now) for address in addresses for _ in range(each)]
         self._leader: str | None = None
+        self._hint: str | None = None  # the last leader that any node named, configured or not
         self._turns = 0
 
     def __iter__(self) -> Iterator[Link]:
@@ -23,6 +24,32 @@ class Links:
     def set_leader(self, address: str) -> None:
         """Only a configured address can be gone to; any other clears what was known."""
         self._leader = address if any(link.address == address for link in self._links) else None
+        self._hint = address or self._hint
+
+    def is_suspect(self, link: Link) -> bool:
+        """Returns whether acquires are pending on a node that seems unaware of the latest leader (CC-7)."""
+        is_informed = self._hint in (None, link.address, link.named_leader)
+        return link.state is State.READY and bool(link.acquires) and not is_informed
+
+    def probe_suspects(self, now: float, timers: Timers) -> None:
+        for link in self._links:
+            if not self.is_suspect(link):
+                link.probe.cancel()
+                continue
+            due = link.probe.due
+            if frame := link.probe.poll(now):
+                link.write(frame)
+            if link.probe.due is not None and link.probe.due != due:
+                timers.wake(link.probe.due, link)
+
+    def redirect_timeout(self, reason: str) -> Timeout:
+        """Returns the error for an acquire that no node served, naming the leader if it is not configured (CC-2)."""
+        if any(link.was_moved for link in self._links) and all(link.address != self._hint for link in self._links):
+            reason = (
+                f"redirected to leader {self._hint}, which is not a configured address; "
+                "add it to the client's addresses"
+            )
+        return Timeout(reason)
 
     def route(self, avoided: Collection[Link] = ()) -> Link | None:
         """The leader's, if it is known, else the usable ones in turn; None if that takes nothing now."""
@@ -56,6 +83,10 @@ class Links:
                 return Auth()
             if failure.kind is Kind.PROTOCOL:
                 return Protocol(failure.text)
-        if acquire.sent_away or is_any_ready:
-            return Timeout(acquire.sent_away)
-        return Timeout(failures[0].text if failures else "none has answered yet")
+        if acquire.sent_away:
+            return self.redirect_timeout(acquire.sent_away)
+        if is_any_ready:
+            return Timeout()
+        if any(failure.kind is Kind.REDIRECTED for failure in failures):
+            return self.redirect_timeout(failures[0].text)
+        return Timeout(failures[0].text if failures else "no server has responded yet")
