@@ -1,9 +1,9 @@
-"""Lets `ticketing-conformance client` judge the client of this package: commands on stdin, answers on stdout.
+"""Conformance shim for this package: reads commands from stdin and writes responses to stdout.
 
     ticketing-conformance client -- python3 ticketing-python/examples/shim.py
 
-To judge a client of your own, keep `Shim`, and put your client in the place of `AsyncClient`. What it does not have,
-the shim answers by ending with code 89: those cases are not run then.
+To test your own client, keep `Shim` and replace `AsyncClient`. Exit with code 89 for a feature that your client
+does not support; the suite then reports the case as not run.
 """
 
 from __future__ import annotations

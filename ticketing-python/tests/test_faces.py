@@ -497,8 +497,8 @@ class Faces(unittest.TestCase):
         refused: list[tuple[str, list[str], dict[str, Any]]] = [
             ("at least one host:port", [], {}),
             ("'here' is not host:port", ["here"], {}),
-            ("'HERE:1' is there twice", ["here:1", "HERE:1"], {}),
-            ("it is empty", ["here:1"], {"secret_file": empty}),
+            ("duplicate address 'HERE:1'", ["here:1", "HERE:1"], {}),
+            ("is empty", ["here:1"], {"secret_file": empty}),
             ("max_in_flight is 0", ["here:1"], {"max_in_flight": 0}),
         ]
         for said, addresses, options in refused:
@@ -506,7 +506,7 @@ class Faces(unittest.TestCase):
                 Client(*addresses, **options)
         client = self.client("127.0.0.1:1")
         for token in ("123", None, -1, 0, 2**64):
-            with self.assertRaisesRegex(ValueError, f"{token!r} is no token"):
+            with self.assertRaisesRegex(ValueError, f"invalid token {token!r}"):
                 client.release("k", token)  # type: ignore[arg-type]
         with self.assertRaises(ProtocolError):
             list(take_replies(bytearray(b"M\xff:1\n")))

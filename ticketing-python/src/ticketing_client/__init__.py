@@ -1,10 +1,10 @@
-"""A client of Ticketing, a lock service with leases and fencing tokens.
+"""A client for Ticketing, a lock service with leases and fencing tokens.
 
     with Client("127.0.0.1:5225") as client:
         with client.acquire("nightly-report", min_work_budget=10, wait=20, lease=60) as ticket:
             write_report(ticket.token)
 
-`AsyncClient` is the same for asyncio.
+`AsyncClient` provides the same API for asyncio.
 """
 
 from ._asyncio import Acquiring, AsyncClient, AsyncTicket

@@ -60,11 +60,11 @@ class AsyncClient(BaseClient):
             raise
 
     def release(self, key: str, token: int) -> asyncio.Future[Released]:
-        """Gives back a lock that this client need not have acquired: the token is the only authority."""
+        """Releases a lock by key and token, even if another client acquired it."""
         return _ask(self._driver, self._release(key, token))
 
     async def close(self) -> None:
-        """Ends the client. Locks can still be given back until all are, for 5 s at most; this waits for that."""
+        """Closes the client, waiting up to 5 s for outstanding locks to be released."""
         await _ask(self._driver, Broker.close)
 
     async def __aenter__(self) -> AsyncClient:
@@ -78,13 +78,14 @@ class AsyncClient(BaseClient):
 
 
 class AsyncTicket(BaseTicket):
-    """A lock that is held. As a context manager it gives it back, and raises `LockLost` if it was over before.
+    """A held lock.
 
-    A ticket that is dropped is given back in the background.
+    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    A garbage-collected ticket is released in the background.
     """
 
     def release(self) -> asyncio.Future[Released]:
-        """Gives the lock back, from this call on; who awaits it is told what became of that, within 5 s."""
+        """Starts releasing the lock immediately. The returned future resolves to the outcome within 5 s."""
         return _ask(self._client._driver, self._give_back)
 
     async def __aenter__(self) -> AsyncTicket:
@@ -100,7 +101,7 @@ class AsyncTicket(BaseTicket):
 
 
 class Acquiring(Coroutine[Any, Any, AsyncTicket]):
-    """An acquire under way: to be awaited, or entered by `async with`. Whoever cancels it gets no lock."""
+    """A pending acquire, for use with `await` or `async with`. If it is cancelled, any late grant is released."""
 
     def __init__(self, acquiring: Coroutine[Any, Any, AsyncTicket]) -> None:
         self._acquiring = acquiring

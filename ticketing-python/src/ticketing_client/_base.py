@@ -22,12 +22,16 @@ PathLike = Union[str, "os.PathLike[str]"]
 
 
 class BaseClient:
-    """A client of one server, or of a cluster.
+    """A client for a standalone server or a cluster.
 
-    `addresses` are `host:port`: all nodes of a cluster, future ones included. The secret is that of the server: in a
-    file, of which one line end at its end is no part, or as it is. With `tls=True` connections are inside TLS, and the
-    system's authorities are trusted; with `tls_ca` those in that PEM file alone; an `ssl.SSLContext` can say anything
-    else. `max_in_flight` bounds the acquires that are under way at once: more of them wait for their turn.
+    Args:
+        addresses: The `host:port` of the server, or of every cluster node, including nodes you plan to add.
+        secret_file: A file containing the shared secret. One trailing newline is ignored.
+        secret: The shared secret, as an alternative to `secret_file`.
+        tls: `True` to use TLS with the system's trust roots, or an `ssl.SSLContext` for custom settings.
+        tls_ca: A PEM file of CA certificates to trust instead of the system's. Enables TLS.
+        max_in_flight: The maximum number of concurrent acquires. Further acquires wait for a slot.
+        first_owner: The correlation id of the first acquire. Intended for conformance tests.
     """
 
     def __init__(
@@ -42,17 +46,17 @@ class BaseClient:
     ) -> None:
         if secret_file is not None:
             if secret:
-                raise ConfigError("there are a secret and a secret_file; one of them is enough")
+                raise ConfigError("both secret and secret_file are set; pass only one")
             secret = _read_secret(secret_file)
         if max_in_flight < 1:
-            raise ConfigError(f"max_in_flight is {max_in_flight}; at least 1 acquire must be allowed in flight")
+            raise ConfigError(f"max_in_flight is {max_in_flight}; it must be at least 1")
         if not 1 <= first_owner <= MAX_ID:
-            raise ConfigError(f"first_owner is {first_owner}; it can be 1 to 2^64 - 1")
+            raise ConfigError(f"first_owner is {first_owner}; it must be between 1 and 2^64 - 1")
         if not isinstance(secret, (bytes, str)):
-            raise ConfigError(f"the secret is of type {type(secret).__name__}; it has to be bytes or str")
+            raise ConfigError(f"secret must be bytes or str, not {type(secret).__name__}")
         if tls_ca is not None:
             if isinstance(tls, ssl.SSLContext):
-                raise ConfigError("there are an SSLContext and a tls_ca; load the authority into the context")
+                raise ConfigError("cannot combine tls_ca with an SSLContext; load the CA into the context")
             tls = ssl.create_default_context(cafile=os.fspath(tls_ca))
         elif tls and not isinstance(tls, ssl.SSLContext):
             tls = ssl.create_default_context()
@@ -71,7 +75,7 @@ class BaseClient:
 
     @property
     def given_up(self) -> int:
-        """Locks that were to be given back in the background, and were not: their leases end them."""
+        """The number of background releases that were discarded or timed out, leaving their leases to expire."""
         return self._broker.given_up
 
     def _cancel(self, acquire: Acquire) -> None:
@@ -105,18 +109,18 @@ def claim(acquire: Acquire, outcome: AcquireOutcome) -> Grant:
 
 def _check_addresses(addresses: tuple[str, ...]) -> list[tuple[str, str, int]]:
     if not addresses:
-        raise ConfigError("there is no address; at least one host:port is needed")
+        raise ConfigError("no server address; pass at least one host:port")
     found: dict[str, tuple[str, str, int]] = {}
     for address in addresses:
         parsed = parse_address(address)
         if parsed is None:
             raise ConfigError(
-                f"the address {address!r} is not host:port (an IPv6 literal stands in brackets, the port is 1 to 65535)"
+                f"the address {address!r} is not host:port (enclose IPv6 literals in brackets; ports are 1 to 65535)"
             )
         # They are told apart as text, without regard to case (CC-2).
         folded = address.lower()
         if folded in found:
-            raise ConfigError(f"the address {address!r} is there twice")
+            raise ConfigError(f"duplicate address {address!r}; list each node once")
         found[folded] = (folded, *parsed)
     return list(found.values())
 
@@ -128,7 +132,7 @@ def _read_secret(file: PathLike) -> bytes:
         if secret.endswith(b"\r"):
             secret = secret[:-1]
     if not secret:
-        raise ConfigError(f"there is no secret in {os.fspath(file)!r}: it is empty")
+        raise ConfigError(f"secret file {os.fspath(file)!r} is empty; write the server's secret to it")
     return secret
 
 
@@ -144,25 +148,25 @@ class BaseTicket:
 
     @property
     def key(self) -> str:
-        """Which lock."""
+        """The lock's name."""
         return self._grant.key.decode()
 
     @property
     def token(self) -> int:
-        """The fencing token: hand it to whatever the lock protects, and let that refuse lower ones."""
+        """The fencing token. Pass it to the protected resource, which should then reject lower tokens."""
         return self._grant.token
 
     def remaining(self) -> float:
-        """For how many seconds the lock can still be relied on; 0 when that is over.
+        """Returns the remaining validity of the lock in seconds, or 0 if it has expired.
 
-        It counts from just before the lock was asked for, by a clock that goes on while the host sleeps, and is right
-        as long as the clocks of client and server differ in rate by no more than 1000 ppm. Look at it before each step
-        that needs the lock. That a process can be paused right behind the look is what `token` is for.
+        Validity is measured from just before the request was sent, on a clock that advances during suspend. It
+        assumes that client and server clock rates differ by at most 1000 ppm. Check it before each step that needs
+        the lock. The process can still be paused after the check; use `token` to guard against that.
         """
         return max(self._grant.valid_until - now(), 0.0)
 
     def drop(self) -> None:
-        """Gives the lock back without waiting for what becomes of that."""
+        """Releases the lock in the background."""
         if not self._is_given_back or self._outcome is Released.UNCONFIRMED:
             grant = self._grant
             self._client._driver.order(lambda broker, at: broker.discard(at, grant.key, grant.token, is_dropped=True))
@@ -188,7 +192,7 @@ class BaseTicket:
         if outcome is Released.NOT_HELD and not is_failing:
             raise LockLost(self.key, self.token)
         if outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
-            log.warning("%s, token %d: the release ended as %s", self.key, self.token, outcome.value)
+            log.warning("%s, token %d: release returned %s", self.key, self.token, outcome.value)
 
     def __del__(self) -> None:
         if not self._is_given_back:

@@ -197,7 +197,7 @@ class Broker:
             self._end_session(now, link, Failure(Kind.PROTOCOL, f"{link.address}: {error}"))
         else:
             if link.is_ended:
-                self.handle_end(now, link, "the server has closed the connection")
+                self.handle_end(now, link, "connection closed by the server")
             else:
                 self._end_drained(now, link)
 
@@ -319,7 +319,7 @@ class Broker:
                 self._unsent[acquire.owner] = acquire
         elif now >= acquire.deadline + acquire.terms.grace:
             acquire.tell(Indeterminate())
-            failure = Failure(Kind.OVERDUE, f"{acquire.link.address}: an answer did not come in time")
+            failure = Failure(Kind.OVERDUE, f"{acquire.link.address}: request timed out")
             self._drain(now, acquire.link, failure)
 
     def _look_at_link(self, now: float, link: Link) -> None:
@@ -330,7 +330,7 @@ class Broker:
                 self._timers.wake(link.until, link)
                 self._actions.append(Action(Do.CONNECT, link))
             else:
-                text = f"{link.address}: connecting and authenticating took more than 10 s"
+                text = f"{link.address}: connect or handshake timed out after 10 s"
                 self._end_session(now, link, Failure(Kind.HANDSHAKE, text))
         elif link.first_byte_until is not None and now >= link.first_byte_until:
             link.double_first_byte_timeout()
@@ -374,11 +374,11 @@ class Broker:
         elif reply.op in b"TB":
             acquire = link.acquires.get(reply.number)
             if acquire is None or acquire.terms.key != reply.body:
-                raise ProtocolError("an answer that fits no request")
+                raise ProtocolError("reply matches no request")
             self._end(acquire, Timeout() if reply.op == b"T" else Busy())  # CA-8
         elif reply.op in b"RN":
             if not is_key(reply.body):
-                raise ProtocolError("a key that is none")
+                raise ProtocolError("invalid key in reply")
             for release in [one for one in link.releases if (one.key, one.token) == (reply.body, reply.number)]:
                 del link.releases[release]
             self._releases.answered(link, reply.body, reply.number, reply.op == b"R")
@@ -400,7 +400,7 @@ class Broker:
             key = reply.body if is_key(reply.body) else acquire.terms.key if acquire else None
             if key and all(token != reply.token for _, token in self._releases.tickets):
                 self._releases.compensate(now, key, reply.token, None)
-            raise ProtocolError("a grant that nobody asked for")
+            raise ProtocolError("grant matches no request")
         terms, origin = acquire.terms, (link, link.session)
         valid_until = acquire.sent_at + terms.lease - terms.lease / 1000  # CD-3
         left = valid_until - now
@@ -417,17 +417,17 @@ class Broker:
 
     def _handle_error(self, now: float, link: Link, reason: str) -> None:
         if reason == "auth_failed":
-            text = f"{link.address}: the server refuses the secret"
+            text = f"{link.address}: authentication failed: wrong secret"
             self._redirect(now, link, Failure(Kind.AUTH, text))
         elif reason in ("not_active", "no_leader"):
             link.was_moved = False
-            text = f"{link.address}: no locks are granted there now ({reason})"
+            text = f"{link.address}: node is not serving requests ({reason})"
             self._redirect(now, link, Failure(Kind.REDIRECTED, text))
         elif reason in ("bad_key", "bad_lease") and len(link.acquires) == 1 and not link.releases:
             for acquire in list(link.acquires.values()):
                 self._end(acquire, Rejected(reason))
         else:
-            raise ProtocolError(f"an error that fits no request: {reason}")  # FR-10
+            raise ProtocolError(f"error matches no request: {reason}")  # FR-10
 
     # Sessions and their ends.
 

@@ -24,16 +24,22 @@ class Client(BaseClient):
         response_grace: float = 1,
         unless_full: bool = False,
     ) -> Ticket:
-        """Asks for a lock, and gives it, or raises an `AcquireError`. All times are in seconds.
+        """Acquires a lock and returns its ticket. All durations are in seconds.
 
-        `min_work_budget` is what must be left of the lease when the ticket is handed over: it covers the work, the
-        pauses to expect, and the commit. `wait` is how long all of it may take, 0 to 255; 0 is one attempt. `lease` is
-        how long the lock is held unless it is released, 1 to 250, without renewal. A long wait eats into it, since
-        nobody tells when the lock was granted: to use a wait to its end, take `lease > wait + min_work_budget`.
+        Args:
+            key: The lock's name: 1 to 128 bytes of UTF-8 without space, LF or CR.
+            min_work_budget: The minimum lease that must remain when the ticket is returned. It should cover the
+                work, expected pauses and the commit.
+            wait: The time limit for the whole acquire, 0 to 255. 0 makes a single attempt without queueing.
+            lease: How long the lock is held unless released, 1 to 250. It cannot be renewed. The server does not
+                report when it granted the lock, so time spent waiting counts against the ticket's validity.
+                To use the full wait, choose `lease > wait + min_work_budget`.
+            response_grace: How long to wait for the server's reply after `wait` expires, up to 10. This lets an
+                ordinary timeout raise `Timeout` instead of `Indeterminate`.
+            unless_full: Raise `ClientCapacity` instead of waiting if `max_in_flight` is reached.
 
-        `response_grace`, up to 10, is how much longer than `wait` the answer of a server is waited for, so that an
-        ordinary timeout is certain. With `unless_full` it raises `ClientCapacity` at once where it would have to wait
-        for a place among `max_in_flight`.
+        Raises:
+            AcquireError: No ticket was obtained. The subclass gives the reason.
         """
         acquire = Acquire(Terms.check(key, min_work_budget, wait, lease, response_grace, unless_full), now())
         try:
@@ -43,11 +49,11 @@ class Client(BaseClient):
             raise
 
     def release(self, key: str, token: int) -> Released:
-        """Gives back a lock that this client need not have acquired: the token is the only authority."""
+        """Releases a lock by key and token, even if another client acquired it."""
         return self._driver.wait(self._release(key, token), Released.UNCONFIRMED)
 
     def close(self) -> None:
-        """Ends the client. Locks can still be given back until all are, for 5 s at most; this waits for that."""
+        """Closes the client, waiting up to 5 s for outstanding locks to be released."""
         self._driver.wait(Broker.close, None)
 
     def __enter__(self) -> Client:
@@ -58,13 +64,14 @@ class Client(BaseClient):
 
 
 class Ticket(BaseTicket):
-    """A lock that is held. As a context manager it gives it back, and raises `LockLost` if it was over before.
+    """A held lock.
 
-    A ticket that is dropped is given back in the background.
+    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    A garbage-collected ticket is released in the background.
     """
 
     def release(self) -> Released:
-        """Gives the lock back, and tells what became of that, within 5 s."""
+        """Releases the lock and returns the outcome within 5 s."""
         try:
             return self._client._driver.wait(self._give_back, Released.UNCONFIRMED)
         except BaseException:  # an interrupt, perhaps before the release was on its way

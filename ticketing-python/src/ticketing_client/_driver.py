@@ -79,7 +79,7 @@ class Driver:
     def ask(self, question: Question[T], tell: Tell[T]) -> None:
         """The same, for who wants to be told what becomes of it."""
         if self._is_inherited:
-            raise RuntimeError("this client was made before the process forked: make one for each process")
+            raise RuntimeError("cannot use a client after fork; create one in each process")
         self.order(lambda broker, at: question(broker, at, tell))
 
     def wait(self, question: Question[T], unheard: U) -> T | U:
@@ -165,7 +165,7 @@ class Driver:
         if data:
             self._broker.handle_data(now(), link, data)
         else:
-            self._broker.handle_end(now(), link, "the server has closed the connection")
+            self._broker.handle_end(now(), link, "connection closed by the server")
 
     def _do(self, action: Action) -> None:
         link = action.link
@@ -218,7 +218,7 @@ def _reach(link: Link, session: int) -> socket.socket:
     found = {each[-1]: each[0] for each in socket.getaddrinfo(link.host, link.port, type=socket.SOCK_STREAM)}
     link.resolved = list(found)
     link.tried = [address for address in link.tried if address in found]
-    failure = OSError("the name has no addresses")
+    failure = OSError("hostname resolved to no addresses")
     in_turn = [*(address for address in found if address not in link.tried), *link.tried]
     for address in sorted(in_turn, key=lambda address: link.is_unreachable(now(), address)):
         if link.session != session:

@@ -67,7 +67,7 @@ class _Tls:
         except ssl.SSLZeroReturnError:
             pass
         except ssl.SSLCertVerificationError as error:
-            raise ProtocolError(f"its certificate is refused: {error.verify_message}") from None
+            raise ProtocolError(f"certificate verification failed: {error.verify_message}") from None
         except ssl.SSLError as error:
             raise ProtocolError(f"TLS failed: {error.reason or error}") from None
         return bytes(plain), True

@@ -42,7 +42,7 @@ def check_key(text: str) -> bytes:
 
 def check_token(token: int) -> int:
     if not isinstance(token, int) or not 1 <= token <= MAX_ID:
-        raise ValueError(f"{token!r} is no token: it is an int from 1 to 2^64 - 1")
+        raise ValueError(f"invalid token {token!r}: expected an int from 1 to 2^64 - 1")
     return token
 
 

@@ -1,4 +1,4 @@
-"""What a call can end in. Each result means exactly one thing, and says whether that is certain."""
+"""Results and exceptions."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ from typing import Any
 
 
 class Released(enum.Enum):
-    """What became of a release."""
+    """The outcome of a release."""
 
     RELEASED = "released"
     """This release ended the hold."""
     NOT_HELD = "not_held"
-    """The hold was over already: the lease had run out, or an operator broke the lock. Another may have had it."""
+    """The lease had expired, or an operator revoked the lock. Another client may have held it since."""
     OVER = "over"
-    """The hold is over. An earlier try of the release was not answered, and has ended it most likely."""
+    """The hold has ended, most likely because of an earlier release attempt that got no reply."""
     UNCONFIRMED = "unconfirmed"
-    """No answer within 5 s. The hold ends with its lease at the latest, or by another call of `release`."""
+    """No reply arrived within 5 s. Call `release` again, or let the lease expire."""
 
     @property
     def is_certain(self) -> bool:
-        """Whether it is certain that the hold is over."""
+        """Whether the hold has certainly ended."""
         return self is not Released.UNCONFIRMED
 
 
 class TicketingError(Exception):
-    """What all errors of this package are. They can be pickled, as pools of processes do."""
+    """The base class of this package's exceptions. All can be pickled, for use with process pools."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _revive, (type(self), self.args, self.__dict__)
@@ -39,49 +39,49 @@ def _revive(kind: type[TicketingError], args: tuple[Any, ...], details: dict[str
 
 
 class ConfigError(TicketingError, ValueError):
-    """A client that cannot work was asked for."""
+    """The client configuration is invalid."""
 
 
 class LockLost(TicketingError):
-    """The lock was over before the block under it was: another may have held it meanwhile.
+    """The hold ended before its `with` block finished.
 
-    The work may have overlapped with another's. Only a resource that checks the token has kept one of them out.
+    Another client may have held the lock concurrently. Only a resource that checks fencing tokens was protected.
     """
 
     def __init__(self, key: str, token: int) -> None:
-        super().__init__(f"the lock {key!r} (token {token}) was over before the work under it was")
+        super().__init__(f"lock {key!r} (token {token}) expired or was revoked before the work finished")
         self.key, self.token = key, token
 
 
 class AcquireError(TicketingError):
-    """An acquire that ended without a ticket."""
+    """An acquire failed to produce a ticket."""
 
     is_certain = True
-    """Whether it is certain that nothing is held, or at least that what was granted is being released."""
+    """Whether it is certain that no lock is held, apart from a grant that is already being released."""
 
 
 class Timeout(AcquireError, TimeoutError):
-    """The wait is over; the request was not and will not be granted."""
+    """The wait expired. The request was not and will not be granted."""
 
     def __init__(self, unreached: str | None = None) -> None:
-        why = f", as no server that serves could be reached ({unreached})" if unreached else ""
+        why = f": no server available ({unreached})" if unreached else ""
         super().__init__(f"timed out{why}; nothing is held")
         self.unreached = unreached
-        """Why no server was reached, or none serves now, where that is so: then nothing is known of the lock."""
+        """The reason no server was available, or `None`. If set, the timeout does not imply that the lock is held."""
 
 
 class Busy(AcquireError):
-    """The server has too much to do, or the queue of this key is full."""
+    """The server is overloaded, or the key's queue is full."""
 
     def __init__(self) -> None:
-        super().__init__("the server is busy; nothing is held")
+        super().__init__("the server is busy, retry later; nothing is held")
 
 
 class ClientCapacity(AcquireError):
-    """As many acquires are in flight as this client allows. Nothing was sent."""
+    """The client has reached `max_in_flight`. Nothing was sent."""
 
     def __init__(self, max_in_flight: int) -> None:
-        super().__init__(f"{max_in_flight} acquires are in flight, as many as this client allows; nothing was sent")
+        super().__init__(f"max_in_flight ({max_in_flight}) reached, retry later or raise it; nothing was sent")
 
 
 class Closed(AcquireError):
@@ -95,70 +95,72 @@ class OwnersExhausted(AcquireError):
     """The client has used all 2^64 correlation ids. Nothing was sent."""
 
     def __init__(self) -> None:
-        super().__init__("this client has used up its correlation ids; nothing was sent")
+        super().__init__("correlation ids exhausted, create a new client; nothing was sent")
 
 
 class InvalidKey(AcquireError, ValueError):
-    """Not a key: 1 to 128 bytes of UTF-8 without space, LF or CR. Nothing was sent."""
+    """The key is not 1 to 128 bytes of UTF-8 without space, LF or CR. Nothing was sent."""
 
     def __init__(self, key: str, rule: str, length: int) -> None:
         what = {
-            "empty": "it is empty",
-            "too_long": f"it has {length} bytes, and 128 is the most",
-            "space": "it has a space",
-            "lf": "it has a line feed",
-            "cr": "it has a carriage return",
-            "utf8": "it cannot be written in UTF-8",
+            "empty": "must not be empty",
+            "too_long": f"{length} bytes exceeds the maximum of 128",
+            "space": "must not contain a space",
+            "lf": "must not contain a line feed",
+            "cr": "must not contain a carriage return",
+            "utf8": "must be encodable as UTF-8",
         }[rule]
-        super().__init__(f"{key[:150]!r} is no key: {what}")
+        super().__init__(f"invalid key {key[:150]!r}: {what}")
         self.rule, self.length = rule, length
 
 
 class UnsupportedDuration(AcquireError, ValueError):
-    """A duration that the protocol cannot express. Nothing was sent."""
+    """A duration is out of range. Nothing was sent."""
 
     def __init__(self, field: str, given: float, least: int, most: int) -> None:
-        super().__init__(f"{field} is {given!r} s; it can be {least} to {most} s")
+        super().__init__(f"{field} is {given!r} s; it must be between {least} and {most} s")
         self.field, self.given, self.least, self.most = field, given, least, most
 
 
 class InsufficientLease(AcquireError):
-    """The lease does not cover `min_work_budget`: by itself, or after a wait that has eaten into it.
+    """The requested lease, or the part that remains after waiting, is shorter than `min_work_budget`.
 
-    With a `token` the lock was granted too late to be of use, and its release is under way; else nothing was sent.
+    If `token` is set, the lock was granted too late and is being released. Otherwise nothing was sent.
     """
 
     def __init__(self, needed: float, left: float, token: int | None = None) -> None:
-        super().__init__(f"of the lease {left:.3f} s can be vouched for, and min_work_budget is {needed:g} s")
+        super().__init__(
+            f"insufficient lease: {left:.3f} s remaining, but min_work_budget requires {needed:g} s; use a longer lease"
+        )
         self.needed, self.left, self.token = needed, left, token
 
 
 class Auth(AcquireError):
-    """The server refuses the secret, or wants one and was given none. Nothing was executed."""
+    """Authentication failed because the secret is wrong or missing. Nothing was executed."""
 
     def __init__(self) -> None:
-        super().__init__("the server refuses the secret; nothing was executed")
+        super().__init__("authentication failed: wrong or missing secret; nothing was executed")
 
 
 class Rejected(AcquireError):
-    """The server refused the request itself."""
+    """The server rejected the request as invalid."""
 
     def __init__(self, reason: str) -> None:
-        super().__init__(f"the server refused the request: {reason}")
+        super().__init__(f"the server rejected the request: {reason}")
         self.reason = reason
 
 
 class Protocol(AcquireError):
-    """No connection got past its handshake. Nothing was sent."""
+    """No connection completed its handshake. Nothing was sent."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"no connection could be used: {why}; nothing was sent")
+        super().__init__(f"no usable connection: {why}; nothing was sent")
 
 
 class Indeterminate(AcquireError):
-    """Unknown. A hold may exist or come to be; its lease bounds it."""
+    """The outcome is unknown. The lock may have been granted, or may be granted later, for at most one lease."""
 
     is_certain = False
 
     def __init__(self) -> None:
-        super().__init__("unknown whether the lock was acquired; the lease bounds it")
+        super().__init__("indeterminate: the lock may have been granted and may stay held until its lease expires")

@@ -45,7 +45,7 @@ def response(secret: bytes, line: bytes) -> bytes:
     """The answer to a challenge (AU-2), if it is one to be answered (AU-7)."""
     match = _CHALLENGE.fullmatch(line)
     if not match:
-        raise ProtocolError("its first line is no challenge of this protocol")
+        raise ProtocolError("invalid challenge; is this a Ticketing client port?")
     digest = hashlib.sha256(secret + match[1]).digest()
     return base64.urlsafe_b64encode(digest).rstrip(b"=") + b"\n"
 
@@ -62,7 +62,7 @@ def take_line(buffer: bytearray) -> bytes | None:
     """Takes the challenge from the front of what has come, once it is whole."""
     end = buffer.find(b"\n")
     if (end if end >= 0 else len(buffer)) > MAX_FRAME:
-        raise ProtocolError("its first line has no end")
+        raise ProtocolError(f"challenge exceeds {MAX_FRAME} bytes; is this a Ticketing client port?")
     if end < 0:
         return None
     line = bytes(buffer[:end])
@@ -79,11 +79,11 @@ def take_replies(buffer: bytearray) -> Iterator[Reply]:
             return
         op = bytes(buffer[:1])
         if op not in _HEADERS:
-            raise ProtocolError(f"an unknown op, {op!r}")
+            raise ProtocolError(f"unknown op {op!r}")
         start = 1 + _HEADERS[op]
         end = buffer.find(b"\n", start)  # FR-2: the header is read by count
         if (end if end >= 0 else len(buffer)) > MAX_FRAME:
-            raise ProtocolError("an oversized frame")
+            raise ProtocolError(f"frame exceeds {MAX_FRAME} bytes")
         if end < 0:
             return
         header, body = bytes(buffer[1:start]), bytes(buffer[start:end])
@@ -94,17 +94,17 @@ def take_replies(buffer: bytearray) -> Iterator[Reply]:
 def _reply(op: bytes, header: bytes, body: bytes) -> Reply:
     if op in b"ML":
         if (body or op == b"M") and not is_address(body):
-            raise ProtocolError("a leader that is not host:port")
+            raise ProtocolError(f"leader address {body!r} is not host:port")
         return Reply(op, 0, 0, body)
     if op == b"E":
         if body not in _REASONS:
-            raise ProtocolError("an error that does not exist")
+            raise ProtocolError(f"unknown error reason {body!r}")
         return Reply(op, 0, 0, body)
     # The last 8 bytes of a header are what the request is known by; a grant has its token before them.
     (number,) = struct.unpack(">Q", header[-8:])
     (token,) = struct.unpack(">Q", header[:8])
     if op == b"A" and not (token and number):
-        raise ProtocolError("a grant without a token or an owner")
+        raise ProtocolError("grant has a zero token or owner")
     return Reply(op, number, token, body)
 
 
