@@ -21,6 +21,7 @@ const UNSEEN: &[(&str, &str)] = &[
     ("OP-11", "the suite does not suspend the server's host"),
     ("EX-1", "describes the reference server; EX-2 covers the observable behavior"),
     ("CD-5", "the suite does not suspend the client's host"),
+    ("CC-7", "recommended, not required; the scripted servers answer probes but do not expect them"),
     ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
 ];
@@ -127,7 +128,7 @@ mod tests {
     #[test]
     fn the_clauses_are_those_of_the_document() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 117));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 118));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WA-1", "W3-9", "W2-7"]
                 .iter()

@@ -267,7 +267,14 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
             match next {
                 Ok((request, bytes)) => {
                     shared.transcript.received(at, &who, &bytes, request.to_string());
-                    shared.timeline.add(at, receive(peer, at, request));
+                    match request {
+                        // A client may probe at any time (`CC-7`), so cases never see probes.
+                        Request::Release { token: 0, key } if key == b"probe" => {
+                            let reply = Reply::NotHeld { token: 0, key };
+                            say(shared, peer, &reply.encode(), reply.to_string());
+                        }
+                        request => shared.timeline.add(at, receive(peer, at, request)),
+                    }
                 }
                 Err(error) => return receive_noise(shared, peer, at, decoder.rest(), &error),
             }
