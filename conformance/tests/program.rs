@@ -189,7 +189,7 @@ fn a_cluster_is_judged_by_its_addresses_whichever_node_leads() {
 /// U01, U05
 #[test]
 fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
-    const SELECTION: [&str; 4] = ["--only", "queue/first", "--only", "queue/timed"];
+    const SELECTION: [&str; 4] = ["--only", "queue/one", "--only", "queue/closed"];
     let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
     let secret = File::new("secret-of-broken", SECRET);
     let junit = File::new("broken.xml", b"");
@@ -201,17 +201,17 @@ fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
     let junit = std::fs::read_to_string(&junit.0).unwrap();
     assert!(junit.contains(r#"tests="2" failures="1""#), "{junit}");
 
-    let gaps = File::new("gaps", b"queue/first-* = we serve the last one first\n");
+    let gaps = File::new("gaps", b"queue/one-* = we serve the last one first\n");
     let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("known gap: queue/first-come-first-served: we serve the last one first"), "{text}");
+    assert!(text.contains("known gap: queue/one-connection-in-order: we serve the last one first"), "{text}");
 
     let stale =
-        File::new("stale", b"queue/first-* = we serve the last one first\nqueue/timed-* = long mended\n");
+        File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = long mended\n");
     let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
     assert_eq!(output.status.code(), Some(1));
-    assert!(stdout(&output).contains("STALE known gap `queue/timed-*`"), "{}", stdout(&output));
+    assert!(stdout(&output).contains("STALE known gap `queue/closed-*`"), "{}", stdout(&output));
 }
 
 /// U05

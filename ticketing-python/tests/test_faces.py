@@ -346,7 +346,7 @@ class Faces(unittest.TestCase):
                 simulation.broker.handle_data(now, link, b"Enot_active\n")
         simulation.go_on(2)
         self.assertEqual(
-            [outcome.unreached for outcome in outcomes], ["here:1: no locks are granted there now (not_active)"]
+            [outcome.unreached for outcome in outcomes], ["here:1: node is not serving requests (not_active)"]
         )
 
     def test_an_unconfirmed_release_can_be_asked_for_again(self) -> None:
