@@ -115,7 +115,7 @@ fn a_network_that_takes_its_time_is_not_the_servers_fault() {
 }
 
 /// How many servers are judged at once.
-const AT_ONCE: usize = 24;
+const AT_ONCE: usize = 8;
 
 #[test]
 #[ignore = "runs the whole suite against every server mutant"]

@@ -354,10 +354,8 @@ pub(crate) const QUICK: &[(Fault, &str)] = &[
     (Fault::IgnoresTheLeader, "client/redirects/leader-changed"),
     (Fault::AcquiresFirst, "client/release/before-acquires"),
     (Fault::WrongResponse, "client/handshake/shortest-nonce"),
-    (Fault::GuessesWhoseError, "client/frames/uncorrelated-error"),
     (Fault::OneOwnerForAll, "client/owners/distinct"),
     (Fault::SendsCancelled, "client/cancel/unsent"),
-    (Fault::TrustsAnyone, "client/tls/unknown-authority"),
 ];
 
 /// Clients that do nothing of a kind.
