@@ -1,27 +1,28 @@
-//! Which cases run.
+//! Case selection.
 
 use std::fmt;
 
+use crate::aliases::has_prefix;
 use crate::case::{CaseInfo, Pace};
 
-/// Which cases of a suite run: all but the long ones, unless told otherwise.
+/// A filter on cases. The default selects all cases except the long ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Selection {
-    /// Only cases whose id begins with one of these; all, if there are none.
+    /// Run only cases whose id starts with one of these prefixes. An empty list matches every id.
     pub prefixes: Vec<String>,
-    /// No case whose id begins with one of these.
+    /// Skip cases whose id starts with one of these prefixes.
     pub skipped: Vec<String>,
-    /// No slow case.
+    /// Skip cases that take 5 s or more.
     pub quick: bool,
-    /// Also those that take a minute or more.
+    /// Include cases that take a minute or more.
     pub long: bool,
 }
 
 impl Selection {
-    /// Those of `cases` that are selected, in their order.
+    /// Returns the selected cases in their original order.
     ///
     /// # Errors
-    /// [`NoMatch`] if a prefix fits no case at all.
+    /// Returns [`NoMatch`] if a prefix matches no case.
     pub fn apply<T>(
         &self,
         cases: impl IntoIterator<Item = T>,
@@ -29,12 +30,12 @@ impl Selection {
     ) -> Result<Vec<T>, NoMatch> {
         let cases: Vec<T> = cases.into_iter().collect();
         for prefix in self.prefixes.iter().chain(&self.skipped) {
-            if !cases.iter().any(|case| info(case).id.starts_with(prefix)) {
+            if !cases.iter().any(|case| has_prefix(info(case).id, prefix)) {
                 return Err(NoMatch { prefix: prefix.clone() });
             }
         }
         let is_selected = |case: &CaseInfo| {
-            let begins_with = |prefix: &String| case.id.starts_with(prefix);
+            let begins_with = |prefix: &String| has_prefix(case.id, prefix);
             (self.prefixes.is_empty() || self.prefixes.iter().any(begins_with))
                 && !self.skipped.iter().any(begins_with)
                 && !(self.quick && case.pace == Pace::Slow)
@@ -44,16 +45,16 @@ impl Selection {
     }
 }
 
-/// No case has an id that begins so, or that fits so.
+/// A prefix or glob matches no case id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NoMatch {
-    /// What was asked for.
+    /// The prefix or glob.
     pub prefix: String,
 }
 
 impl fmt::Display for NoMatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no case has an id that fits `{}`; --list shows all", self.prefix)
+        write!(f, "no case id matches `{}`; use --list to show the ids", self.prefix)
     }
 }
 

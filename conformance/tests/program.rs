@@ -69,7 +69,7 @@ fn what_cannot_be_written_is_an_error() {
         let output = command.args(arguments).stdout(full).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains("standard output cannot be written"), "{arguments:?}: {said}");
+        assert!(said.contains("cannot write to standard output"), "{arguments:?}: {said}");
     }
 }
 
@@ -86,7 +86,7 @@ fn judge(server: &Running, secret: &File, arguments: &[&str]) -> Output {
 fn expect_no_judgement(output: &Output, reason: &str) {
     let text = stdout(output);
     assert_eq!(output.status.code(), Some(3), "{text}");
-    assert!(text.contains("cannot be judged") && text.contains(reason), "no `{reason}` in: {text}");
+    assert!(text.contains("cannot test") && text.contains(reason), "no `{reason}` in: {text}");
     assert_eq!(text.lines().count(), 1, "{text}");
 }
 
@@ -121,7 +121,7 @@ fn a_server_that_closes_every_connection_does_not_pass() {
 fn a_server_that_is_silent_does_not_pass() {
     let address = serve(|stream, kept| kept.push(stream));
     let output = program(&["server", &address.to_string(), "--timeout", "1"]);
-    expect_no_judgement(&output, "is one side TLS and the other not?");
+    expect_no_judgement(&output, "does --tls match");
 }
 
 /// U03
@@ -134,7 +134,7 @@ fn a_server_whose_bytes_trickle_in_does_not_keep_it_waiting() {
             }
         });
     });
-    let output = program(&["server", &address.to_string(), "--timeout", "5"]);
+    let output = program(&["server", &address.to_string(), "--timeout", "3"]);
     expect_no_judgement(&output, "nothing more than \"s");
 }
 
@@ -146,7 +146,7 @@ fn another_protocol_is_no_server() {
         _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
         kept.push(stream);
     });
-    expect_no_judgement(&program(&["server", &address.to_string()]), "no frame begins with 43");
+    expect_no_judgement(&program(&["server", &address.to_string()]), "unknown op 43");
 }
 
 /// U02
@@ -154,7 +154,7 @@ fn another_protocol_is_no_server() {
 fn a_wrong_secret_is_one_error() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("wrong", b"another secret of 16 bytes\n");
-    expect_no_judgement(&judge(&server, &secret, &[]), "refuses this secret");
+    expect_no_judgement(&judge(&server, &secret, &[]), "wrong secret");
 }
 
 /// U01, U05
@@ -189,7 +189,7 @@ fn a_cluster_is_judged_by_its_addresses_whichever_node_leads() {
 /// U01, U05
 #[test]
 fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
-    const SELECTION: [&str; 4] = ["--only", "queue/first", "--only", "queue/timed"];
+    const SELECTION: [&str; 4] = ["--only", "queue/one", "--only", "queue/closed"];
     let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
     let secret = File::new("secret-of-broken", SECRET);
     let junit = File::new("broken.xml", b"");
@@ -201,17 +201,17 @@ fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
     let junit = std::fs::read_to_string(&junit.0).unwrap();
     assert!(junit.contains(r#"tests="2" failures="1""#), "{junit}");
 
-    let gaps = File::new("gaps", b"queue/first-* = we serve the last one first\n");
+    let gaps = File::new("gaps", b"queue/one-* = we serve the last one first\n");
     let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("known gap: queue/first-come-first-served: we serve the last one first"), "{text}");
+    assert!(text.contains("known gap: queue/one-connection-in-order: we serve the last one first"), "{text}");
 
     let stale =
-        File::new("stale", b"queue/first-* = we serve the last one first\nqueue/timed-* = long mended\n");
+        File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = long mended\n");
     let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
     assert_eq!(output.status.code(), Some(1));
-    assert!(stdout(&output).contains("STALE known gap `queue/timed-*`"), "{}", stdout(&output));
+    assert!(stdout(&output).contains("STALE known gap `queue/closed-*`"), "{}", stdout(&output));
 }
 
 /// U05
@@ -226,9 +226,52 @@ fn cases_are_listed_without_a_server_and_a_prefix_that_fits_none_is_an_error() {
     let output = program(&["server", "127.0.0.1:1", "--only", "leases/none-such"]);
     assert_eq!(output.status.code(), Some(2));
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("no case has an id that fits `leases/none-such`"), "{error}");
+    assert!(error.contains("no case id matches `leases/none-such`"), "{error}");
     let gaps = File::new("misspelt", b"leases/none-* = misspelt\n");
     let output = program(&["server", "127.0.0.1:1", "--known-gaps", gaps.path()]);
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(program(&["server"]).status.code(), Some(2));
+}
+
+#[test]
+fn deprecated_flags_still_work() {
+    let server = Running::start(Some(Fault::PushesLeader), Limits::default());
+    let (address, secret) = (server.address.to_string(), File::new("token-file", SECRET));
+    let arguments = [
+        "server",
+        &address,
+        "--token-file",
+        secret.path(),
+        "--only",
+        "redirects/",
+        "--only",
+        "locks/free-key",
+    ];
+    assert_eq!(program(&arguments).status.code(), Some(1));
+    let output = program(&[&arguments[..], &["--cluster"]].concat());
+    assert!(stdout(&output).contains(": 1 passed, 0 failed, 1 not run"), "{}", stdout(&output));
+}
+
+#[test]
+fn deprecated_case_ids_still_match() {
+    for (side, old) in [
+        ("server", "handshake/any-response-without-token"),
+        ("client", "client/handshake/response-without-a-token"),
+    ] {
+        let current = old.replace("token", "secret");
+        let gaps = File::new("deprecated-id", format!("{old} = not implemented").as_bytes());
+        let only = program(&[side, "--list", "--only", old, "--known-gaps", gaps.path()]);
+        assert!(stdout(&only).starts_with(&current), "{only:?}");
+        let skipped = program(&[side, "--list", "--skip", old]);
+        assert!(skipped.status.success() && !stdout(&skipped).contains(&current), "{skipped:?}");
+    }
+}
+
+#[test]
+fn shims_receive_the_secret_under_both_names() {
+    let file = File::new("open-command", b"");
+    program(&["client", "--", "sh", "-c", r#"line=$(head -n 1); echo "$line" > "$0""#, file.path()]);
+    let open: serde_json::Value = serde_json::from_slice(&std::fs::read(&file.0).unwrap()).unwrap();
+    assert!(open["secret"].is_string(), "{open}");
+    assert_eq!(open["token"], open["secret"]);
 }

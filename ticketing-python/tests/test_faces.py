@@ -346,7 +346,7 @@ class Faces(unittest.TestCase):
                 simulation.broker.handle_data(now, link, b"Enot_active\n")
         simulation.go_on(2)
         self.assertEqual(
-            [outcome.unreached for outcome in outcomes], ["here:1: no locks are granted there now (not_active)"]
+            [outcome.unreached for outcome in outcomes], ["here:1: node is not serving requests (not_active)"]
         )
 
     def test_an_unconfirmed_release_can_be_asked_for_again(self) -> None:
@@ -497,8 +497,8 @@ class Faces(unittest.TestCase):
         refused: list[tuple[str, list[str], dict[str, Any]]] = [
             ("at least one host:port", [], {}),
             ("'here' is not host:port", ["here"], {}),
-            ("'HERE:1' is there twice", ["here:1", "HERE:1"], {}),
-            ("it is empty", ["here:1"], {"secret_file": empty}),
+            ("duplicate address 'HERE:1'", ["here:1", "HERE:1"], {}),
+            ("is empty", ["here:1"], {"secret_file": empty}),
             ("max_in_flight is 0", ["here:1"], {"max_in_flight": 0}),
         ]
         for said, addresses, options in refused:
@@ -506,7 +506,7 @@ class Faces(unittest.TestCase):
                 Client(*addresses, **options)
         client = self.client("127.0.0.1:1")
         for token in ("123", None, -1, 0, 2**64):
-            with self.assertRaisesRegex(ValueError, f"{token!r} is no token"):
+            with self.assertRaisesRegex(ValueError, f"invalid token {token!r}"):
                 client.release("k", token)  # type: ignore[arg-type]
         with self.assertRaises(ProtocolError):
             list(take_replies(bytearray(b"M\xff:1\n")))

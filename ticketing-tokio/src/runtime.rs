@@ -1,4 +1,4 @@
-//! What tokio brings.
+//! The [`Runtime`] implementation for tokio.
 
 use std::future::Future as _;
 use std::io;
@@ -8,15 +8,18 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use socket2::SockRef;
+use ticketing_host::client::{Client, LinkedRuntime};
 use ticketing_host::runtime::{self, Runtime};
 use ticketing_host::socket::Writer;
 use tokio::io::{AsyncRead as _, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
 
-/// The tokio runtime that one is in, with its I/O and time enabled.
+/// The current tokio runtime. Its I/O and time drivers must be enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tokio;
+
+impl LinkedRuntime<Tokio> for Client {}
 
 impl Runtime for Tokio {
     type Stream = Stream;
@@ -27,7 +30,7 @@ impl Runtime for Tokio {
         tokio::spawn(task);
     }
 
-    /// A task that just woke itself would have the runtime ask the system in every 61st turn only.
+    /// Uses `yield_now`, because with a self-waking task tokio polls for I/O only every 61 ticks.
     fn give_way(cx: &mut Context<'_>) {
         let _ = pin!(tokio::task::yield_now()).poll(cx);
     }
@@ -46,7 +49,7 @@ impl Runtime for Tokio {
     }
 }
 
-/// A connection on tokio.
+/// A tokio TCP connection.
 #[derive(Debug)]
 pub struct Stream {
     stream: TcpStream,
@@ -105,7 +108,7 @@ impl runtime::Stream for Stream {
     }
 }
 
-/// A timer of tokio's.
+/// A tokio timer.
 #[derive(Debug)]
 pub struct Timer(Pin<Box<Sleep>>);
 

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ticketing_program::Escaped;
+use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
     AcquireError, AcquireOptions, Instant, ReleaseError, Released, Secret, Ticket, Token, now,
@@ -21,8 +23,8 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(4500);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// What is wrong when servers answer and none of them grants.
-const UNSERVED: &str = "no server grants locks now: one that has just started waits for the end of earlier leases, and a \
-                        cluster for a leader; or it has one that is not among these servers, as `ticketing ping` tells";
+const UNSERVED: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
+ may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
 /// A client of the servers.
 #[derive(Debug)]
@@ -113,7 +115,7 @@ impl Client {
             }
             for server in unusable {
                 if !said.contains(&server) {
-                    warn(&format!("{server}; it is tried again"));
+                    warn(&format!("{server}; retrying"));
                     said.push(server);
                 }
             }
@@ -165,17 +167,22 @@ impl Client {
         match why {
             Some(why) => format!("no server could be reached: {why}"),
             None if self.is_plain => {
-                "no server has answered: perhaps packets get lost, names are not resolved, or it expects --tls"
+                "no server responded; check the network, DNS, and whether the server requires --tls"
                     .to_owned()
             }
-            None => {
-                "no server has answered: perhaps packets get lost, or names are not resolved".to_owned()
-            }
+            None => "no server responded; check the network and DNS".to_owned(),
         }
     }
 
     fn missed(&self, error: AcquireError) -> Missed {
         let code = match error {
+            AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
+                let why = format!(
+                    "redirected to leader {}; add that address to --server or TICKETING_SERVERS",
+                    Escaped(&leader)
+                );
+                return Missed::Otherwise(Failure::new(exit::NO_SERVER, why));
+            }
             AcquireError::Timeout { unreached: Some(unreached) } if unreached.is_unserved() => {
                 return Missed::Otherwise(Failure::new(exit::NO_SERVER, UNSERVED));
             }
@@ -192,8 +199,8 @@ impl Client {
             AcquireError::Auth => exit::AUTH,
             AcquireError::Protocol(_) => exit::NO_SERVER,
             AcquireError::Indeterminate => {
-                let why =
-                    "it is not known whether it was granted; if so, it may stay held until its lease ends";
+                let why = "the outcome is unknown; if the lock was granted, it may stay held until its \
+                     lease expires";
                 return Missed::Otherwise(Failure::new(exit::UNKNOWN, why));
             }
             _ => exit::INTERNAL,
@@ -233,15 +240,14 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Released => f.write_str("released"),
-            Self::Lost => f.write_str("the lock was lost while the command ran: another may have held it"),
-            Self::Late => f.write_str("the lease was over before the release"),
-            Self::Over => f.write_str("released, most likely by a try that was not answered"),
+            Self::Lost => {
+                f.write_str("the lock was lost while the command ran; another client may have held it")
+            }
+            Self::Late => f.write_str("the lease expired before the release"),
+            Self::Over => f.write_str("released, probably by an earlier attempt whose response was lost"),
             Self::Unconfirmed { left } => {
                 let left = seconds(*left);
-                write!(
-                    f,
-                    "no server has confirmed the release: the lock may stay held until its lease ends, in {left}"
-                )
+                write!(f, "release not confirmed; the lock may stay held until its lease expires in {left}")
             }
         }
     }

@@ -142,14 +142,14 @@ fn a_node_that_strangers_could_use_is_refused() {
     };
     let (code, said) = check(&[]);
     assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("192.0.2.1:5225 is not a loopback address and there is no secret"), "{said}");
+    assert!(said.contains("192.0.2.1:5225 is not loopback and no secret is set"), "{said}");
     let (code, said) = check(&["--allow-no-secret"]);
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("peers.secret holds the secret and is open to others"), "{said}");
+    assert!(said.contains("peers.secret is accessible to other users"), "{said}");
     let (code, said) = check(&["--allow-no-secret", "--listen-peers", "0.0.0.0:5301"]);
     assert_eq!(code, Some(64), "{said}");
     assert!(
-        said.contains("--listen-peers 0.0.0.0:5301: with a secret alone, peers speak unencrypted"),
+        said.contains("--listen-peers 0.0.0.0:5301: without [tls], peer traffic is unencrypted"),
         "{said}"
     );
 }
@@ -176,20 +176,28 @@ fn a_node_is_named_by_its_id_or_by_its_address() {
 
 #[test]
 fn a_cluster_goes_on_without_its_leader_and_takes_it_back() {
+    fail_over(Signal::SIGTERM);
+}
+
+#[test]
+#[ignore = "slow: may wait for a 20 s election timeout"]
+fn a_cluster_survives_a_killed_leader() {
+    fail_over(Signal::SIGKILL);
+}
+
+fn fail_over(signal: Signal) {
     let mut cluster = Cluster::start();
-    let mut last = cluster.acquire("held");
-    for signal in [Signal::SIGKILL, Signal::SIGTERM] {
-        let leader = cluster.leader();
-        let mut node = cluster.nodes[leader].take().expect("it runs");
-        node.signal(signal);
-        node.child.wait().expect("it ends");
-        let next = cluster.acquire(signal.as_str());
-        assert!(next > last, "{next} after {last}, and {signal}");
-        last = next;
-        let refused = cluster.ask("run", &["-w", "5", "held", "true"]);
-        assert_eq!(refused.status.code(), Some(75), "held through {signal}: {}", stderr(&refused));
-        cluster.nodes[leader] = Some(cluster.node(leader + 1));
-    }
+    let last = cluster.acquire("held");
+    let leader = cluster.leader();
+    let mut node = cluster.nodes[leader].take().expect("it runs");
+    node.signal(signal);
+    node.child.wait().expect("it ends");
+    let next = cluster.acquire(signal.as_str());
+    assert!(next > last, "{next} after {last}, and {signal}");
+    let refused = cluster.ask("run", &["-n", "held", "true"]);
+    assert_eq!(refused.status.code(), Some(75), "held through {signal}: {}", stderr(&refused));
+    cluster.nodes[leader] = Some(cluster.node(leader + 1));
+    cluster.is_well(leader + 1);
 }
 
 /// `CL-13`
@@ -206,12 +214,24 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
     let follower = leader % 3 + 1;
     eventually("it knows who leads", || {
         let status = ask(follower, "status", &[]);
-        status.status.success() && stdout(&status).contains("another node leads")
+        status.status.success() && stdout(&status).contains("another node is the leader")
     });
+    let redirected = ticketing("acquire")
+        .args(["-s", &cluster.address(follower), "-w", "3", "k"])
+        .output()
+        .expect("it starts");
+    assert_eq!(redirected.status.code(), Some(69), "{redirected:?}");
+    let remedy = format!("leader {}; add that address to --server", cluster.address(leader));
+    assert!(stderr(&redirected).contains(&remedy), "{redirected:?}");
+    assert!(stdout(&ask(follower, "status", &[])).contains("\nfeature level "));
     for arguments in [&["list"][..], &["show", "held"], &["break", "held"]] {
         let refused = ask(follower, "locks", arguments);
         assert_eq!(refused.status.code(), Some(69), "{arguments:?}: {}", stderr(&refused));
-        assert!(stderr(&refused).contains("another node leads"), "{arguments:?}: {}", stderr(&refused));
+        assert!(
+            stderr(&refused).contains("another node is the leader"),
+            "{arguments:?}: {}",
+            stderr(&refused)
+        );
     }
 }
 
@@ -223,5 +243,5 @@ fn a_server_alone_does_not_take_a_nodes_state() {
     let alone = ticketing("serve").args(["--listen", "127.0.0.1:0", "--state-dir", &directory]).output();
     let alone = alone.expect("it starts");
     assert_eq!(alone.status.code(), Some(64));
-    assert!(stderr(&alone).contains("belongs to a node of a cluster"), "{}", stderr(&alone));
+    assert!(stderr(&alone).contains("belongs to a cluster node"), "{}", stderr(&alone));
 }

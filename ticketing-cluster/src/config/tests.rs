@@ -93,7 +93,7 @@ fn what_is_wrong_is_said_with_its_value() {
         ),
         (
             parse("cluster = 'shop'\ntls = { cert = 'short', key = 'short', ca = 'short' }", NODES),
-            "[tls]: the certificate can't be read: there is none",
+            "[tls]: failed to parse the certificate: no PEM certificate found",
         ),
     ];
     for (parsed, message) in cases {

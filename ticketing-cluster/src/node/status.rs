@@ -49,6 +49,8 @@ pub struct Status {
     pub leaders_seen: u64,
     /// The latency from appending entries to their fsync, since the node started.
     pub writes: Histogram,
+    /// Whether a change of voters is in progress (joint consensus), so that both the old and the new voters need a quorum.
+    pub is_joint: bool,
     /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
     /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
@@ -133,6 +135,7 @@ impl Steward {
             proposals: self.proposals.under_way(),
             leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             writes,
+            is_joint: membership.get_joint_config().len() > 1,
             members: members.collect(),
             warnings: self.warnings(),
             feature_level: self.state.level().into(),

@@ -315,5 +315,7 @@ async fn both_ends_prove_by_a_certificate_that_they_belong_there() {
     let stranger = certified(&theirs, "127.0.0.2");
     assert!(!secure(&one, "127.0.0.2:5301", &stranger).await, "a server of another authority");
     assert!(!secure(&stranger, "one.example:5301", &one).await, "a client of another authority");
-    assert!(PeerTls::from_pem(b"", b"", b"").is_err_and(|error| error.to_string().contains("there is none")));
+    assert!(
+        PeerTls::from_pem(b"", b"", b"").is_err_and(|error| error.to_string().contains("no PEM certificate"))
+    );
 }

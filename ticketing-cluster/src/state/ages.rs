@@ -13,8 +13,8 @@ const LONGEST_LEASE: Duration = Duration::from_secs(u16::MAX as u64);
 /// How many marks there are at most: 1 MiB of them.
 const MAX_MARKS: usize = 1 << 16;
 
-/// A report merges marks that are closer together than this, or than 1/256 of their age.
-const REPORT_RESOLUTION: Duration = Duration::from_millis(50);
+/// Merging marks understates an age by at most this, or by 1/128 of the age if that is more.
+const RESOLUTION: Duration = Duration::from_millis(50);
 
 /// Lower bounds on the ages of grants, as sent to a peer.
 ///
@@ -60,22 +60,15 @@ impl Ages {
             self.marks.pop_front();
         }
         if self.marks.len() > MAX_MARKS {
-            self.thin();
+            self.marks = self.merged(now);
         }
     }
 
-    /// Summarizes the marks, newest first, rounding every age down.
+    /// Summarizes the marks, rounding every age down.
     pub(crate) fn report(&self) -> AgeReport {
         let now = Instant::now();
-        let (mut report, mut next) = (Vec::new(), Duration::ZERO);
-        for &(token, at) in self.marks.iter().rev() {
-            let age = now.saturating_duration_since(at);
-            if age >= next {
-                report.push((token, u32::try_from(age.as_millis()).unwrap_or(u32::MAX)));
-                next = age + REPORT_RESOLUTION.max(age / 256);
-            }
-        }
-        AgeReport(report)
+let millis = |at| u32::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u32::MAX);
+AgeReport(self.merged(now).into_iter().map(|(token, at)| (token, millis(at))).collect())
     }
 
     /// Merges a report, keeping the greater age for each token.
@@ -91,8 +84,8 @@ impl Ages {
                 self.marks.push_back((token, at));
             }
         }
-        while self.marks.len() > MAX_MARKS {
-            self.thin();
+        if self.marks.len() > MAX_MARKS {
+            self.marks = self.merged(now);
         }
     }
 
@@ -106,15 +99,20 @@ impl Ages {
         }
     }
 
-    /// Drops every second mark of the older half. The later one of two stays.
-    fn thin(&mut self) {
-        let older = self.marks.len() / 2;
-        let mut number = 0;
-        self.marks.retain(|_| {
-            number += 1;
-            number > older || number % 2 == 0
-        });
-    }
+/// Returns the marks merged to [`RESOLUTION`]: a few thousand at most.
+fn merged(&self, now: Instant) -> VecDeque<(u64, Instant)> {
+let mut kept = VecDeque::<(u64, Instant)>::new();
+let mut marks = self.marks.iter().rev().peekable();
+while let Some(&mark) = marks.next() {
+// A mark may already stand for every grant since its older neighbor. Bounding the gap that it would
+// leave keeps the error from accumulating over repeated merges.
+let is_redundant = kept.front().zip(marks.peek()).is_some_and(|(newer, older)| {
+newer.1 - older.1 <= RESOLUTION.max(now.saturating_duration_since(newer.1) / 128)
+});
+if !is_redundant { kept.push_front(mark); }
+}
+kept
+}
 }
 
 #[cfg(test)]
@@ -153,7 +151,7 @@ mod tests {
         assert!(ages.marks.len() <= MAX_MARKS);
         for value in (1..=steps).step_by(977) {
             let (told, real) = (ages.age(token(value), Instant::now()).as_millis() as u64, steps + 1 - value);
-            assert!(told <= real && real - told <= real / 8, "{value}: {told} of {real}");
+            assert!(told <= real && real - told <= 50.max(real / 128), "{value}: {told} of {real}");
         }
     }
 
@@ -205,7 +203,7 @@ mod tests {
         for (token, at) in granted {
             let (bound, real) = (ages.age(token, Instant::now()), at.elapsed());
             assert!(
-                bound <= real && real - bound <= 2 * REPORT_RESOLUTION + real / 100,
+                bound <= real && real - bound <= RESOLUTION.max(real / 128),
                 "{bound:?} of {real:?}"
             );
         }

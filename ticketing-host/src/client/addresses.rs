@@ -1,11 +1,12 @@
 //! A client's addresses, and how it went with each.
 
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::shared::Shared;
 use crate::names::Turns;
 
-/// The addresses of a client, for its driver.
+/// A client's configured addresses and their connection history.
 #[derive(Debug)]
 pub struct Addresses(Vec<Address>);
 
@@ -13,38 +14,64 @@ pub struct Addresses(Vec<Address>);
 struct Address {
     text: Box<str>,
     turns: Turns,
+    failures: AtomicUsize,
 }
 
 impl Addresses {
-    /// With nothing known of any.
+    /// Creates the list with no history.
     #[must_use]
     pub fn new(texts: Vec<Box<str>>) -> Self {
-        Self(texts.into_iter().map(|text| Address { text, turns: Turns::default() }).collect())
+        Self(
+            texts
+                .into_iter()
+                .map(|text| Address { text, turns: Turns::default(), failures: 0.into() })
+                .collect(),
+        )
     }
 
-    /// One of them, by its place.
+    /// Returns the `host:port` at index `address`.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
     #[must_use]
     pub fn text(&self, address: usize) -> &str {
         &self.0[address].text
     }
 
-    /// The order in which to try those that it stands for.
+    /// Returns the rotation of the socket addresses that this name resolves to.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
     #[must_use]
     pub fn turns(&self, address: usize) -> &Turns {
         &self.0[address].turns
     }
 
-    /// A connection to it could not be made.
+    /// Returns the number of consecutive failed connection attempts.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// Panics if the index is out of range.
+    #[deprecated(note = "use `turns` to order addresses")]
+    #[must_use]
+    pub fn failures(&self, address: usize) -> usize {
+        self.0[address].failures.load(Ordering::Relaxed)
+    }
+
+    /// Records a successful connection attempt.
+    ///
+    /// # Panics
+    /// Panics if the index is out of range.
+    pub fn connected(&self, address: usize, shared: &Shared) {
+        self.0[address].failures.store(0, Ordering::Relaxed);
+        shared.note_connect_error(None);
+    }
+
+    /// Records a failed connection attempt.
+    ///
+    /// # Panics
+    /// Panics if the index is out of range.
     pub fn failed(&self, address: usize, error: &dyn fmt::Display, shared: &Shared) {
+        self.0[address].failures.fetch_add(1, Ordering::Relaxed);
         shared.note_connect_error(Some(format!("{}: {error}", self.0[address].text).into()));
     }
 }

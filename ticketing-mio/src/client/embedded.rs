@@ -30,13 +30,15 @@ use crate::poll::FULL_OR_EMPTY_AFTER_PART;
 /// Connections of a client with a single address (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
 
-/// The connections of a client in somebody else's loop, see [`ClientBuilder::embed`](super::ClientBuilder::embed).
+/// Drives a client's connections from your event loop. Created by
+/// [`ClientBuilder::embed`](super::ClientBuilder::embed).
 ///
-/// After each poll: [`handle_event`](Self::handle_event) for its events, then one [`turn`](Self::turn), also when
-/// only the waker has woken it; and the next poll lasts no longer than [`next_timeout`](Self::next_timeout). A turn
-/// does a bounded amount of work; what is more waits for the next one, and the timeout is zero then. When it is
-/// dropped, acquires under way end as `Closed` or `Indeterminate`, and releases as `Unconfirmed`: they are sent, if that
-/// takes no waiting.
+/// After every poll, pass each event to [`handle_event`](Self::handle_event), then call [`turn`](Self::turn)
+/// once, even if only the waker fired. Limit the next poll to [`next_timeout`](Self::next_timeout), which is
+/// zero while work remains.
+///
+/// Dropping it fails pending acquires with `Closed` or `Indeterminate`. Pending releases are sent if that is
+/// possible without blocking, and fail with `Unconfirmed`.
 pub struct EmbeddedClient {
     shared: Arc<Shared>,
     addresses: Addresses,
@@ -121,8 +123,8 @@ impl EmbeddedClient {
         })
     }
 
-    /// Takes note of an event; the next [`turn`](Self::turn) acts on it. Events of others are ignored, and so are
-    /// those that say what is not so.
+    /// Records a readiness event for the next [`turn`](Self::turn). Unrelated and spurious events are
+    /// harmless.
     pub fn handle_event(&mut self, event: &Readiness) {
         let Token(token) = event.token();
         let Some(slot) = token.checked_sub(self.tokens.start) else { return };
@@ -134,8 +136,7 @@ impl EmbeddedClient {
         }
     }
 
-    /// Connects, reads, does what is due, and writes: of each a bounded part. To be called after the events of each
-    /// poll, and at [`next_timeout`](Self::next_timeout).
+    /// Does a bounded amount of connecting, reading, timeout handling and writing. Call it after every poll.
     pub fn turn(&mut self) {
         // What is asked for from now on wakes the loop again.
         let _ = self.shared.take_call();
@@ -150,6 +151,7 @@ impl EmbeddedClient {
                 self.look_once_more(slot);
             }
             self.read(slot);
+            self.close_if_silent(slot);
         }
         self.serve(due);
         if self.is_over {
@@ -157,7 +159,7 @@ impl EmbeddedClient {
         }
     }
 
-    /// How long the next poll may last; `None` for as long as it likes.
+    /// Returns the longest allowed timeout for the next poll, or `None` if there is no deadline.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Duration> {
         if self.has_more {
@@ -165,13 +167,13 @@ impl EmbeddedClient {
         }
         let attempts = self.peers.0.iter().flatten().filter_map(|peer| match &peer.state {
             State::Connecting(connecting) => connecting.deadline(),
-            _ => None,
+            _ => peer.turn.as_ref()?.greeting_deadline(),
         });
         let next = attempts.chain(self.shared.look(Broker::poll_timeout)).min()?;
         Some(next.saturating_since(clock::now()).min(LONGEST_SLEEP))
     }
 
-    /// Whether the client was closed, nothing is left to do, and the sockets are closed.
+    /// Returns whether the client has finished closing, including its sockets.
     #[must_use]
     pub const fn is_over(&self) -> bool {
         self.is_over
@@ -212,20 +214,33 @@ impl EmbeddedClient {
     }
 
     fn connect(&mut self, slot: usize) {
-        let Some(Peer { id, state, turn, .. }) = &mut self.peers.0[slot] else { return };
+        let Some(Peer { id, address, state, turn }) = &mut self.peers.0[slot] else { return };
         let State::Connecting(connecting) = state else { return };
         match connecting.poll(&self.registry) {
             None => {}
             Some(Ok((socket, its_turn))) => {
                 let id = *id;
+                if its_turn.greeting_deadline().is_none() {
+                    self.addresses.connected(*address, &self.shared);
+                }
                 *turn = Some(its_turn);
-                self.shared.note_connect_error(None);
                 // What was ready before it was known to be connected is to be looked at.
                 let outgoing = Outgoing::default();
                 *state = State::Open(Stream { socket, is_readable: true, has_end: false, outgoing });
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
             Some(Err(error)) => self.not_connected(slot, &error),
+        }
+    }
+
+    /// Closes a connection that missed its greeting deadline, so that the next address is tried.
+    fn close_if_silent(&mut self, slot: usize) {
+        let deadline = self.peers.turn(slot).and_then(Turn::greeting_deadline);
+        let Some(deadline) = deadline.filter(|&deadline| deadline <= clock::now()) else { return };
+        self.look_once_more(slot);
+        self.read(slot);
+        if let Some(error) = self.peers.turn(slot).and_then(|turn| turn.greeting_error(deadline)) {
+            self.not_connected(slot, &error);
         }
     }
 
@@ -245,7 +260,7 @@ impl EmbeddedClient {
     }
 
     fn read(&mut self, slot: usize) {
-        let Some(Peer { id, state, .. }) = &mut self.peers.0[slot] else { return };
+        let Some(Peer { id, address, state, turn }) = &mut self.peers.0[slot] else { return };
         let State::Open(stream) = state else { return };
         for _ in 0..READS_PER_TURN {
             if !stream.is_readable {
@@ -259,6 +274,9 @@ impl EmbeddedClient {
                 }
                 outcome => outcome,
             };
+            if turn.as_mut().is_some_and(Turn::received) {
+                self.addresses.connected(*address, &self.shared);
+            }
             self.shared.drive(&mut self.events, |broker, now| match outcome {
                 Ok(0) => broker.handle_eof(now, *id),
                 Ok(len) => broker.handle_data(now, *id, &self.input[..len]),
@@ -323,7 +341,7 @@ impl EmbeddedClient {
                     }
                     self.lookups.forget(connection);
                     if let Some(turn) = peer.turn {
-                        turn.end(was_useful);
+                        turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
@@ -337,7 +355,7 @@ impl EmbeddedClient {
 }
 
 impl Drop for EmbeddedClient {
-    /// Also after a panic.
+    /// Closes the connections and fails pending requests, even during a panic.
     fn drop(&mut self) {
         if !self.is_over && self.shared.has_last_turn() {
             self.take_last_turn();
@@ -349,6 +367,12 @@ impl Drop for EmbeddedClient {
 impl fmt::Debug for EmbeddedClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EmbeddedClient").field("is_over", &self.is_over).finish_non_exhaustive()
+    }
+}
+
+impl Peers {
+    fn turn(&self, slot: usize) -> Option<&Turn> {
+        self.0[slot].as_ref()?.turn.as_ref()
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 100) |
+//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60) |
 //! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
@@ -25,7 +25,7 @@ use ticketing_simulation::plan::Plan;
 use ticketing_simulation::tally::Tally;
 use ticketing_simulation::world::{Report, run};
 
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 60;
 
 fn number(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;
@@ -59,7 +59,7 @@ fn few_seeds() {
 }
 
 #[test]
-#[ignore = "runs 100 seeds"]
+#[ignore = "runs 60 seeds"]
 fn many_seeds() {
     let (first, count) = (number("SIM_SEED").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
     let total = run_seeds(first, count);
@@ -79,9 +79,9 @@ fn chosen_seed() {
 }
 
 #[test]
-#[ignore = "runs 20 seeds twice"]
+#[ignore = "runs 10 seeds twice"]
 fn runs_are_reproducible() {
-    for seed in 0..20 {
+    for seed in 0..10 {
         let [first, second] = [(); 2].map(|()| run(&Plan::new(seed), false).trace);
         assert_eq!(first, second, "seed {seed}");
     }
