@@ -198,8 +198,9 @@ impl Disk for Faulty {
         self.step(|| file.write(&bytes[..bytes.len().div_ceil(3)]))
     }
 
-    fn sync(&mut self, file: &File) -> io::Result<()> {
-        self.step(|| file.sync_all())
+    fn sync(&mut self, _: &File) -> io::Result<()> {
+        // These tests never lose the page cache, so a real fsync would only slow them down.
+        self.step(|| Ok(()))
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -215,7 +216,8 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
             let dir = tempfile::tempdir().expect("a directory");
             let (mut granted, mut longest) = (0, Duration::ZERO);
             let steps = Arc::new(AtomicUsize::new(0));
-            let mut state = StateDir::open(dir.path()).expect("a fresh directory");
+            let open = || StateDir::open_on(dir.path(), Box::new(Recording(Arc::default())));
+            let mut state = open().expect("a fresh directory");
             state.reserve(1).expect("reserved");
             state.disk = Box::new(Faulty { steps: Arc::clone(&steps), at, fault });
             for lease in [9, 30, 5, 60] {
@@ -230,7 +232,7 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
                 }
             }
             drop(state);
-            let next = StateDir::open(dir.path()).expect("the file is whole");
+            let next = open().expect("the file is whole");
             assert!(next.first(None).expect("a start") > granted, "{fault:?} at {at}");
             assert!(next.earlier_leases() >= longest, "{fault:?} at {at}");
             if steps.load(Ordering::Relaxed) <= at {
