@@ -106,7 +106,7 @@ impl Operator {
                 Ok(()) => true,
                 // An earlier try has done it.
                 Err(MembersError::Refused(why)) => {
-                    why.contains("is a member already") || why.contains("has no vote")
+                    why.contains("is already a member") || why.contains("is not a voter, so")
                 }
                 Err(_) => false,
             };

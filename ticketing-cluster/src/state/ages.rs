@@ -67,8 +67,8 @@ impl Ages {
     /// Summarizes the marks, rounding every age down.
     pub(crate) fn report(&self) -> AgeReport {
         let now = Instant::now();
-let millis = |at| u32::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u32::MAX);
-AgeReport(self.merged(now).into_iter().map(|(token, at)| (token, millis(at))).collect())
+        let millis = |at| u32::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u32::MAX);
+        AgeReport(self.merged(now).into_iter().map(|(token, at)| (token, millis(at))).collect())
     }
 
     /// Merges a report, keeping the greater age for each token.
@@ -99,20 +99,22 @@ AgeReport(self.merged(now).into_iter().map(|(token, at)| (token, millis(at))).co
         }
     }
 
-/// Returns the marks merged to [`RESOLUTION`]: a few thousand at most.
-fn merged(&self, now: Instant) -> VecDeque<(u64, Instant)> {
-let mut kept = VecDeque::<(u64, Instant)>::new();
-let mut marks = self.marks.iter().rev().peekable();
-while let Some(&mark) = marks.next() {
-// A mark may already stand for every grant since its older neighbor. Bounding the gap that it would
-// leave keeps the error from accumulating over repeated merges.
-let is_redundant = kept.front().zip(marks.peek()).is_some_and(|(newer, older)| {
-newer.1 - older.1 <= RESOLUTION.max(now.saturating_duration_since(newer.1) / 128)
-});
-if !is_redundant { kept.push_front(mark); }
-}
-kept
-}
+    /// Returns the marks merged to [`RESOLUTION`]: a few thousand at most.
+    fn merged(&self, now: Instant) -> VecDeque<(u64, Instant)> {
+        let mut kept = VecDeque::<(u64, Instant)>::new();
+        let mut marks = self.marks.iter().rev().peekable();
+        while let Some(&mark) = marks.next() {
+            // A mark may already stand for every grant since its older neighbor. Bounding the gap that it would
+            // leave keeps the error from accumulating over repeated merges.
+            let is_redundant = kept.front().zip(marks.peek()).is_some_and(|(newer, older)| {
+                newer.1 - older.1 <= RESOLUTION.max(now.saturating_duration_since(newer.1) / 128)
+            });
+            if !is_redundant {
+                kept.push_front(mark);
+            }
+        }
+        kept
+    }
 }
 
 #[cfg(test)]
@@ -202,10 +204,7 @@ mod tests {
         }
         for (token, at) in granted {
             let (bound, real) = (ages.age(token, Instant::now()), at.elapsed());
-            assert!(
-                bound <= real && real - bound <= RESOLUTION.max(real / 128),
-                "{bound:?} of {real:?}"
-            );
+            assert!(bound <= real && real - bound <= RESOLUTION.max(real / 128), "{bound:?} of {real:?}");
         }
     }
 }
