@@ -291,7 +291,7 @@ mod tests {
             ("key", "key", "key", "no `BEGIN CERTIFICATE`"),
             ("cert", "cert", "cert", "no `BEGIN PRIVATE KEY`"),
             ("cert", "encrypted", "encrypted", "encrypted with a password"),
-            ("cert", "other-key", "other-key", "does not belong"),
+            ("cert", "other-key", "other-key", "does not match"),
         ] {
             let error = server(certificate, key).expect_err(words).to_string();
             let starts = format!("{}", path(at_fault).display());

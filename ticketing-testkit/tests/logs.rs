@@ -85,7 +85,7 @@ fn faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adap
 
     let bytes = LOG.0.lock().unwrap().clone();
     let text = String::from_utf8(bytes).unwrap();
-    let failures: Vec<&str> = text.lines().filter(|line| line.contains("wrong response")).collect();
+    let failures: Vec<&str> = text.lines().filter(|line| line.contains("wrong secret")).collect();
     assert!(strangers.iter().any(|stranger| failures[0].contains(stranger)), "{text}");
     assert!(failures.len() as u64 <= 10 * (seconds + 1), "{} lines in {seconds} s", failures.len());
     assert!(!text.contains(SECRET) && !text.contains('\u{1b}') && !text.contains('\u{202e}'), "{text}");
