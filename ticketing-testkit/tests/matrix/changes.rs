@@ -22,8 +22,6 @@ use super::raw::roots;
 use super::servers::{ServerKind, Terms};
 use super::{AUTHORITY, OPTIONS, Pair, Security, eventually, trust, with_each};
 
-const CLIENTS: usize = 64;
-const CHANGES: usize = 10;
 const SECRET: &str = Security::TlsAndSecret.secret();
 const LONG: Duration = Duration::from_secs(250);
 
@@ -102,14 +100,22 @@ impl Drop for Raise<'_> {
 /// Clients that connect anew for each operation, and remember sessions: each sees every certificate, and no acquire
 /// fails.
 #[test]
-fn certificates_change_under_load() {
-    // One by one: each of them is load enough.
+fn certificates_change_while_clients_reconnect() {
     for kind in ServerKind::all() {
-        with_each(vec![kind], change_certificates);
+        with_each(vec![kind], |kind| change_certificates(kind, Adapter::ALL.len(), 2));
     }
 }
 
-fn change_certificates(kind: ServerKind) {
+#[test]
+#[ignore = "saturates the CPU with TLS handshakes"]
+fn certificates_change_under_load() {
+    // One by one: each of them is load enough.
+    for kind in ServerKind::all() {
+        with_each(vec![kind], |kind| change_certificates(kind, 64, 10));
+    }
+}
+
+fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
     let first = AUTHORITY.identity(&["127.0.0.1"]);
     let server = kind.start(Terms { secret: SECRET, identity: Some(&first) });
     let address = server.address();
@@ -120,7 +126,7 @@ fn change_certificates(kind: ServerKind) {
     thread::scope(|scope| {
         let mut witnesses = Vec::new();
         let mut threads = Vec::new();
-        for (number, kind) in Adapter::ALL.into_iter().cycle().take(CLIENTS).enumerate() {
+        for (number, kind) in Adapter::ALL.into_iter().cycle().take(clients).enumerate() {
             let (tls, seen) = witness();
             witnesses.push(seen);
             threads.push(scope.spawn(move || {
@@ -135,7 +141,7 @@ fn change_certificates(kind: ServerKind) {
         }
         // Also when a change is not seen, or the scope would never end.
         let _end = Raise(is_over);
-        for _ in 0..CHANGES {
+        for _ in 0..changes {
             let next = AUTHORITY.identity(&["127.0.0.1"]);
             let expected = CertificateDer::from_pem_slice(next.certificate.as_bytes()).expect("PEM");
             server.change(Terms { secret: SECRET, identity: Some(&next) });

@@ -1,7 +1,7 @@
 //! Each client against each server: what one adapter writes, each other one understands.
 //!
 //! A case is written once and runs with every client, every server and every way to secure the connection between
-//! them, all at once.
+//! them.
 #![cfg(unix)]
 
 mod cases;
@@ -14,8 +14,9 @@ mod servers;
 mod wrong_protocol;
 
 use std::io;
+use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,7 @@ use ticketing_tokio::tls::{ClientTls, system_time};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::{Authority, Identity};
 use ticketing_testkit::port::{Port, without_copies};
+use ticketing_testkit::programs::Program;
 
 use clients::Client;
 use servers::{Server, ServerKind, Terms};
@@ -122,14 +124,20 @@ fn secured_servers() -> Vec<(ServerKind, Security)> {
     ServerKind::all().into_iter().flat_map(of_server).collect()
 }
 
-/// Runs a case with each of these, all at once, and tells with which of them it fails.
+/// Runs `case` for each combination and reports those that fail.
 fn with_each<P: std::fmt::Debug + Copy + Send>(of: Vec<P>, case: impl Fn(P) + Sync) {
-    let case = &case;
+    // Tests also run in parallel. Hundreds of concurrent servers would miss protocol deadlines.
+    const WORKERS: usize = 8;
+    // The first call may build the binaries, which must not compete with running cases.
+    drop(Program::Ticketing.command());
+    let pending = Mutex::new(of.into_iter());
+    let work = || {
+        let taken = iter::from_fn(|| pending.lock().expect("not poisoned").next());
+        taken.filter(|&one| catch_unwind(AssertUnwindSafe(|| case(one))).is_err()).collect::<Vec<_>>()
+    };
     let failed: Vec<P> = thread::scope(|scope| {
-        let run =
-            |one| scope.spawn(move || catch_unwind(AssertUnwindSafe(|| case(one))).is_err().then_some(one));
-        let running: Vec<_> = of.into_iter().map(run).collect();
-        running.into_iter().filter_map(|one| one.join().expect("its panic is caught")).collect()
+        let workers = [(); WORKERS].map(|()| scope.spawn(work));
+        workers.into_iter().flat_map(|worker| worker.join().expect("its panics are caught")).collect()
     });
     assert!(failed.is_empty(), "with {failed:?}");
 }
