@@ -60,7 +60,7 @@ impl Wire {
         match self {
             Self::V3 => greet(&mut connection, secret, &mut Patience::new(timeout))?,
             Self::Text | Self::T2 => {
-                connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?
+                connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
             }
         }
         Ok(connection)
