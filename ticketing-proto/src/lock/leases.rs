@@ -54,7 +54,7 @@ pub struct Inheritance {
 impl Inheritance {
     /// Computes deadlines for `holds`.
     ///
-    /// `age` returns how long before `now` this node applied a token's grant, which is when its lease starts
+    /// `age` returns a lower bound on the time from a token's grant, when its lease starts, to `now`
     /// (`CL-7`). A higher token must not be older than a lower one. `hash_seed` must be random and secret.
     #[must_use]
     pub fn new(now: Instant, holds: &Holds, age: impl Fn(Token) -> Duration, hash_seed: [u64; 2]) -> Self {
@@ -64,10 +64,10 @@ impl Inheritance {
             tokens: Vec::with_capacity(holds.len()),
             asked: Askers::new(),
         };
-        let (mut latest, mut slots) = (Instant::ORIGIN, Vec::new());
+        let (mut youngest, mut slots) = (Duration::MAX, Vec::new());
         for (token, first) in holds.in_order() {
             // The lists of deadlines rest on their order.
-            latest = latest.max(Instant::from_origin(now.since_origin().saturating_sub(age(token))));
+            youngest = youngest.min(age(token));
             slots.clear();
             for &held in holds.slots_of(token, &first) {
                 let slot = new.holds.slot_for(new.holds.site(holds.slots()[held].key.as_key_ref()));
@@ -76,7 +76,9 @@ impl Inheritance {
                 new.tokens.push(token);
             }
             let lease = holds.slots()[first].lease;
-            let (deadline, list) = deadline_in(&mut new.deadlines, latest, lease);
+            // Subtract the age last: a hold can be older than the origin of a restarted server's clock.
+            let (full, list) = deadline_in(&mut new.deadlines, now, lease);
+            let deadline = Instant::from_origin(full.since_origin().saturating_sub(youngest));
             new.holds.hold_all(&slots, token, lease, |attached| {
                 (attached.deadline, attached.list) = (deadline, list);
             });
@@ -465,6 +467,18 @@ mod tests {
     #[test]
     fn a_slot_has_64_bytes_in_its_slab() {
         assert_eq!(Slab::<Slot<Attached>>::ENTRY_LEN, 64);
+    }
+
+    #[test]
+    fn an_inherited_hold_may_be_older_than_the_clock() {
+        let at = |secs| Instant::from_origin(Duration::from_secs(secs));
+        let keys = crate::lock::Keys::one(KeyRef::new(b"k").unwrap());
+        let mut holds = Holds::new(Token::new(1).unwrap(), [1, 2]);
+        holds.apply(&crate::lock::Command::Grant { keys, lease: LeaseSecs::new(10).unwrap() });
+        for (age, expected) in [(1, 11), (7, 5), (60, 0)] {
+            let inherited = Inheritance::new(at(2), &holds, |_| Duration::from_secs(age), [3, 4]);
+            assert_eq!({ inherited.holds.slots()[0].attached.deadline }, at(expected));
+        }
     }
 
     /// One key may also be given back as a set of one.
