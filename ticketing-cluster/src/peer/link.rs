@@ -189,7 +189,7 @@ impl Route {
     /// Reconnects even when idle, because followers conclude that a leader without a connection has exited.
     async fn keep_connected(self: Arc<Self>, mut calls: mpsc::Receiver<Call>) {
         let (peer, address) = (self.peer.id, &self.address);
-        let (mut pause, mut logged, mut urgent) = (PAUSES[0], String::new(), None);
+        let (mut pause, mut logged, mut urgent) = (PAUSES[0], Vec::new(), None);
         loop {
             let start = Instant::now();
             let why = match self.connect(STALL_TIMEOUT).await {
@@ -211,9 +211,11 @@ impl Route {
             if calls.is_closed() {
                 return;
             }
-            if why != logged {
+            // Behind a proxy, errors alternate between a reset and a close. Log each once per outage.
+            if !logged.contains(&why) {
                 tracing::warn!(peer, %address, error = %why, "no connection to a peer");
-                logged.clone_from(&why);
+                logged.truncate(3);
+                logged.push(why.clone());
             }
             if let Some(Call { answer, .. }) = urgent.take() {
                 drop(answer.send(Err(why.clone())));
