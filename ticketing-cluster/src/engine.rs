@@ -46,7 +46,7 @@ impl From<EngineVote> for Ballot {
 
 impl From<Ballot> for EngineVote {
     fn from(ballot: Ballot) -> Self {
-        let vote = if ballot.is_won { Vote::new_committed } else { Vote::new };
+        let vote = if ballot.is_won { Self::new_committed } else { Self::new };
         vote(ballot.term, ballot.node)
     }
 }
