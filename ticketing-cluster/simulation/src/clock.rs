@@ -37,13 +37,13 @@ impl Clock {
         self.time_of(Instant::now())
     }
 
-    /// What the core is told.
+    /// Returns the core's time. As in a real server, it starts at zero with each process.
     pub(crate) fn now(&self) -> ticketing_proto::time::Instant {
-        ticketing_proto::time::Instant::from_origin(self.started_at + self.started.elapsed())
+        ticketing_proto::time::Instant::from_origin(self.started.elapsed())
     }
 
     /// The time at which the core is told this.
     pub(crate) fn time_of_core(&self, told: ticketing_proto::time::Instant) -> Duration {
-        self.time_of(self.started + told.since_origin().saturating_sub(self.started_at))
+        self.time_of(self.started + told.since_origin())
     }
 }

@@ -94,4 +94,14 @@ const CLUSTER: &[Mutant] = &[
         RESTARTS,
         &[edit("state/ages.rs", "millis.into()", "u64::from(millis) + if PLANTED { 500 } else { 0 }")],
     ),
+    Mutant {
+        name: "hold ages are capped at the leader's uptime",
+        test: RESTARTS,
+        package: "ticketing-proto",
+        edits: &[edit(
+            "lock/leases.rs",
+            "youngest.min(age(token))",
+            "youngest.min(age(token)).min(if PLANTED { now.since_origin() } else { Duration::MAX })",
+        )],
+    },
 ];
