@@ -55,7 +55,8 @@ fn leases_expire_on_time_while_a_node_restarts_every_2_s() {
     let restart =
         |n: u64| (ms(4000 + 2000 * n), Fault::Crash { node: n % 3 + 1, has_power: true, lasts: ms(200) });
     let faults = (0..28).map(restart).collect();
-    let report = run_traced(&Plan { faults, abandon_percent: 100, ..Plan::quiet(ms(60_000)) });
+    // One contended key: a hold without waiters is removed only by the next request or sweep.
+    let report = run_traced(&Plan { faults, keys: 1, abandon_percent: 100, ..Plan::quiet(ms(60_000)) });
     assert!(report.tally.expiries >= 5, "{:?}", report.tally);
-    assert!(report.longest_overrun < ms(2500), "a lease expired {:?} late", report.longest_overrun);
+    assert!(report.longest_overrun < ms(1500), "a lease expired {:?} late", report.longest_overrun);
 }
