@@ -114,7 +114,8 @@ fn a_network_that_takes_its_time_is_not_the_servers_fault() {
     assert!(report.is_success(), "{report}");
 }
 
-/// How many servers are judged at once.
+/// How many mutants are tested concurrently. The back-pressure cases are CPU-bound in a debug build, so many
+/// more would starve the timing checks on two cores.
 const AT_ONCE: usize = 8;
 
 #[test]

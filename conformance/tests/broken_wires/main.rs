@@ -8,13 +8,18 @@ mod server;
 mod support;
 mod table;
 
+use std::time::Duration;
+
 use fault::{EXPECTED, Fault};
 use server::{Running, SECRET};
-use support::check_all;
+use support::{check_all, check_staggered};
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{Suite, Wire, tcp};
+
+/// How many mutants are tested concurrently. Under more load, a slightly late timeout goes undetected.
+const AT_ONCE: usize = 7;
 
 fn judge(fault: Option<Fault>, selection: Selection) -> Report {
     let server = Running::start(fault);
@@ -43,7 +48,7 @@ fn a_server_that_is_right_passes_every_case() {
 #[test]
 #[ignore = "runs all V3 and T2 cases against every mutant"]
 fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
-    check_all(EXPECTED, |&(fault, expected)| {
+    check_staggered(EXPECTED, AT_ONCE, Duration::from_millis(400), |&(fault, expected)| {
         let report = judge(Some(fault), of_both_wires(!expected.contains(&"v3/silence")));
         let failed = report.failed_ids();
         (failed != expected).then(|| format!("{fault:?} failed {failed:#?}\n{report}"))

@@ -111,23 +111,37 @@ fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> 
 
 /// F25, T07, T12, T14, L05, L18, N04, N06, A04, U08
 fn the_server_passes_every_case(adapter: Adapter) {
-    passes(adapter, &Selection::default());
+    passes(adapter, &Selection::default(), &Selection::default());
 }
 
 fn the_server_passes_the_quick_cases(adapter: Adapter) {
-    passes(adapter, &Selection { quick: true, ..Selection::default() });
+    let quick = Selection { quick: true, ..Selection::default() };
+    let prefixes = [
+        "handshake/any-response",
+        "locks/grant",
+        "closing/end",
+        "closing/shut-down",
+        "limits/waiters",
+        "tls/",
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    passes(adapter, &quick, &Selection { prefixes, ..quick.clone() });
 }
 
 /// Asserts that no selected case fails, and that each one runs in at least one server configuration.
-fn passes(adapter: Adapter, selection: &Selection) {
+///
+/// `selection` runs over plaintext with a secret and low limits. `variants` runs over TLS, and against each
+/// flavour in its default configuration.
+fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
     let first = adapter.flavours()[0];
     let reports: Vec<Report> = thread::scope(|scope| {
         let mut suites = vec![
             scope.spawn(move || judge_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
-            scope.spawn(move || judge_tls(first, small(1000, 400), selection.clone())),
+            scope.spawn(move || judge_tls(first, small(1000, 400), variants.clone())),
         ];
         for &flavour in adapter.flavours() {
-            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", selection.clone())));
+            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", variants.clone())));
         }
         suites.into_iter().map(|suite| suite.join().unwrap()).collect()
     });
