@@ -1,5 +1,6 @@
 //! Clusters on slow networks and disks, in simulated time.
 
+mod latency;
 mod network;
 
 use std::collections::BTreeMap;

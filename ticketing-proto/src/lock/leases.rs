@@ -472,9 +472,9 @@ mod tests {
     #[test]
     fn an_inherited_hold_may_be_older_than_the_clock() {
         let at = |secs| Instant::from_origin(Duration::from_secs(secs));
-        let keys = crate::lock::Keys::one(KeyRef::new(b"k").unwrap());
+        let keys = Keys::one(KeyRef::new(b"k").unwrap());
         let mut holds = Holds::new(Token::new(1).unwrap(), [1, 2]);
-        holds.apply(&crate::lock::Command::Grant { keys, lease: LeaseSecs::new(10).unwrap() });
+        holds.apply(&Command::Grant { keys, lease: LeaseSecs::new(10).unwrap() });
         for (age, expected) in [(1, 11), (7, 5), (60, 0)] {
             let inherited = Inheritance::new(at(2), &holds, |_| Duration::from_secs(age), [3, 4]);
             assert_eq!({ inherited.holds.slots()[0].attached.deadline }, at(expected));

@@ -1,0 +1,84 @@
+//! Request latency through the whole proposal path, including the batching in `drive`.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use futures_util::future::join_all;
+use ticketing_proto::lock::{Holds, Inheritance};
+use ticketing_proto::{server, time};
+use tokio::sync::{Notify, oneshot};
+
+use super::*;
+use crate::inject::{Frontend, drive_frontend};
+
+/// Batches requests into entries, and completes them when their entry commits.
+#[derive(Default)]
+struct Batcher {
+    filling: Mutex<Vec<oneshot::Sender<()>>>,
+    in_flight: Mutex<VecDeque<Vec<oneshot::Sender<()>>>>,
+    has_entry: Notify,
+}
+
+impl Frontend for Arc<Batcher> {
+    async fn wait_for_entry(&self) {
+        self.has_entry.notified().await;
+    }
+
+    fn take_entry(&self) -> Option<Vec<u8>> {
+        let requests = std::mem::take(&mut *self.filling.lock().unwrap());
+        (!requests.is_empty()).then(|| {
+            self.in_flight.lock().unwrap().push_back(requests);
+            Vec::new()
+        })
+    }
+
+    fn handle_committed(&self) {
+        let requests = self.in_flight.lock().unwrap().pop_front().unwrap();
+        for request in requests {
+            request.send(()).unwrap();
+        }
+    }
+
+    fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance {
+        Inheritance::new(time::Instant::ORIGIN, holds, age, [1, 2])
+    }
+
+    fn lead(&self, with: Inheritance) -> Inheritance {
+        with
+    }
+
+    fn hand_over(&self, _: server::Role) {}
+
+    fn follow(&self, _: server::Role) {
+        self.in_flight.lock().unwrap().clear();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_of_32_clients_take_at_most_1_3_round_trips() {
+    let cluster = Cluster::start(50 * MS, MS, SECOND).await;
+    let (leader, _) = cluster.leader().await;
+    let batcher = Arc::new(Batcher::default());
+    let clients = join_all((0..32).map(async |client: u32| {
+        let mut latencies = Vec::new();
+        for _ in 0..10 {
+            // Different pauses keep the clients from falling into one batch.
+            sleep(client * MS).await;
+            let (start, (request, committed)) = (Instant::now(), oneshot::channel());
+            batcher.filling.lock().unwrap().push(request);
+            batcher.has_entry.notify_one();
+            committed.await.unwrap();
+            latencies.push(start.elapsed());
+        }
+        latencies
+    }));
+    let mut latencies = tokio::select! {
+        biased;
+        latencies = clients => latencies.concat(),
+        stopped = drive_frontend(leader, &batcher, std::future::pending()) => panic!("{stopped:?}"),
+    };
+    latencies.sort();
+    let (median, slowest) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
+    println!("median {median:?}, slowest {slowest:?}");
+    assert!(slowest <= 65 * MS);
+}
