@@ -83,7 +83,7 @@ fn a_node_with_a_damaged_log_refuses_to_start_and_deletes_nothing() {
     cluster.nodes[damaged].start_again();
     assert_eq!(cluster.nodes[damaged].wait(), 71);
     let said = cluster.nodes[damaged].log();
-    assert!(said.contains("can't use the node's log or snapshot"), "{said}");
+    assert!(said.contains("failed to open the Raft log or snapshot"), "{said}");
     assert!(fs::read(&path).expect("a file") == before, "the log was changed");
     load.lock(&cluster, "without-it");
     load.end();

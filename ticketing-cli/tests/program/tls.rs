@@ -142,7 +142,8 @@ fn each_certificate_that_is_wrong_is_refused_with_its_reason() {
     assert_eq!(stdout(&run), "");
     assert!(started.elapsed() < Duration::from_secs(120), "{:?}", started.elapsed());
     // Another server may still come up: it says what is wrong, and waits.
-    let servers = format!("{address},127.0.0.1:1");
+    let closed = ticketing_testkit::port::Port::reserve();
+    let servers = format!("{address},{}", closed.address());
     let waits = ticketing("run")
         .args(["-s", &servers, "--tls-ca", &other, "-w", "5", "k", "--", "true"])
         .output()

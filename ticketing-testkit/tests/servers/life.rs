@@ -102,7 +102,7 @@ fn what_cannot_be_served_is_refused_at_bind(adapter: Adapter) {
     assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
     let config = limited(|limits| limits.keys = 0);
     let error = start(&[(Ipv4Addr::LOCALHOST, 0).into()], config).err().unwrap();
-    assert_eq!(error.to_string(), "the limit `keys` is 0; a limit is at least 1");
+    assert_eq!(error.to_string(), "the limit `keys` is 0; set it to at least 1");
 }
 
 /// N03
