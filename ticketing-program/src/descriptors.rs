@@ -5,6 +5,7 @@ use std::fs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
+use crate::ADMIN_CONNECTIONS;
 use crate::failure::{Failure, SYSTEM};
 use crate::settings::Settings;
 
@@ -12,8 +13,6 @@ use crate::settings::Settings;
 const BASE: u64 = 24;
 /// For the listener, and for an excess connection between accept and close.
 const PER_LISTENER: u64 = 2;
-/// The number of connections that the admin API serves concurrently.
-pub(crate) const ADMIN_CONNECTIONS: usize = 64;
 /// For the admin API's connections, listener, event loop and reads of `/proc`.
 const ADMIN: u64 = ADMIN_CONNECTIONS as u64 + 8;
 

@@ -57,3 +57,6 @@ pub use settings::{Life, NodeStart, Settings, ready_line};
 pub use sources::{Source, resolve};
 pub use thread::start_thread;
 pub use values::{switch, words};
+
+/// The number of connections that the admin API serves concurrently.
+const ADMIN_CONNECTIONS: usize = 64;

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 
 use super::exchange::Exchange;
 use super::{State, routes};
-use crate::descriptors::ADMIN_CONNECTIONS as CONNECTIONS;
+use crate::ADMIN_CONNECTIONS as CONNECTIONS;
 
 /// How long the head of a request may take.
 const HEAD: Duration = Duration::from_secs(5);
