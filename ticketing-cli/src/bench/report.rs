@@ -144,7 +144,7 @@ impl fmt::Display for Report {
         writeln!(f, "errors      {errors}")?;
         match self.violation {
             Some(_) => writeln!(f, "locks       VIOLATED"),
-            None => writeln!(f, "locks       no key had two holders, and tokens increased"),
+            None => writeln!(f, "locks       no key had two holders, and tokens rose"),
         }
     }
 }
