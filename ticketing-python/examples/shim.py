@@ -38,7 +38,7 @@ TERMS = {
 
 
 class Shim:
-    """Does what the suite says with a client."""
+    """Runs the conformance suite's commands against a client."""
 
     def __init__(self) -> None:
         self.client: AsyncClient
@@ -97,7 +97,7 @@ class Shim:
 
         def tell(done: asyncio.Future[Released]) -> None:
             outcome = done.result()
-            # The suite does not ask who has ended a hold that is over.
+            # The shim protocol does not distinguish OVER from NOT_HELD.
             result = Released.NOT_HELD if outcome is Released.OVER else outcome
             self.answer(command, result.value, certain=outcome.is_certain)
 
@@ -125,9 +125,9 @@ async def main() -> None:
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     while line := await lines.readline():
         shim.execute(json.loads(line))
-        # What a task does before it first waits is done in the order of the commands.
+        # Yield so that tasks run up to their first await in command order.
         await asyncio.sleep(0)
-    os._exit(0)  # the suite has seen enough
+    os._exit(0)  # the suite closed stdin
 
 
 if __name__ == "__main__":

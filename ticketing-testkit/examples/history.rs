@@ -1,10 +1,10 @@
-//! Judges what clients have seen of a service (`ticketing_testkit::history`).
+//! Checks a recorded client history for violations (see `ticketing_testkit::history`).
 //!
 //! ```console
 //! $ cargo run -p ticketing-testkit --example history -- FILE...
 //! ```
 //!
-//! Several files are parts of one history: their clocks are the same, as those of the processes of one host are.
+//! Multiple files are merged into one history. They must share a clock, as processes on one host do.
 
 use std::env;
 use std::fs::File;
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         }
     }
     match judge(&history) {
-        Ok(judged) => println!("{} operations, {} grants: a right service", judged.operations, judged.grants),
+        Ok(judged) => println!("{} operations, {} grants: no violations", judged.operations, judged.grants),
         Err(violation) => {
             println!("VIOLATION: {violation}");
             return ExitCode::FAILURE;

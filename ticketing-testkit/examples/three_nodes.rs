@@ -1,7 +1,7 @@
-//! Three nodes that do nothing but replicate, on one machine: what the same batches cost without consensus and without locks.
+//! A replication-only baseline: three local nodes that replicate batches without consensus or locks.
 //!
-//! A leader answers its clients when what they have sent is on two of three disks. One batch follows the other, and each has all that
-//! has come meanwhile. `ticketing bench` loads it as it does a server.
+//! The leader responds once a request is on two of the three disks. Batches run sequentially, and each contains all
+//! requests received since the previous one. Use `ticketing bench` to generate load.
 //!
 //! ```console
 //! $ cargo run --release -p ticketing-testkit --example three_nodes -- 127.0.0.1:5225 DIRECTORY
@@ -39,7 +39,7 @@ enum Event {
 async fn main() -> io::Result<()> {
     let mut arguments = env::args().skip(1);
     let (Some(address), Some(directory)) = (arguments.next(), arguments.next()) else {
-        return Err(io::Error::other("say at which address to listen, and in which directory to write"));
+        return Err(io::Error::other("missing arguments; usage: three_nodes ADDRESS DIRECTORY"));
     };
     let log = |name: &str| Log::new(&Path::new(&directory).join(name));
     let (batches, written) = own_log(log("leader")?);

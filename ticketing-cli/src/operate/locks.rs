@@ -47,8 +47,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             say(format_args!("there may be more locks; use --all to list them"));
         }
         if let Some(behind @ 1..) = behind {
-            let more = if limit < PAGE { "-n shows up to 1000 of them, and " } else { "" };
-            say(format_args!("{behind} more not shown; {more}--all without --order lists all"));
+            let more = if limit < PAGE { "-n to show up to 1000, or " } else { "" };
+            say(format_args!("{behind} more not shown; use {more}--all without --order to list all locks"));
         }
     }
     if !is_headed {

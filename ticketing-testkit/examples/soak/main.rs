@@ -1,15 +1,15 @@
-//! A server for some minutes under hundreds of clients and a network full of faults.
+//! Soak test: runs a server with hundreds of clients while injecting network faults.
 //!
-//! The clients, a third of each adapter's, reach the server through a proxy that cuts, resets, stalls, drips and half-closes
-//! their connections. Whether the locks lock is judged from outside, by registers that know who is inside. In the end
-//! the faults stop, and everything must be as it was: no lock held, nobody waiting, no descriptor more, no memory
-//! lost. Each second there is a line of figures; the last line is the verdict, which is the exit code, too: 0 or 1.
+//! The clients are split evenly across the three adapters. They connect through a proxy that cuts, resets, stalls,
+//! throttles and half-closes connections. External registers track each key's holder to check mutual exclusion.
+//! After the faults stop, the test checks for leaked locks, waiters, file descriptors and memory. It prints
+//! statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
 //!
 //! ```sh
 //! cargo run --release --package ticketing-testkit --example soak -- --server mio --seconds 600 --clients 200
 //! ```
 //!
-//! The seed repeats what clients and proxy choose; the system still chooses the order in which it happens.
+//! The seed reproduces the random choices of the clients and the proxy, but not OS scheduling.
 
 mod process;
 mod proxy;
@@ -51,22 +51,22 @@ const MEMORY_TOLERANCE_KIB: u64 = 4096;
 
 #[derive(Parser)]
 struct Options {
-    /// Whose server: `tokio`, `mio` or `async-std`.
+    /// Server adapter: `tokio`, `mio` or `async-std`.
     #[arg(long)]
     server: Adapter,
-    /// How long there are faults.
+    /// Duration of fault injection, in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: usize,
-    /// How many clients, with two connections each.
+    /// Number of clients, each with two connections.
     #[arg(long, default_value_t = 200)]
     clients: usize,
-    /// What clients and proxy choose by. [default: a new one]
+    /// Random seed for the clients and the proxy. [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// All connections are inside TLS.
+    /// Use TLS on all connections.
     #[arg(long)]
     tls: bool,
-    /// Has the clients use tickets for so many seconds longer than these are valid. Such a run must fail.
+    /// Keep using tickets this long after they expire, to verify that the test then fails.
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     overstay: u64,
 }
@@ -95,8 +95,8 @@ impl Options {
 /// Whether all is as it should be.
 async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> Result<bool, Box<dyn Error>> {
     let seed = options.seed.unwrap_or_else(|| fastrand::u64(..));
-    let security = if options.tls { "inside TLS" } else { "plain" };
-    println!("soak of {}, {security}, {} clients, --seed {seed}", options.server.name(), options.clients);
+    let security = if options.tls { "TLS" } else { "plain" };
+    println!("soak test: {}, {security}, {} clients, --seed {seed}", options.server.name(), options.clients);
     let mut chance = Rng::with_seed(seed);
     let workers = options.workers();
     let keys = workers.div_ceil(WORKERS_PER_KEY);
@@ -117,24 +117,24 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
 
     proxy.set_faults(false);
     world.end();
-    finish(&world, "the clients' work", working).await;
-    println!("no more faults, and nothing under way");
+    finish(&world, "the workload", working).await;
+    println!("fault injection stopped; no requests in flight");
     let proofs = clients.iter().cloned().enumerate();
     let proofs = proofs.map(|(number, client)| workload::prove_liveness(Arc::clone(&world), client, number));
-    finish(&world, "the proof that each client is of use", proofs.collect()).await;
+    finish(&world, "the client liveness check", proofs.collect()).await;
     // What nobody could release.
     sleep(Duration::from_secs(LONGEST_LEASE)).await;
     let witness = connect(0, server, tls)?;
     let proofs = (0..keys).map(|key| workload::prove_drained(Arc::clone(&world), witness.clone(), key));
-    finish(&world, "the proof that no lock is held", proofs.collect()).await;
+    finish(&world, "the check for leaked locks", proofs.collect()).await;
     println!("{}", sum_of_stats(&clients));
     let closing = clients.iter().chain([&witness]).map(Client::close);
-    finish(&world, "the end of the clients", closing.collect()).await;
+    finish(&world, "client shutdown", closing.collect()).await;
     judge_descriptors(&world, descriptors).await?;
     judge_memory(&world, &memory);
     let rare = if options.seconds < LONG_RUN_SECONDS { &[][..] } else { &RARE_OUTCOMES };
     for name in missing(&world, &faults).into_iter().chain(world.outcomes.missing(rare)) {
-        world.violation(format_args!("nothing of this kind has occurred: {name}"));
+        world.violation(format_args!("expected outcome or fault never occurred: {name}"));
     }
     println!("outcomes: {}; faults: {faults}; violations: {}", world.outcomes, world.violations());
     Ok(world.violations() == 0)
@@ -142,7 +142,7 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
 
 async fn finish(world: &World, what: &str, tasks: JoinSet<()>) {
     if timeout(3 * PATIENCE, tasks.join_all()).await.is_err() {
-        world.violation(format_args!("{what} takes too long"));
+        world.violation(format_args!("{what} timed out"));
     }
 }
 
@@ -203,7 +203,7 @@ async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>
         let resident = process::resident_kib()?;
         let total = world.outcomes.total();
         println!(
-            "{} s, {} more: {}; faults: {faults}; {resident} KiB, {} descriptors",
+            "{} s, {} new outcomes: {}; faults: {faults}; {resident} KiB, {} descriptors",
             start.elapsed().as_secs(),
             total - before,
             world.outcomes,
@@ -218,14 +218,14 @@ async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>
 /// The most in the last quarter must not be above the most in the second one, but for what is tolerated.
 fn judge_memory(world: &World, resident: &[u64]) {
     if resident.len() < LONG_RUN_SECONDS {
-        return println!("the run is too short to judge memory by it");
+        return println!("memory check skipped: the run is shorter than {LONG_RUN_SECONDS} s");
     }
     let quarter = resident.len() / 4;
     let most = |of: &[u64]| of.iter().copied().max().unwrap_or(0);
     let (early, late) = (most(&resident[quarter..2 * quarter]), most(&resident[3 * quarter..]));
-    println!("memory: at most {early} KiB in the second quarter, {late} KiB in the last one");
+    println!("peak memory: {early} KiB in the second quarter, {late} KiB in the last quarter");
     if late > early + early / 10 + MEMORY_TOLERANCE_KIB {
-        world.violation(format_args!("memory has grown from {early} KiB to {late} KiB"));
+        world.violation(format_args!("memory grew from {early} KiB to {late} KiB"));
     }
 }
 
@@ -237,9 +237,9 @@ async fn judge_descriptors(world: &World, before: usize) -> Result<(), Box<dyn E
         sleep(Duration::from_millis(100)).await;
         after = process::descriptors()?;
     }
-    println!("descriptors: {before} before the clients, {after} after them");
+    println!("file descriptors: {before} before the workload, {after} after");
     if after != before {
-        world.violation(format_args!("there are {after} open descriptors, and there were {before}"));
+        world.violation(format_args!("{after} file descriptors are open, expected {before}"));
     }
     Ok(())
 }
@@ -248,7 +248,7 @@ fn sum_of_stats(clients: &[Client]) -> String {
     let stats: Vec<_> = clients.iter().map(Client::stats).collect();
     let sum = |of: fn(&ticketing_tokio::Stats) -> u64| stats.iter().map(of).sum::<u64>();
     format!(
-        "the clients had {} sessions, {} that failed, {} grants of no use, and gave {} of their releases up",
+        "clients: {} sessions, {} failed sessions, {} unusable grants, {} abandoned compensating releases",
         sum(|stats| stats.sessions),
         sum(|stats| stats.failed_sessions),
         sum(|stats| stats.compensated_grants),

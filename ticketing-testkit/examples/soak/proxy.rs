@@ -84,7 +84,7 @@ impl Proxy {
                         tokio::spawn(Arc::clone(&shared).carry(client, chance.fork()));
                     }
                     Err(error) => {
-                        println!("the proxy cannot accept: {error}");
+                        println!("proxy failed to accept a connection: {error}");
                         sleep(socket::ACCEPT_PAUSE).await;
                     }
                 }

@@ -43,13 +43,13 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Overlap { key, inside, entering } => {
-                write!(f, "key {key}: tickets {inside} and {entering} are valid at once")
+                write!(f, "key {key}: tickets {inside} and {entering} are valid concurrently")
             }
             Self::Order { key, latest, entering } => {
-                write!(f, "key {key}: ticket {entering} comes after {latest}")
+                write!(f, "key {key}: token {entering} is not greater than earlier token {latest}")
             }
             Self::Overtaken { key, latest, valid } => {
-                write!(f, "key {key}: ticket {latest} has been there while {valid} is valid")
+                write!(f, "key {key}: newer ticket {latest} was used while {valid} was still valid")
             }
         }
     }

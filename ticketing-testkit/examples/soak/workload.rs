@@ -30,7 +30,7 @@ const CANCEL_MILLIS: std::ops::Range<u64> = 0..1000;
 pub(crate) const OUTCOMES: [&str; 7] =
     ["granted", "timed out", "busy", "indeterminate", "cancelled", "released", "dropped"];
 /// What must have occurred besides if the run was long.
-pub(crate) const RARE_OUTCOMES: [&str; 4] = ["too little lease", "not held", "unconfirmed", "outlived"];
+pub(crate) const RARE_OUTCOMES: [&str; 4] = ["insufficient lease", "not held", "unconfirmed", "outlived"];
 
 pub(crate) struct World {
     pub(crate) registers: Registers,
@@ -118,7 +118,8 @@ async fn acquire(world: &World, client: &Client, key: usize, chance: &mut Rng) -
         Ok(Err(error)) => outcome(world, &error),
         Err(_) if is_cancelled => "cancelled",
         Err(_) => {
-            world.violation(format_args!("an acquire with a wait of {wait:?} has not ended in {bound:?}"));
+            world
+                .violation(format_args!("acquire with a wait of {wait:?} did not complete within {bound:?}"));
             return None;
         }
     };
@@ -131,9 +132,9 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
         AcquireError::Timeout { .. } => "timed out",
         AcquireError::Busy => "busy",
         AcquireError::Indeterminate => "indeterminate",
-        AcquireError::InsufficientLease { .. } => "too little lease",
+        AcquireError::InsufficientLease { .. } => "insufficient lease",
         error => {
-            world.violation(format_args!("an acquire ended with: {error}"));
+            world.violation(format_args!("unexpected acquire error: {error}"));
             "unexpected"
         }
     }
@@ -143,7 +144,7 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
 async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
     let (token, valid_until) = (ticket.token(), ticket.valid_until());
     if !world.access(world.registers.enter(key, token, valid_until)) {
-        world.outcomes.count("late for its use");
+        world.outcomes.count("expired before use");
     }
     let style = chance.u8(..40);
     let is_outlived = style == 0;
@@ -167,14 +168,14 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
     let outcome = match timeout(TRANSPORT + PATIENCE, ticket.release()).await {
         Ok(Ok(Released::Released)) => "released",
         Ok(Ok(Released::NotHeld)) => "not held",
-        Ok(Ok(Released::Over)) => "over",
+        Ok(Ok(Released::Over)) => "probably released earlier",
         Ok(Err(ReleaseError::Unconfirmed)) => "unconfirmed",
         Ok(Err(error)) => {
-            world.violation(format_args!("a release ended with: {error}"));
+            world.violation(format_args!("unexpected release error: {error}"));
             "unexpected"
         }
         Err(_) => {
-            world.violation(format_args!("the release of {token} has not ended"));
+            world.violation(format_args!("release of token {token} timed out"));
             "unexpected"
         }
     };
@@ -186,7 +187,7 @@ pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: us
     let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(PATIENCE).lease(2 * PATIENCE);
     match client.acquire(&format!("alone-{number}"), options).await {
         Ok(ticket) => _ = ticket.release().await,
-        Err(error) => world.violation(format_args!("client {number} is alone and gets no lock: {error}")),
+        Err(error) => world.violation(format_args!("client {number} failed an uncontended acquire: {error}")),
     }
 }
 

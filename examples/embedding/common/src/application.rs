@@ -1,5 +1,5 @@
-//! An application of locks: it does with a client what lines tell it, and answers in lines. The lines are those of
-//! the conformance suite, `conformance/README.md`; by hand they do as well.
+//! A sample application that runs JSON commands against a client and prints one response per line. It uses the shim
+//! protocol in `conformance/README.md`. You can also type the commands interactively.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use ticketing_proto::limits::DurationField;
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 
-/// A line that this application does not understand. The suite is told so by exit code 89.
+/// An invalid or unsupported command. Exit code 89 reports it to the conformance suite.
 #[derive(Debug)]
 pub struct NotImplemented;
 
-/// Requests under way and locks that are held, by the numbers that the lines give them.
+/// Pending requests and held locks, indexed by command ID.
 #[derive(Default, Debug)]
 pub struct Application {
     acquiring: HashMap<u64, AcquireId>,
@@ -30,10 +30,10 @@ pub struct Application {
 }
 
 impl Application {
-    /// What the first line says of the client.
+    /// Builds the client configuration from the first command.
     ///
     /// # Errors
-    /// [`NotImplemented`]
+    /// Returns [`NotImplemented`] if the command is invalid or requires TLS.
     pub fn open(line: &str, jitter_seed: u64) -> Result<BrokerConfig, NotImplemented> {
         let command = parse(line)?;
         if command.get("ca").is_some() {
@@ -53,10 +53,10 @@ impl Application {
         Ok(config)
     }
 
-    /// Does what a line says. The caller looks for events and bytes behind it.
+    /// Executes one command. The caller must then poll the broker for events and output.
     ///
     /// # Errors
-    /// [`NotImplemented`]
+    /// Returns [`NotImplemented`] if the command is invalid or unsupported.
     pub fn execute(&mut self, now: Instant, line: &str, broker: &mut Broker) -> Result<(), NotImplemented> {
         let command = parse(line)?;
         let id = id(&command)?;
@@ -88,11 +88,11 @@ impl Application {
         Ok(())
     }
 
-    /// What the client has to tell: an outcome is there, or the client has ended.
+    /// Handles a broker event: a request has completed, or the client has closed.
     pub fn handle_event(&mut self, now: Instant, event: Event, broker: &mut Broker) {
         match event {
             Event::AcquireEnded(acquire) => {
-                // A cancelled one has no number any more.
+                // A cancelled acquire no longer has a command ID.
                 let Some(id) = self.acquiring.iter().find(|&(_, &it)| it == acquire).map(|(&id, _)| id)
                 else {
                     return;

@@ -1,5 +1,5 @@
-//! What the examples share whatever the runtime: randomness, the console, and an [`Application`] of locks that is
-//! told what to do by lines. Nothing here is about sockets or about waiting.
+//! Runtime-independent code for the examples: randomness, console input, socket options and a command-driven
+//! [`Application`]. Network I/O and timers are left to each runtime.
 
 mod application;
 
@@ -15,21 +15,21 @@ use ticketing_proto::wire::auth::Secret;
 
 pub use application::{Application, NotImplemented};
 
-/// Bytes from the system's secure random source.
+/// Returns bytes from the OS's secure random source.
 ///
 /// # Panics
-/// If there is none: without randomness nobody can be authenticated.
+/// Panics if the source is unavailable, because authentication requires it.
 #[must_use]
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).expect("the system has a source of randomness");
+    getrandom::fill(&mut bytes).expect("the OS random source should be available");
     bytes
 }
 
-/// What both ends ask of a connection: small frames go out at once (TR-1), and dead peers are found (TR-11).
+/// Configures a client or server socket to send small frames immediately (TR-1) and detect dead peers (TR-11).
 ///
 /// # Errors
-/// The system's.
+/// Fails if a socket option cannot be set.
 pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     socket.set_tcp_nodelay(true)?;
@@ -37,11 +37,12 @@ pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive.with_interval(Duration::from_secs(10)).with_retries(3))
 }
 
-/// What a server asks besides: the system takes little of what the peer does not read, so that the server counts it
-/// (AD-5), and can take back a grant that is not on its way (AD-6, OP-7). It may take a write more than this.
+/// Configures an accepted socket and limits the unsent data that the kernel buffers. Output for a slow reader then
+/// stays in the server, which accounts for it (AD-5) and can revoke unsent grants (AD-6, OP-7). The kernel may
+/// exceed the limit by one write.
 ///
 /// # Errors
-/// The system's.
+/// Fails if a socket option cannot be set.
 pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     #[cfg(target_os = "linux")]
@@ -49,14 +50,15 @@ pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> 
     configure(socket)
 }
 
-/// The close of this connection is to reset it: its peer does not read, and what the system has kept for it would
-/// stay there (AD-6).
+/// Makes the socket send a TCP reset on close, so the kernel discards data buffered for a peer that has stopped
+/// reading (AD-6).
 pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) {
-    // If this fails the connection is gone, too, only later.
+    // If this fails, the connection still closes, but later.
     let _ = stream.into().set_linger(Some(Duration::ZERO));
 }
 
-/// What a server starts with that has no earlier life: tokens from a point made of the time and randomness (FI-8).
+/// Returns the configuration for a server with no persisted state. The first fencing token is derived from the time
+/// and a random value (FI-8).
 #[must_use]
 pub fn server_config(secret: Secret, limits: Limits) -> ServerConfig {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -65,10 +67,10 @@ pub fn server_config(secret: Secret, limits: Limits) -> ServerConfig {
     ServerConfig { limits, ..ServerConfig::new(secret, tokens, hash_seed) }
 }
 
-/// The arguments of a server: the address to listen on, and a file with the secret, if there is one.
+/// Parses the server arguments: the listen address and an optional secret file.
 ///
 /// # Errors
-/// The file can't be read.
+/// Fails if the secret file cannot be read.
 pub fn server_arguments() -> io::Result<(String, Secret)> {
     let mut arguments = std::env::args().skip(1);
     let address = arguments.next().unwrap_or_else(|| "127.0.0.1:0".to_owned());
@@ -79,7 +81,7 @@ pub fn server_arguments() -> io::Result<(String, Secret)> {
     Ok((address, secret))
 }
 
-/// Gives each line of stdin, on a thread of its own: reading it blocks. What `on_line` holds is dropped at the end.
+/// Calls `on_line` for each line of stdin, on a dedicated thread because reads block. Drops `on_line` at EOF.
 pub fn read_console(mut on_line: impl FnMut(String) + Send + 'static) {
     thread::spawn(move || io::stdin().lines().map_while(Result::ok).for_each(&mut on_line));
 }

@@ -1,5 +1,5 @@
-//! What both ends need of compio. Its operations are completed by the system: they own their buffers and are under way
-//! while other things happen, and what is dropped is cancelled, its result unknown.
+//! compio utilities shared by the client and the server. compio is completion-based: an operation owns its buffer
+//! and proceeds while other tasks run. Dropping an operation cancels it and leaves its result unknown.
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
@@ -21,18 +21,18 @@ use futures_util::task::AtomicWaker;
 use rustix::time::{ClockId, clock_gettime};
 use ticketing_proto::time::Instant;
 
-/// Of each resolved address (CC-4).
+/// Connect timeout per resolved address (CC-4).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// So much is read, of 4096 bytes each at the most, before a peer is judged by a clock.
+/// Maximum number of reads, of up to 4096 bytes each, before a peer's timeout is handled.
 const READS_OF_OVERDUE: u32 = 16;
-/// A read that has something to give has given it after so many turns: one to ask the system, one to hear of it, and
-/// one for each of the two tasks that may be in between.
+/// Scheduler turns that a read needs when data is available: one for submission, one for completion, and one for
+/// each of the two tasks that may run in between.
 const TURNS_OF_A_READ: u32 = 4;
 
-/// A runtime on io_uring, or where the system forbids that on polling. `EMBEDDING_DRIVER=poll` asks for polling.
+/// Creates a runtime on io_uring, falling back to polling. `EMBEDDING_DRIVER=poll` forces polling.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the I/O driver cannot be initialized.
 pub fn runtime() -> io::Result<Runtime> {
     let mut driver = ProactorBuilder::new();
     if std::env::var_os("EMBEDDING_DRIVER").is_some_and(|driver| driver == "poll") {
@@ -41,24 +41,24 @@ pub fn runtime() -> io::Result<Runtime> {
     Runtime::builder().with_proactor(driver).build()
 }
 
-/// The time since the host started, sleep included: a client's clock must go on while its host sleeps (CD-5), and a
-/// server's may (OP-11).
+/// Returns the time since boot, including suspend. A client's clock must advance during suspend (CD-5); a server's
+/// clock may (OP-11).
 #[must_use]
 pub fn now() -> Instant {
     Instant::from_origin(clock_gettime(ClockId::Boottime).try_into().unwrap_or_default())
 }
 
-/// The lines of the console.
+/// Returns a channel that receives the lines of stdin.
 pub fn console() -> UnboundedReceiver<String> {
     let (sender, lines) = unbounded();
     embedding_common::read_console(move |line| _ = sender.unbounded_send(line));
     lines
 }
 
-/// Connects, resolving the name anew; each address has its time (CC-4).
+/// Resolves `address` and tries each result with a separate timeout (CC-4).
 ///
 /// # Errors
-/// That of the last address.
+/// Returns the last error if no address accepts the connection.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut result = Err(io::ErrorKind::NotFound.into());
     for address in address.to_socket_addrs_async().await? {
@@ -72,7 +72,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     result
 }
 
-/// The next connection, whatever it takes: the system may be out of descriptors for a while.
+/// Accepts the next connection, retrying on errors such as file descriptor exhaustion.
 pub async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {
@@ -83,8 +83,8 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
     }
 }
 
-/// Writes what the system takes at once, and calls that back if it has not come so far when `over` ends. In any case
-/// the result says how much was taken.
+/// Performs one write, and cancels it if `over` resolves first. In both cases the result reports how many bytes
+/// were written.
 pub async fn write(mut stream: &TcpStream, batch: Vec<u8>, over: impl Future) -> BufResult<usize, Vec<u8>> {
     let cancel = CancelToken::new();
     match select(pin!(stream.write(batch).with_cancel(cancel.clone())), pin!(over)).await {
@@ -96,8 +96,8 @@ pub async fn write(mut stream: &TcpStream, batch: Vec<u8>, over: impl Future) ->
     }
 }
 
-/// Lets what has come be read, but not for ever; `heard` counts the reads. Then a peer may be judged by the time from
-/// before that (CA-7, FR-6, TR-8).
+/// Yields so that pending input is read, up to a limit; `heard` counts the reads. The caller can then handle
+/// timeouts using a timestamp taken before this call (CA-7, FR-6, TR-8).
 pub async fn hear_out(heard: &Cell<u32>) {
     let (start, mut quiet_turns) = (heard.get(), 0);
     while quiet_turns < TURNS_OF_A_READ && heard.get().wrapping_sub(start) < READS_OF_OVERDUE {
@@ -108,7 +108,7 @@ pub async fn hear_out(heard: &Cell<u32>) {
     }
 }
 
-/// Lets the other tasks have their turn.
+/// Yields to other tasks.
 pub async fn give_way() {
     let mut has_given_way = false;
     poll_fn(|context| {
@@ -121,7 +121,7 @@ pub async fn give_way() {
     .await;
 }
 
-/// Wakes one task. What was set before it waits is not lost.
+/// Wakes one task. A signal set before the task waits is not lost.
 #[derive(Default, Debug)]
 pub struct Signal {
     is_set: AtomicBool,
@@ -129,13 +129,13 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// Ends the wait at hand, or the next one.
+    /// Completes the current wait, or the next one if no task is waiting.
     pub fn set(&self) {
         self.is_set.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    /// Until it is set; then it is not any more.
+    /// Waits until the signal is set, then clears it.
     pub async fn wait(&self) {
         poll_fn(|context| {
             self.waker.register(context.waker());
@@ -144,15 +144,15 @@ impl Signal {
         .await;
     }
 
-    /// Until it is set, or until `deadline`; whether that has come.
+    /// Waits for the signal or `deadline`. Returns whether the deadline was reached.
     pub async fn wait_until(&self, deadline: Option<Instant>) -> bool {
         let due = async {
             match deadline {
                 Some(deadline) => sleep(deadline.saturating_since(now())).await,
                 None => pending().await,
             }
-            // What the system has completed by now comes in before a deadline is judged (CA-7, AD-6): it is asked for
-            // that, and whom it wakes is waited for.
+            // Process completed I/O before reporting a timeout (CA-7, AD-6): poll the driver, then yield to the
+            // tasks that it wakes.
             Runtime::with_current(|runtime| runtime.poll_with(Some(Duration::ZERO)));
             give_way().await;
         };

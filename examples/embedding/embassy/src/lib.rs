@@ -1,6 +1,6 @@
-//! What both ends need of Embassy, and what stands in for the hardware. Embassy's std port has an executor and timers
-//! but no sockets. Those of the host are made non-blocking here, and a thread plays the interrupt of a network chip: it
-//! says that a socket may have become ready, and does nothing else. Another one plays the console's.
+//! Embassy utilities and simulated hardware shared by the client and the server. Embassy's std port has an executor
+//! and timers but no sockets, so this crate uses non-blocking host sockets. One thread simulates the network
+//! interrupt and only signals that a socket may be ready. Another simulates the console interrupt.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -20,28 +20,28 @@ use mio::{Events, Interest, Poll, Registry, Token};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::time::Instant;
 
-/// Of each resolved address (CC-4).
+/// Connect timeout per resolved address (CC-4).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What Embassy's time driver shows. A client's clock must go on while the device sleeps (CD-5): on a chip that takes a
-/// driver on a timer that stays powered.
+/// Returns the time from Embassy's time driver. A client's clock must advance while the device sleeps (CD-5), so on
+/// real hardware the driver needs a timer that stays powered.
 #[must_use]
 pub fn now() -> Instant {
     Instant::from_origin(Duration::from_micros(embassy_time::Instant::now().as_micros()))
 }
 
-/// What an interrupt brings.
+/// An event delivered by an interrupt.
 #[derive(Debug)]
 pub enum Input {
-    /// The socket of this number may be readable, or writable, or both.
+    /// The socket with this ID may be readable, writable or both.
     Ready(u64),
-    /// A try to connect has come to an end.
+    /// A connection attempt has completed.
     Connected(ConnectionId, io::Result<TcpStream>),
-    /// A line on the console; `None` is its end.
+    /// A line of console input, or `None` at EOF.
     Console(Option<String>),
 }
 
-/// The host's network, and a queue of what interrupts have brought, for one task.
+/// The host network and a queue of interrupt events, consumed by one task.
 #[derive(Clone)]
 pub struct Network(Arc<Shared>);
 
@@ -52,10 +52,10 @@ struct Shared {
 }
 
 impl Network {
-    /// Switches the interrupts on.
+    /// Starts the threads that simulate interrupts.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the OS poller cannot be created.
     pub fn start() -> io::Result<Self> {
         let mut poll = Poll::new()?;
         let (inputs, has_inputs) = (Mutex::default(), Signal::new());
@@ -64,7 +64,7 @@ impl Network {
         thread::spawn(move || {
             let mut events = Events::with_capacity(256);
             loop {
-                // It fails only by being interrupted, and has no events then.
+                // Polling fails only when interrupted, which leaves `events` empty.
                 let _ = poll.poll(&mut events, None);
                 events.iter().for_each(|event| interrupt.raise(Input::Ready(event.token().0 as u64)));
             }
@@ -83,11 +83,12 @@ impl Network {
         self.0.has_inputs.signal(());
     }
 
-    /// All inputs at hand, as soon as there are any or `deadline` has come.
+    /// Waits for an input or `deadline`, then returns all queued inputs.
     pub async fn wait(&self, deadline: Option<Instant>) -> VecDeque<Input> {
         let due = async {
             match deadline {
-                // Embassy counts microseconds here: rounded down, the timer would be early again and again.
+                // Round up to Embassy's microsecond ticks. Rounding down would make the timer fire early
+                // repeatedly.
                 Some(deadline) => {
                     let micros = deadline.since_origin().as_nanos().div_ceil(1000) as u64;
                     Timer::at(embassy_time::Instant::from_micros(micros)).await;
@@ -99,15 +100,15 @@ impl Network {
         std::mem::take(&mut self.0.inputs.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// From now on there is an interrupt whenever this socket becomes readable or writable.
+    /// Registers a socket to raise an interrupt whenever it becomes readable or writable.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket cannot be registered with the poller.
     pub fn watch(&self, number: u64, socket: &mut impl Source) -> io::Result<()> {
         self.0.registry.register(socket, Token(number as usize), Interest::READABLE | Interest::WRITABLE)
     }
 
-    /// Connects on a thread, as looking up a name blocks; [`Input::Connected`] tells how it went.
+    /// Connects on a separate thread, because name resolution blocks. [`Input::Connected`] carries the result.
     pub fn connect(&self, connection: ConnectionId, address: &str) {
         let (network, address) = (self.clone(), address.to_owned());
         thread::spawn(move || network.raise(Input::Connected(connection, connect(&address))));

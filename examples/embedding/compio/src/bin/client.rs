@@ -1,4 +1,4 @@
-//! A client on compio: a [`Broker`] that tasks share, one for each connection.
+//! A client on compio, with one task per connection and a shared [`Broker`].
 //!
 //! ```console
 //! $ cargo run --bin compio-client
@@ -27,18 +27,18 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::time::Instant;
 
-/// What all tasks share.
+/// State shared by all tasks.
 struct Client {
     broker: RefCell<Broker>,
     application: RefCell<Application>,
     links: RefCell<BTreeMap<ConnectionId, Rc<Link>>>,
-    /// The broker's timeout may be another one.
+    /// Set when the broker's next timeout may have changed.
     timer: Signal,
-    /// How often something was read.
+    /// Number of completed reads.
     heard: Cell<u32>,
 }
 
-/// What a connection's task is told.
+/// Signals for a connection's task.
 #[derive(Default)]
 struct Link {
     may_write: Signal,
@@ -47,7 +47,7 @@ struct Link {
 }
 
 impl Client {
-    /// One input, and all that follows from it.
+    /// Passes one input to the broker and handles the resulting events.
     fn call<T>(self: &Rc<Self>, act: impl FnOnce(&mut Broker, Instant) -> T) -> T {
         let (mut broker, mut links) = (self.broker.borrow_mut(), self.links.borrow_mut());
         let result = act(&mut broker, now());
@@ -85,7 +85,7 @@ impl Client {
         }
     }
 
-    /// A connection, from the wish for it until the broker calls it over.
+    /// Opens a connection that the broker requested and drives it until the broker closes it.
     async fn serve(self: Rc<Self>, connection: ConnectionId, address: String, link: Rc<Link>) {
         let serving = async {
             match connect(&address).await {
@@ -119,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Never ends.
+    /// Writes the broker's output to the socket. Never returns.
     async fn write(self: &Rc<Self>, connection: ConnectionId, mut stream: &TcpStream, link: &Link) {
         let writing = async {
             let (mut writer, mut batch) = (stream, Vec::new());
@@ -128,7 +128,7 @@ impl Client {
                 while !self.broker.borrow_mut().poll_transmit(now(), connection, &mut batch) {
                     link.may_write.wait().await;
                 }
-                // What is in the batch counts as possibly sent from now on, whatever comes before the next line.
+                // From here on, the batch counts as possibly sent, even if the write never starts.
                 let BufResult(written, buffer) = writer.write(batch).await;
                 batch = buffer;
                 self.call(|broker, now| {
@@ -139,9 +139,9 @@ impl Client {
                 });
             }
         };
-        // What is being written then goes no further; that is accounted for.
+        // A shutdown cancels the pending write. The broker already treats its bytes as possibly sent.
         select(pin!(writing), pin!(link.shut_down.wait())).await;
-        // Reading will tell how it has ended.
+        // The read side reports how the connection closed.
         let _ = stream.shutdown().await;
         pending::<()>().await;
     }
@@ -159,7 +159,7 @@ async fn run() -> Result<(), NotImplemented> {
         timer: Signal::default(),
         heard: Cell::default(),
     });
-    // The broker wishes to connect already.
+    // A new broker already has connection requests pending.
     client.call(|_, _| ());
     spawn(Rc::clone(&client).keep_time()).detach();
     while let Some(line) = lines.next().await {

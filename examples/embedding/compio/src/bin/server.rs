@@ -1,10 +1,10 @@
-//! A server on compio: a task per connection, and a [`Hub`] that they share.
+//! A server on compio, with one task per connection and a shared [`Hub`].
 //!
 //! ```console
 //! $ cargo run --bin compio-server -- 127.0.0.1:5225 SECRET-FILE
 //! ```
 //!
-//! It shuts down in good order at the first line on stdin, or at its end.
+//! The server shuts down gracefully when it reads a line or EOF from stdin.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,30 +25,30 @@ use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
 use ticketing_proto::server::{CloseReason, Connection, Hub};
 use ticketing_proto::time::Instant;
 
-/// What all tasks share.
+/// State shared by all tasks.
 struct Node {
     hub: RefCell<Hub>,
     peers: RefCell<BTreeMap<ConnectionId, Rc<Peer>>>,
-    /// The hub's timeout may be another one.
+    /// Set when the hub's next timeout may have changed.
     timer: Signal,
-    /// A connection is.
+    /// Set when a connection closes.
     gone: Signal,
 }
 
 struct Peer {
     connection: RefCell<Connection>,
     stream: TcpStream,
-    /// There may be something to do for the reading half, and for the other one.
+    /// Wakes the read half. The next field wakes the write half.
     may_read: Signal,
     changed: Signal,
-    /// How often something was read.
+    /// Number of completed reads.
     heard: Cell<u32>,
-    /// Reading has failed.
+    /// Whether a read has failed.
     is_lost: Cell<bool>,
 }
 
 impl Peer {
-    /// Until there may be something to do, or a deadline may be due.
+    /// Waits for a wakeup or the connection's next deadline.
     async fn change(&self) {
         let deadline = self.connection.borrow().poll_timeout();
         self.changed.wait_until(deadline).await;
@@ -60,7 +60,7 @@ impl Peer {
 }
 
 impl Node {
-    /// A call on the hub, and what has to follow it: whoever is to be updated is woken, timeouts are looked at again.
+    /// Calls the hub, then wakes the timer task and the connections that need an update.
     fn call<T>(&self, act: impl FnOnce(&mut Hub, Instant) -> T) -> T {
         let mut hub = self.hub.borrow_mut();
         let result = act(&mut hub, now());
@@ -71,7 +71,7 @@ impl Node {
         result
     }
 
-    /// Ends leases and waits that are due.
+    /// Expires leases and waits at their deadlines.
     async fn keep_time(self: Rc<Self>) {
         loop {
             let deadline = self.hub.borrow().poll_timeout();
@@ -84,7 +84,7 @@ impl Node {
     async fn accept(self: &Rc<Self>, listener: TcpListener) {
         loop {
             let stream = accept(&listener).await;
-            // One that is refused is closed without a word (AD-4).
+            // Close a rejected connection without a response (AD-4).
             if let Ok(connection) = self.call(|hub, now| hub.accept(now, random())) {
                 let id = connection.id();
                 let (connection, is_lost) = (RefCell::new(connection), Cell::new(false));
@@ -109,7 +109,7 @@ impl Node {
         self.gone.set();
     }
 
-    /// Gives the hub what comes, while it is wanted; never ends.
+    /// Passes received bytes to the hub unless reading is paused. Never returns.
     async fn read(&self, peer: &Peer) {
         let mut buffer = Vec::with_capacity(READ_BUFFER_LEN);
         loop {
@@ -130,7 +130,7 @@ impl Node {
         }
     }
 
-    /// Everything else, until the connection is over.
+    /// Handles output, updates and timeouts until the connection closes.
     async fn write(&self, peer: &Peer) {
         let mut batch = Vec::new();
         loop {
@@ -140,8 +140,9 @@ impl Node {
             }
             batch.clear();
             if peer.connection.borrow_mut().poll_transmit(&mut batch) {
-                // The batch is the system's for a while, and life goes on. The connection keeps the account of it until
-                // it is told what was taken: that has to come before the hub is told that the connection is over.
+                // The kernel owns the batch during the write, while other tasks run. The connection accounts for
+                // the batch until it receives the number of bytes written, so report that number before reporting
+                // the close to the hub.
                 let over = async {
                     while !peer.is_over() {
                         peer.change().await;
@@ -153,7 +154,7 @@ impl Node {
                 peer.is_lost.set(peer.is_lost.get() || written.is_err());
                 peer.connection.borrow_mut().handle_transmitted(now(), written.unwrap_or(0));
             } else if peer.connection.borrow_mut().poll_shutdown_write() {
-                // Reading will tell how it has ended.
+                // The read side reports how the connection closed.
                 let _ = (&peer.stream).shutdown().await;
             } else {
                 peer.change().await;
@@ -161,7 +162,8 @@ impl Node {
         }
     }
 
-    /// Answers, what became of earlier ones, and timeouts: what has come already is read before (FR-6, TR-8).
+    /// Processes responses, the delivery status of earlier responses, and timeouts. Reads pending input before
+    /// handling a timeout (FR-6, TR-8).
     async fn update(&self, peer: &Peer) {
         self.call(|hub, now| hub.update(now, &mut peer.connection.borrow_mut()));
         let due = now();

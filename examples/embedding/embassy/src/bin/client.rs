@@ -1,4 +1,4 @@
-//! A client on Embassy: one task, and a [`Broker`] with all its connections.
+//! A client on Embassy. One task drives a [`Broker`] and all its connections.
 //!
 //! ```console
 //! $ cargo run --bin embassy-client
@@ -19,14 +19,14 @@ use ticketing_proto::client::{Broker, Event};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 
-/// How often a socket is read before others have their turn.
+/// Maximum consecutive reads from one socket, for fairness.
 const ROUNDS: usize = 16;
 
 struct Client {
     broker: Broker,
     application: Application,
     network: Network,
-    /// Of each connection that the broker wants; `None` while it is being made.
+    /// The socket of each connection that the broker requested; `None` while connecting.
     streams: BTreeMap<ConnectionId, Option<TcpStream>>,
     batch: Vec<u8>,
 }
@@ -43,7 +43,7 @@ impl Client {
     }
 
     fn handle_connected(&mut self, connection: ConnectionId, result: io::Result<TcpStream>) {
-        // One that is made too late is not wanted any more.
+        // Drop the connection if the broker has already abandoned the attempt.
         let Some(slot) = self.streams.get_mut(&connection) else { return };
         let watched = result.and_then(|mut stream| {
             self.network.watch(connection.value(), &mut stream)?;
@@ -71,7 +71,7 @@ impl Client {
         self.network.raise(Input::Ready(connection.value()));
     }
 
-    /// Writes what is to go out until the system takes no more, and tells the broker exactly how much it took.
+    /// Writes pending output until the socket would block, and reports the exact byte count to the broker.
     fn write_all(&mut self) {
         for (&connection, stream) in &mut self.streams {
             let Some(stream) = stream else { continue };
@@ -99,7 +99,7 @@ impl Client {
                 self.network.connect(connection, self.broker.address(address).unwrap_or_default());
             }
             Event::ShutdownWrite { connection } => {
-                // Reading will tell how it has ended.
+                // The read side reports how the connection closed.
                 self.streams.get(&connection).map(|stream| stream.as_ref()?.shutdown(Shutdown::Write).ok());
             }
             Event::Disconnect { connection, .. } => _ = self.streams.remove(&connection),
@@ -120,7 +120,7 @@ async fn run() -> Result<(), NotImplemented> {
         inputs.drain(..).try_for_each(|input| client.handle_input(input))?;
         let due = now();
         if client.broker.poll_timeout().is_some_and(|deadline| deadline <= due) {
-            // What has come in counts, even if its interrupt is late (CA-7).
+            // Read pending input even if its interrupt has not arrived yet (CA-7).
             let connections: Vec<_> = client.streams.keys().copied().collect();
             connections.into_iter().for_each(|connection| client.read(connection));
             client.broker.handle_timeout(due);
@@ -136,6 +136,6 @@ async fn run() -> Result<(), NotImplemented> {
 
 #[embassy_executor::main]
 async fn main(_spawner: Spawner) {
-    // This executor never ends by itself.
+    // The executor never returns, so exit explicitly.
     exit(run().await.map_or(89, |()| 0));
 }

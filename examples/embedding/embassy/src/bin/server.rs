@@ -1,10 +1,11 @@
-//! A server on Embassy: one task, and a [`Server`] with all its connections.
+//! A server on Embassy. One task drives a [`Server`] and all its connections.
 //!
 //! ```console
 //! $ cargo run --bin embassy-server -- 127.0.0.1:5225 SECRET-FILE
 //! ```
 //!
-//! It has the limits of a small device, and shuts down in good order at the first line on stdin, or at its end.
+//! The server uses limits sized for a small device. It shuts down gracefully when it reads a line or EOF from
+//! stdin.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -29,15 +30,15 @@ const LIMITS: Limits = Limits {
     waiters_per_key: 120,
     acquires_per_connection: 40,
 };
-/// The listener's number; those of connections begin at 1.
+/// The listener's socket ID. Connection IDs start at 1.
 const LISTENER: u64 = 0;
-/// How often a socket is read or accepted from before others have their turn.
+/// Maximum consecutive reads or accepts on one socket, for fairness.
 const ROUNDS: usize = 16;
 
 struct Node {
     server: Server,
     network: Network,
-    /// Until the server shuts down.
+    /// `None` once shutdown begins.
     listener: Option<TcpListener>,
     streams: BTreeMap<ConnectionId, TcpStream>,
     batch: Vec<u8>,
@@ -67,7 +68,7 @@ impl Node {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(_) => continue,
             };
-            // One that is refused is closed without a word (AD-4).
+            // Close a rejected connection without a response (AD-4).
             if configure_accepted(&stream).is_ok()
                 && let Ok(id) = self.server.accept(now(), random())
             {
@@ -80,7 +81,7 @@ impl Node {
         self.network.raise(Input::Ready(LISTENER));
     }
 
-    /// Gives the server what has come, while it is wanted.
+    /// Passes received bytes to the server unless reading is paused.
     fn read(&mut self, id: ConnectionId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let mut buffer = [0; READ_BUFFER_LEN];
@@ -99,7 +100,7 @@ impl Node {
         self.network.raise(Input::Ready(id.value()));
     }
 
-    /// Writes what is owed until the system takes no more, and tells the server exactly how much it took.
+    /// Writes pending output until the socket would block, and reports the exact byte count to the server.
     fn write(&mut self, id: ConnectionId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         loop {
@@ -122,13 +123,14 @@ impl Node {
         match event {
             ServerEvent::Transmit(id) => self.write(id),
             ServerEvent::ResumeRead(id) => self.read(id),
-            // Reading asks each time whether it is wanted.
+            // `read` checks for a pause before every read.
             ServerEvent::PauseRead(_) => {}
             ServerEvent::ShutdownWrite(id) => {
-                // Reading will tell how it has ended.
+                // The read side reports how the connection closed.
                 self.streams.get(&id).map(|stream| stream.shutdown(Shutdown::Write));
             }
-            // No peer is blamed for a pause of this process (FR-6, AD-6), and what has come before a shutdown is heard (TR-8).
+            // Retry I/O first, so that a pause of this process does not time out a peer (FR-6, AD-6) and input
+            // received before a shutdown is processed (TR-8).
             ServerEvent::Overdue(id) => {
                 self.write(id);
                 self.read(id);
@@ -174,6 +176,6 @@ async fn main(_spawner: Spawner) {
         eprintln!("{error}");
         exit(1);
     }
-    // This executor never ends by itself.
+    // The executor never returns, so exit explicitly.
     exit(0);
 }
