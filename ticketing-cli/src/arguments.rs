@@ -371,7 +371,7 @@ pub(crate) struct AcquireArgs {
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) lease: Option<Duration>,
 
-    /// Minimum remaining lease needed to keep the lock
+    /// Fail if less lease than this remains when granted
     ///
     /// A lock granted with less time remaining is released immediately. Defaults to 10, or half of --lease if
     /// that is less.

@@ -69,7 +69,8 @@ pub(crate) fn release(args: &ReleaseArgs) -> Result<u8, Failure> {
         Released::NotHeld => Err(Failure::new(
             exit::LOST,
             format_args!(
-                "{}: this token no longer holds the lock; another client may have held it",
+                "{}: this token does not hold the lock (wrong key, or already released, expired or broken); \
+                 another client may have held it",
                 Escaped(&args.key)
             ),
         )),

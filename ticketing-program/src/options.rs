@@ -236,7 +236,7 @@ pub const OPTIONS: &[ServerOption] = &[
         name: "max-acquires-per-connection",
         earlier_name: None,
         group: "Limits",
-        summary: "Acquires per connection",
+        summary: "Acquires in flight per connection",
         help: "Limit on acquires in flight on one connection",
         takes: Takes::Limit(|limits| &mut limits.acquires_per_connection),
         default: None,
@@ -269,7 +269,7 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "listen-v3",
         earlier_name: None,
-        group: "Legacy protocols",
+        group: "Third-party clients",
         summary: "Address for V3 clients (ticketing 0.4)",
         help: "Address for clients of the binary V3 protocol (the ticketing 0.4 crate), in the format of \
                --listen. Clients of all protocols share the same locks. If this option or --listen-t2 is \
@@ -280,7 +280,7 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "listen-t2",
         earlier_name: None,
-        group: "Legacy protocols",
+        group: "Third-party clients",
         summary: "Address for T2 clients (ticketing 0.3)",
         help: "Address for clients of the text T2 protocol (ticketing 0.3 for Rust and Python), in the \
                format of --listen",
@@ -290,7 +290,7 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "t2-max-lease",
         earlier_name: None,
-        group: "Legacy protocols",
+        group: "Third-party clients",
         summary: "Maximum T2 lease in seconds",
         help: "Maximum lease for T2 clients, in seconds (1 to 65535). A request for a longer lease times \
                out immediately and is logged. With --state-dir, longer leases also lengthen the quarantine \
@@ -304,7 +304,7 @@ pub const OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "v3-early-timeout",
         earlier_name: None,
-        group: "Legacy protocols",
+        group: "Third-party clients",
         summary: "Send V3 timeouts N ms early",
         help: "Send V3 timeout responses this many milliseconds early (0 to 999). A V3 client that gets no \
                response by its deadline closes the connection and loses all requests in flight. Increase \

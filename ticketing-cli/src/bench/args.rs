@@ -73,7 +73,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold: Duration,
 
-    /// What must survive a restart
+    /// Also verify across restarts
     ///
     /// The benchmark assumes a server restart when all connections are lost. By default, it then allows the
     /// server to reset its tokens and forget its holds.

@@ -178,7 +178,7 @@ impl Endpoint {
         Failure::new(
             NO_SERVER,
             format_args!(
-                "{0}: {why}; is the admin API enabled (`ticketing serve --admin {0}`)?",
+                "{}: {why}; is the admin API enabled (`ticketing serve --admin`), and is this its port?",
                 self.address
             ),
         )

@@ -167,10 +167,13 @@ impl Client {
         match why {
             Some(why) => format!("no server could be reached: {why}"),
             None if self.is_plain => {
-                "no server responded; check the network, DNS, and whether the server requires --tls"
+                "no server responded; check the network, DNS, and whether the server requires --tls or has \
+                 reached --max-connections"
                     .to_owned()
             }
-            None => "no server responded; check the network and DNS".to_owned(),
+            None => {
+                "no server responded; check the network, DNS and the server's --max-connections".to_owned()
+            }
         }
     }
 

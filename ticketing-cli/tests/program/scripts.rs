@@ -41,7 +41,7 @@ fn a_lock_is_held_without_a_process_until_its_token_gives_it_back() {
     assert_eq!(release(&server.address(), &line, &["k"]).status.code(), Some(0));
     let again = release(&server.address(), &line, &["k"]);
     assert_eq!(again.status.code(), Some(80));
-    assert!(stderr(&again).contains("k: this token no longer holds the lock"), "{}", stderr(&again));
+    assert!(stderr(&again).contains("k: this token does not hold the lock"), "{}", stderr(&again));
 
     let evidence = Evidence::new();
     let file = evidence.write("lock", stdout(&acquire(&server, &["k"])));
