@@ -1,8 +1,10 @@
 //! Node-by-node upgrade from the released binary, and rollback.
 
-use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{env, thread};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -24,6 +26,27 @@ fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
     assert_eq!(cluster.leader(), id);
 }
 
+/// Runs jobs on `key` one after another. The returned function stops them and asserts that all succeeded.
+fn run_jobs(cluster: &Cluster, key: &str) -> impl FnOnce() + use<> {
+    let mut command = cluster.client(&format!("run --wait 10 {key} -- sleep 0.05"));
+    let (running, stopped) = mpsc::channel::<()>();
+    let jobs = thread::spawn(move || {
+        let mut count = 0;
+        while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
+            let job = command.output().unwrap();
+            assert!(job.status.success(), "{job:?}");
+            count += 1;
+        }
+        count
+    });
+    move || {
+        drop(running);
+        let count = jobs.join().expect("a job failed");
+        println!("{count} jobs succeeded");
+        assert!(count > 0);
+    }
+}
+
 fn level_has_risen(cluster: &Cluster) -> bool {
     IDS.iter().any(|&id| cluster.log(id).contains("raised the cluster's feature level"))
 }
@@ -38,6 +61,7 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     let mut bench = cluster.client("bench --quiet --json --across-restarts holds --duration 240 --rate 200");
     bench.stdout(Stdio::piped());
     let mut load = Process::start(bench);
+    let jobs = ["alone", "shared", "shared"].map(|key| run_jobs(&cluster, key));
 
     for program in [&current(), &released, &current()] {
         switch(&mut cluster, 1, program);
@@ -48,8 +72,12 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     wait_until("the feature level rises", || level_has_risen(&cluster));
     assert_eq!(cluster.connect(3).release(token, "held"), Said::released(token, "held"));
 
+    for finish in jobs {
+        finish();
+    }
     signal(&load, Signal::SIGINT);
     let report: Value = serde_json::from_reader(load.0.stdout.take().unwrap()).unwrap();
+    // bench does not retry, so it counts each acquire in flight at a redirect as `disconnected`.
     println!("{} operations, errors: {}", report["operations"], report["errors"]);
     assert!(report["operations"].as_u64() > Some(0) && report["violation"].is_null(), "{report}");
     assert_eq!(report["errors"]["lost"].as_u64().unwrap_or(0), 0);
