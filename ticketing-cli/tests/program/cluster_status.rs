@@ -106,3 +106,21 @@ fn steady_lag_warnings_and_a_dead_learner_pass() {
     let end = "feature level 1; node 3 supports only level 1\nwarning: node 2: slow fsync\n";
     assert!(stdout(&output).ends_with(end), "{output:?}");
 }
+
+#[test]
+fn a_queried_follower_that_is_still_catching_up_fails() {
+    assert_unsafe("Node 3 has not caught up", |state| {
+        let applied = state["node"]["applied"].as_u64().expect("an index").min(60);
+        (state["node"]["applied"], state["node"]["last_entry"]) = (json!(applied), json!(applied));
+        (state["node"]["id"], state["members"][2]["lag"]) = (json!(3), json!(100 - applied));
+    });
+}
+
+#[test]
+fn a_disk_that_hangs_while_the_cluster_is_idle_fails() {
+    assert_unsafe("Node 3 has not caught up", |state| {
+        let index = state["node"]["applied"].as_u64().expect("an index") / 100;
+        (state["node"]["applied"], state["node"]["last_entry"]) = (json!(index), json!(index));
+        state["members"][2]["lag"] = json!(index);
+    });
+}

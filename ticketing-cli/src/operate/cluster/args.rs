@@ -29,7 +29,7 @@ pub(crate) enum ClusterCommand {
 ///
 /// Exits with 0 only if the cluster would keep its quorum after any one node stops. This requires a leader,
 /// at least three voters, and no membership change in progress. Every voter must be reachable, ready and
-/// caught up, and must respond to the leader while the command runs. The command waits up to 5 s for that.
+/// caught up, and must store a new log entry while the command runs. The command waits up to 5 s for that.
 /// Run it before each step of a rolling restart.
 ///
 /// LAG is the number of log entries a node is behind. HEARD is the time since it last responded to the

@@ -2,7 +2,7 @@
 //!
 //! One snapshot is not enough. A follower that was cut off a moment ago still looks healthy, and one with a
 //! hung disk answers heartbeats while its lag grows only slowly. The command therefore polls until it has
-//! seen every voter respond to the leader and store the entries that were committed when the command started.
+//! seen every voter respond to the leader and store an entry that was appended after the command started.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -33,22 +33,35 @@ struct Local {
 pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
     let start = Instant::now();
-    let mut first_applied = None;
+    let mut baseline = None;
     let (body, cluster, diagnostics, findings) = loop {
         // Both values are read before the survey, so that they underestimate the voters' progress.
         let local: Local = endpoint.look("/api/status")?;
         let elapsed = start.elapsed();
         let applied = local.node.as_ref().map_or(0, |node| node.applied);
-        let new_entries = applied.saturating_sub(*first_applied.get_or_insert(applied));
 
         let body = endpoint.get(PATH)?;
         let Diagnosed::<Cluster> { inner: cluster, diagnostics, .. } = endpoint.parse(&body)?;
         let mut findings: Vec<Advice> = local_fault(&local, &cluster).map(fault).into_iter().collect();
         findings.extend(advice(&cluster));
         if !findings.iter().any(|finding| finding.is_fault) {
+            let baseline = match baseline {
+                Some(index) => index,
+                None => *baseline.insert(leader_log_end(&endpoint, &cluster)?),
+            };
+            let new_entries = applied.saturating_sub(baseline);
             let voters = cluster.members.iter().filter(|member| member.is_voter);
-            let stalled: Vec<Advice> =
-                voters.filter_map(|voter| stall(&cluster, voter, elapsed, new_entries)).map(fault).collect();
+            let stalled: Vec<Advice> = match &local.node {
+                // Progress is measured through the queried node, so nothing is known about the others.
+                Some(node) if new_entries == 0 => {
+                    let what = format!("has not caught up with a new entry within {} s", DEADLINE.as_secs());
+                    vec![fault(unhealthy(node.id, &what))]
+                }
+                _ => voters
+                    .filter_map(|voter| stall(&cluster, voter, elapsed, new_entries))
+                    .map(fault)
+                    .collect(),
+            };
             if !stalled.is_empty() && elapsed < DEADLINE {
                 thread::sleep(POLL_INTERVAL);
                 continue;
@@ -74,6 +87,15 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })
 }
 
+/// Returns an upper bound on the leader's last log index at the time of the survey, which reports only lags.
+fn leader_log_end(endpoint: &Endpoint, survey: &Cluster) -> Result<u64, Failure> {
+    let local: Local = endpoint.look("/api/status")?;
+    Ok(local.node.map_or(0, |node| {
+        let lag = survey.members.iter().find(|member| member.id == node.id).and_then(|member| member.lag);
+        node.last_entry.saturating_add(lag.unwrap_or(0))
+    }))
+}
+
 const fn fault(text: String) -> Advice {
     Advice { is_fault: true, text }
 }
@@ -88,13 +110,14 @@ fn local_fault(local: &Local, cluster: &Cluster) -> Option<String> {
     local.is_joint.then(|| "A membership change is in progress. Wait for it to complete.".to_owned())
 }
 
-/// Explains why `voter` has shown no progress in the last `elapsed`, during which `new_entries` were applied.
+/// Explains why `voter` has shown no progress in the last `elapsed`, during which the leader appended at
+/// least `new_entries`.
 fn stall(cluster: &Cluster, voter: &Member, elapsed: Duration, new_entries: u64) -> Option<String> {
     let has_responded = cluster.leader == Some(voter.id)
         || voter.silent_seconds.is_some_and(|silence| silence <= elapsed.as_secs_f64());
     let what = match voter.lag {
         _ if !has_responded => "is not responding to the leader".to_owned(),
-        Some(lag) if lag <= new_entries => return None,
+        Some(lag) if lag < new_entries => return None,
         Some(lag) => format!("has not caught up within {} s (lag {lag})", DEADLINE.as_secs()),
         None => "has not acknowledged any log entry".to_owned(),
     };
