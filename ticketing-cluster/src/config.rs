@@ -15,8 +15,9 @@ use ticketing_proto::id::Token;
 use ticketing_proto::server::{NodeNames, Nodes};
 use ticketing_proto::wire::auth::Secret;
 
-use crate::inject::Environment;
+use crate::environment::Environment;
 use crate::network::{Network, Tcp};
+use crate::opened::Store;
 use crate::peer::{PeerTls, PeerTlsError};
 
 /// The least length of a secret in bytes.
@@ -314,6 +315,9 @@ pub struct NodeConfig {
     pub network: Arc<dyn Network>,
     #[doc(hidden)]
     pub environment: Environment,
+    /// Overrides `storage`.
+    #[doc(hidden)]
+    pub store: Option<Arc<dyn Store>>,
 }
 
 /// Where a node keeps its log and its snapshots.
@@ -351,6 +355,7 @@ impl NodeConfig {
             listen: None,
             network: Arc::new(Tcp),
             environment: Environment::default(),
+            store: None,
         }
     }
 }

@@ -74,7 +74,7 @@ pub(crate) fn entry_of(Record { place, content }: Record) -> Result<EngineEntry,
 
 /// A set of voters that is empty, or a voter without an address. No log of ours has it.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the members don't fit together: {0}")]
+#[error("invalid cluster membership: {0}")]
 pub(crate) struct InvalidMembers(String);
 
 /// The members in their written form.

@@ -123,12 +123,15 @@
 mod config;
 mod drive;
 mod engine;
+mod environment;
+mod files;
 mod frontend;
 #[doc(hidden)]
 pub mod inject;
 mod log;
 pub mod network;
 mod node;
+mod opened;
 mod order;
 mod peer;
 mod record;

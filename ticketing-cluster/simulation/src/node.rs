@@ -82,11 +82,11 @@ pub(crate) async fn live(
     config.environment = Environment {
         random: Arc::new(Seeded),
         blocking: Arc::new(Inline),
-        store: Some(Arc::new(disk)),
         probe: Some(Arc::new(Observer)),
         snapshot_after,
         log_entries_kept: 20,
     };
+    config.store = Some(Arc::new(disk));
     config.network = Arc::new(Port { net, host: id });
     let node = match Node::start(config).await {
         Ok(node) => node,

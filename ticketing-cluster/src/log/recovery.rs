@@ -20,8 +20,8 @@ use raft_log::codeq::Decode as _;
 use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
 
 use super::format::{Form, Owner};
+use crate::files::at;
 use crate::record::{MAX_LEVEL, Place, unsupported};
-use crate::store::files::at;
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR: usize = 512;

@@ -2,9 +2,11 @@
 
 mod latency;
 mod network;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ticketing_proto::id::Token;
@@ -18,10 +20,10 @@ use tokio::time::{Instant, sleep};
 use self::network::SlowNetwork;
 use super::{Leadership, Node, Opened, Proposal, Role};
 use crate::config::{ClusterConfig, NodeAddresses, NodeConfig, Security, Storage};
-use crate::inject::Randomness;
+use crate::environment::{Environment, Randomness};
 use crate::log::tests::Scripted;
 use crate::order::Order;
-use crate::state::Archive;
+use crate::state::{Archive, SnapshotInMemory};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -30,6 +32,9 @@ struct Cluster {
     network: SlowNetwork,
     nodes: BTreeMap<u64, Node>,
     fsync: Duration,
+    /// Whether the disk of node 4 hangs.
+    is_hung: Arc<AtomicBool>,
+    environment: Environment,
     election_timeout: Duration,
 }
 
@@ -67,9 +72,25 @@ async fn until(what: &str, limit: Duration, condition: impl Fn() -> bool) {
 
 impl Cluster {
     async fn start(round_trip: Duration, fsync: Duration, election_timeout: Duration) -> Self {
+        Self::start_in(Environment::default(), round_trip, fsync, election_timeout).await
+    }
+
+    async fn start_in(
+        environment: Environment,
+        round_trip: Duration,
+        fsync: Duration,
+        election_timeout: Duration,
+    ) -> Self {
         let network = SlowNetwork::default();
         network.set_round_trip(round_trip);
-        let mut cluster = Self { network, nodes: BTreeMap::new(), fsync, election_timeout };
+        let mut cluster = Self {
+            network,
+            nodes: BTreeMap::new(),
+            fsync,
+            is_hung: Arc::default(),
+            environment,
+            election_timeout,
+        };
         for id in 1..=3 {
             cluster.start_node(id).await;
         }
@@ -85,15 +106,21 @@ impl Cluster {
         cluster.election_timeout = self.election_timeout;
         let mut config = NodeConfig::new(cluster, id, Storage::Memory, Token::new(1));
         config.network = Arc::new(self.network.host(peer(id)));
-        config.environment.random = Arc::new(NoJitter);
-        let fsync = self.fsync;
+        config.environment = Environment { random: Arc::new(NoJitter), ..self.environment.clone() };
+        let (fsync, is_hung) = (self.fsync, Arc::clone(&self.is_hung));
         let journal = Scripted::new(move |durable| {
+            let is_hung = Arc::clone(&is_hung);
             tokio::spawn(async move {
                 sleep(fsync).await;
+                while id == 4 && is_hung.load(Ordering::Relaxed) {
+                    sleep(SECOND).await;
+                }
                 durable(Ok(()));
             });
         });
-        let opened = Opened::new(journal, Archive::in_memory(), id.into()).unwrap();
+        let opened =
+            Opened::new(journal, Archive::new(SnapshotInMemory::default(), &self.environment), id.into())
+                .unwrap();
         self.nodes.insert(id, Node::start_with(config, opened).await.unwrap());
     }
 

@@ -38,6 +38,11 @@ impl Steward {
         }
         let refused =
             |why: &dyn std::fmt::Display| MembersError::Refused(format!("node {id} at {peer}: {why}"));
+        // An epoch starts only after all earlier entries are applied, including any that raise the level.
+        if !matches!(*self.role.borrow(), Role::Leading { .. }) {
+            return Err(MembersError::NotLeading { leader: None });
+        }
+        self.outside.acquaintance.require_level(self.state.level());
         let asked = self.outside.ask(peer, Request::Join, JOIN_TIMEOUT).await;
         let member = match asked.map_err(|error| refused(&error))? {
             (found, Answer::Willing(member)) if found.id == id => member,

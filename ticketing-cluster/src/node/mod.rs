@@ -7,6 +7,7 @@ mod leadership;
 mod members;
 mod monitor;
 mod proposals;
+mod retention;
 mod status;
 mod steward;
 #[cfg(test)]
@@ -37,14 +38,15 @@ use self::steward::Steward;
 pub(crate) use self::steward::{Handover, Handovers};
 use self::timers::Timing;
 use crate::config::{ClusterConfigError, NodeConfig, Security};
-use crate::inject::Environment;
+use crate::environment::Environment;
 use crate::log::Closed;
+use crate::opened::Opened;
 use crate::order::MembersError;
 use crate::peer::{Acquaintance, Candidate, Confirmed, Desk, Heard, Identity, Outside, Remotes, Service};
 use crate::record::Member;
 use crate::runtime;
 use crate::state::Ages;
-use crate::store::{self, Opened};
+use crate::store;
 
 /// A running cluster node. It stops when [`stop`](Self::stop) is called or it is dropped.
 pub struct Node {
@@ -196,7 +198,12 @@ impl Node {
         tasks.spawn({
             let steward = Arc::clone(&steward);
             async move {
-                tokio::join!(steward.complete_changes(), steward.monitor_peers(), steward.raise_level());
+                tokio::join!(
+                    steward.complete_changes(),
+                    steward.monitor_peers(),
+                    steward.raise_level(),
+                    steward.bound_log()
+                );
             }
         });
         tasks.spawn(timers::run(raft.clone(), log, timing, config.environment));

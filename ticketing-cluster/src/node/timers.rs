@@ -11,7 +11,7 @@ use openraft::{Instant as _, Raft, ServerState};
 use tokio::time::{Instant, timeout};
 
 use crate::engine::Types;
-use crate::inject::Environment;
+use crate::environment::Environment;
 use crate::log::Log;
 use crate::state::Machine;
 

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::steward::Steward;
+use super::{Role, Status};
 use crate::peer::{Answer, Request};
 use crate::record::{Change, MAX_LEVEL};
 
@@ -24,15 +25,28 @@ impl Steward {
                 continue;
             }
             let _membership_lock = self.turn.lock().await;
-            let term = self.status().term;
+            let status = self.status();
             let Some(level) = self.next_level().await else { continue };
-            if self.proposals.commit(term, Change::Level { level }).await.is_some() {
+            if self.commit_level(&status, level).await {
                 tracing::info!(
                     feature_level = level,
                     "raised the cluster's feature level; nodes can no longer be rolled back to a release without it"
                 );
             }
         }
+    }
+
+    /// Proposes `level` until it is applied or the epoch in `status` ends, and returns whether it was applied.
+    ///
+    /// A proposal that timed out can still commit, so no node may be added in that epoch until one succeeds.
+    async fn commit_level(&self, status: &Status, level: u16) -> bool {
+        while matches!(status.role, Role::Leading { .. }) && *self.role.borrow() == status.role {
+            if self.proposals.commit(status.term, Change::Level { level }).await.is_some() {
+                return true;
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+        false
     }
 
     /// Returns the level that all members support right now, if this node is the leader and that level is an increase.

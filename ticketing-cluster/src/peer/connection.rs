@@ -1,8 +1,9 @@
 //! An outgoing peer connection with many requests in flight.
 //!
 //! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily long. The
-//! connection fails only if responses are outstanding and nothing arrives. From protocol 2 on, a peer that is still
-//! receiving or processing a request sends [`Answer::Busy`].
+//! connection fails if responses are outstanding and nothing arrives. From protocol 2 on, a peer that is still
+//! receiving or processing a request sends [`Answer::Busy`]. So does a peer whose disk hangs, which
+//! [`Connection::busy_timeout`] detects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -28,6 +29,10 @@ pub(super) struct Connection {
     pub(super) protocol: u16,
     /// How long the peer may be silent while responses are outstanding.
     pub(super) stall_timeout: Duration,
+    /// How long a busy peer may leave the oldest request unanswered, plus 1 ms per byte for slow links.
+    pub(super) busy_timeout: Option<Duration>,
+    /// When the oldest unanswered request became the oldest.
+    oldest_since: Instant,
     next_number: u64,
     unsent: VecDeque<Bytes>,
     /// The length of each unanswered request, by number.
@@ -43,6 +48,8 @@ impl Connection {
             frames,
             protocol,
             stall_timeout,
+            busy_timeout: None,
+            oldest_since: Instant::now(),
             next_number: 0,
             unsent: VecDeque::new(),
             outstanding: BTreeMap::new(),
@@ -63,6 +70,7 @@ impl Connection {
     pub(super) fn queue(&mut self, body: Request) -> u64 {
         if self.is_idle() {
             self.progress_at = Instant::now();
+            self.oldest_since = self.progress_at;
         }
         let number = self.next_number;
         self.next_number += 1;
@@ -87,6 +95,17 @@ impl Connection {
         }
     }
 
+    fn check_busy(&self) -> io::Result<()> {
+        let waited = self.oldest_since.elapsed();
+        if let Some((limit, &len)) = self.busy_timeout.zip(self.outstanding.values().next())
+            && waited >= limit + Duration::from_millis(len as u64)
+        {
+            let why = format!("the peer has been busy for {} s; check its disk", waited.as_secs());
+            return Err(io::Error::new(ErrorKind::TimedOut, why));
+        }
+        Ok(())
+    }
+
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Numbered<Answer>>> {
         if let Poll::Ready(sent) = self.poll_send(cx) {
             sent?;
@@ -96,7 +115,12 @@ impl Connection {
             let frame = frame.ok_or(ErrorKind::UnexpectedEof)??;
             let Numbered::<Answer> { number, body } = decode(&frame).map_err(io::Error::other)?;
             self.progress_at = Instant::now();
-            if !matches!(body, Answer::Busy) && self.outstanding.remove(&number).is_some() {
+            if matches!(body, Answer::Busy) {
+                self.check_busy()?;
+            } else if self.outstanding.remove(&number).is_some() {
+                if self.outstanding.keys().next().is_none_or(|&oldest| number < oldest) {
+                    self.oldest_since = self.progress_at;
+                }
                 return Poll::Ready(Ok(Numbered { number, body: body.upgrade() }));
             }
         }

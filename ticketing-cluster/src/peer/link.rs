@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::confirmed::Confirmed;
@@ -46,6 +46,8 @@ pub(crate) struct Link {
     pub(super) route: Arc<Route>,
     /// What the peer has acknowledged to this node, on any connection.
     pub(super) confirmed: Confirmed,
+    /// Fails the pipeline of entries, if one is waiting for the peer.
+    pub(crate) abort_replication: Notify,
     /// A term in which this node campaigned, and an entry of its log that the peer probably had then.
     likely_match: Mutex<(u64, Option<Place>)>,
 }
@@ -98,8 +100,13 @@ impl Outside {
         });
         let (calls, waiting) = mpsc::channel(MAX_WAITING);
         tokio::spawn(Arc::clone(&route).keep_connected(waiting));
-        let link =
-            Arc::new(Link { calls, route, confirmed: Confirmed::default(), likely_match: Mutex::default() });
+        let link = Arc::new(Link {
+            calls,
+            route,
+            confirmed: Confirmed::default(),
+            abort_replication: Notify::new(),
+            likely_match: Mutex::default(),
+        });
         links.retain(|_, link| link.strong_count() > 0);
         links.insert(key, Arc::downgrade(&link));
         link

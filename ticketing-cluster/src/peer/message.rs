@@ -91,6 +91,26 @@ pub(crate) enum Answer {
     Busy,
 }
 
+impl Answer {
+    /// Converts a response to the form that `protocol` has for it.
+    pub(super) fn downgrade(self, protocol: u16) -> Self {
+        match self {
+            Self::Report(report) if protocol == 1 => Self::ReportV1(report.into()),
+            Self::Survey(survey) if protocol == 1 => Self::SurveyV1(survey.into()),
+            other => other,
+        }
+    }
+
+    /// Converts a received response to its current form.
+    pub(super) fn upgrade(self) -> Self {
+        match self {
+            Self::ReportV1(report) => Self::Report(report.into()),
+            Self::SurveyV1(survey) => Self::Survey(survey.into()),
+            other => other,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Appended {
     All,

@@ -1,6 +1,5 @@
 //! Other nodes, as the consensus engine asks them.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _};
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -20,7 +19,7 @@ use tokio::sync::Mutex;
 use super::connection::Connection;
 use super::link::{Link, Outside};
 use super::message::{Answer, Request};
-use super::replication::{Outcome, heartbeat, pipeline, send_snapshot};
+use super::replication::{Outcome, heartbeat, pipeline, send_snapshot, unexpected, unreachable};
 use crate::engine::{EngineVote, Types};
 use crate::record::{Member, Place};
 
@@ -165,17 +164,5 @@ impl RaftNetworkV2<Types> for Remote {
             Answer::Transfer(why_not) => Ok(why_not.map_or(Ok(()), |why_not| Err(why_not.into()))),
             other => Err(unexpected(other)),
         }
-    }
-}
-
-/// The engine pauses before it asks that node again.
-pub(super) fn unreachable(why: impl fmt::Display) -> RPCError<Types> {
-    Unreachable::from_string(why).into()
-}
-
-pub(super) fn unexpected(answer: Answer) -> RPCError<Types> {
-    match answer {
-        Answer::Refused(why) => unreachable(why),
-        _ => unreachable("the response does not match the request"),
     }
 }

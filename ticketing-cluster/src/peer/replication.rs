@@ -3,13 +3,13 @@
 //! openraft's replication task drives the connection itself, so no other task lies between the log and the socket.
 
 use std::collections::VecDeque;
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt as _};
-use openraft::errors::RPCError;
+use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -17,7 +17,6 @@ use super::connection::Connection;
 use super::handshake::STEP_TIMEOUT;
 use super::link::Link;
 use super::message::{Answer, Appended, Numbered, Request};
-use super::remote::{unexpected, unreachable};
 use crate::engine::Types;
 use crate::record::{Ballot, Place, Record};
 
@@ -29,6 +28,8 @@ const PROBE_LEN: usize = 4 << 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a protocol 1 follower, which is silent while it installs a snapshot.
 const V1_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a follower may take to store one chunk.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new commit index waits for entries to travel with, before it gets a message of its own.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
@@ -119,6 +120,20 @@ struct Chunk {
 
 impl Pipeline<'_> {
     async fn next(&mut self) -> Option<Outcome> {
+        let link = self.link;
+        tokio::select! {
+            biased;
+            () = link.abort_replication.notified() => {}
+            outcome = self.next_outcome() => return outcome,
+        }
+        let (peer, address) = (link.route.peer.id, &link.route.address);
+        tracing::warn!(peer, %address, "the peer is too far behind and needs a snapshot; check its disk and link");
+        (*self.connection, self.is_open) = (None, false);
+        self.sent.clear();
+        Some(Err(unreachable("the peer is too far behind")))
+    }
+
+    async fn next_outcome(&mut self) -> Option<Outcome> {
         let mut unreported = None;
         let last = loop {
             let (chunk, answer) = match self.next_answer().await.transpose()? {
@@ -182,12 +197,15 @@ impl Pipeline<'_> {
             none => {
                 let (connected, ()) =
                     tokio::join!(link.route.connect(STALL_TIMEOUT), guess_match(link, ballot));
-                none.insert(connected.map_err(unreachable)?)
+                let connection = none.insert(connected.map_err(unreachable)?);
+                connection.busy_timeout = Some(BUSY_TIMEOUT);
+                connection
             }
         };
         let append = Append::new(link, ballot, previous, &records);
         if is_first && !records.is_empty() && link.confirmed.covers(ballot, append.last) {
-            // The follower has acknowledged all of these already.
+            // The follower has acknowledged all of these already. openraft counts this response as fresh
+            // contact, so its leader lease must never be used to serve reads.
             let answer = Some(Answer::Append(Appended::All));
             self.sent.push_back(Chunk { number: u64::MAX, append, is_reported: true, answer });
             return Ok(());
@@ -266,6 +284,18 @@ pub(super) async fn send_snapshot(
             Answer::Snapshot(None) if !(is_last && connection.is_idle()) => {}
             other => return Err(unexpected(other)),
         }
+    }
+}
+
+/// The engine pauses before it asks that node again.
+pub(super) fn unreachable(why: impl fmt::Display) -> RPCError<Types> {
+    Unreachable::from_string(why).into()
+}
+
+pub(super) fn unexpected(answer: Answer) -> RPCError<Types> {
+    match answer {
+        Answer::Refused(why) => unreachable(why),
+        _ => unreachable("the response does not match the request"),
     }
 }
 

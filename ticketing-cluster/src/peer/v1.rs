@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::Answer;
 use crate::order;
 use crate::record::{BASE_LEVEL, Member};
 
@@ -35,32 +34,6 @@ struct Surveyed {
     report: Result<Report, String>,
 }
 
-impl Answer {
-    /// Converts a response to the form that `protocol` has for it.
-    pub(super) fn downgrade(self, protocol: u16) -> Self {
-        match self {
-            Self::Report(report) if protocol == 1 => Self::ReportV1(report.into()),
-            Self::Survey(order::Survey { cluster, by, is_led, term, members }) if protocol == 1 => {
-                let members = members.into_iter().map(Into::into).collect();
-                Self::SurveyV1(Survey { cluster, by, is_led, term, members })
-            }
-            other => other,
-        }
-    }
-
-    /// Converts a received response to its current form.
-    pub(super) fn upgrade(self) -> Self {
-        match self {
-            Self::ReportV1(report) => Self::Report(report.into()),
-            Self::SurveyV1(Survey { cluster, by, is_led, term, members }) => {
-                let members = members.into_iter().map(Into::into).collect();
-                Self::Survey(order::Survey { cluster, by, is_led, term, members })
-            }
-            other => other,
-        }
-    }
-}
-
 impl From<order::Report> for Report {
     fn from(order::Report { version, is_ready, term, leader, applied, log_len, .. }: order::Report) -> Self {
         Self { version, is_ready, term, leader, applied, log_len }
@@ -83,5 +56,17 @@ impl From<order::Surveyed> for Surveyed {
 impl From<Surveyed> for order::Surveyed {
     fn from(Surveyed { id, member, is_voter, lag, silent_millis, report }: Surveyed) -> Self {
         Self { id, member, is_voter, lag, silent_millis, report: report.map(Into::into) }
+    }
+}
+
+impl From<order::Survey> for Survey {
+    fn from(order::Survey { cluster, by, is_led, term, members }: order::Survey) -> Self {
+        Self { cluster, by, is_led, term, members: members.into_iter().map(Into::into).collect() }
+    }
+}
+
+impl From<Survey> for order::Survey {
+    fn from(Survey { cluster, by, is_led, term, members }: Survey) -> Self {
+        Self { cluster, by, is_led, term, members: members.into_iter().map(Into::into).collect() }
     }
 }

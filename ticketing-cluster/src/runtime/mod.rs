@@ -11,7 +11,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 use self::watch::Watch;
-use crate::inject::{Environment, Randomness};
+use crate::environment::{Environment, Randomness};
 
 tokio::task_local! {
     /// Task-local because openraft requests randomness through a function without a receiver.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::replica::Replica;
 use super::snapshot;
 use super::snapshots::Snapshots;
-use crate::inject::Environment;
+use crate::environment::Environment;
 use crate::record::{Content, Record};
 
 /// Keeps the latest snapshot, and what was applied since.

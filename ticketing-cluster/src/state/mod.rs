@@ -26,7 +26,7 @@ use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
 use crate::engine::{EngineLogId, EngineMembership, Types, membership_of};
-use crate::inject::Environment;
+use crate::environment::Environment;
 use crate::record::{Content, Place, Record};
 
 type EngineSnapshot = SnapshotOf<Types, Bytes>;
@@ -136,6 +136,12 @@ impl View {
     pub(crate) fn is_current(&self, term: u64, within: Duration) -> bool {
         let progress = self.progress();
         progress.applied.is_some_and(|at| at.term == term) && progress.applied_at.elapsed() <= within
+    }
+
+    /// Returns the log size in bytes above which entries are no longer retained for a lagging follower.
+    pub(crate) fn retention_limit(&self) -> u64 {
+        let interval = self.environment.snapshot_after;
+        interval.saturating_mul(8).saturating_add(2 * self.progress().snapshot_len) as u64
     }
 
     /// Whether the log has grown enough for a snapshot.

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use crate::store::files::{at, sync_directory};
+use crate::files::{at, sync_directory};
 
 /// Stores the latest snapshot. Both methods may block.
 pub trait Snapshots: Send + Sync + 'static {

@@ -1,6 +1,5 @@
 //! Opens and validates a node's persistent state: the Raft log and the latest snapshot.
 
-pub(crate) mod files;
 #[cfg(test)]
 mod tests;
 
@@ -9,36 +8,16 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use self::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
 use crate::config::{NodeConfig, Storage};
-use crate::inject::Environment;
-use crate::log::{Closed, Disk, Journal, Log, Memory, Owner, Scan, segments};
-use crate::record::{BASE_LEVEL, Place};
+use crate::environment::Environment;
+use crate::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
+use crate::log::{Disk, Log, Memory, Owner, Scan, segments};
+use crate::opened::{Opened, check_complete};
+use crate::record::BASE_LEVEL;
 use crate::state::{Archive, Machine, SnapshotFile, SnapshotInMemory};
 
 /// The log's subdirectory in the state directory.
 const LOG: &str = "log";
-
-/// A node's log and state machine.
-pub struct Opened {
-    pub(crate) log: Log,
-    pub(crate) closed: Closed,
-    /// The state as of the latest snapshot.
-    pub(crate) machine: Machine,
-    /// A random ID assigned when the log was created. Peers use it to detect a wiped disk.
-    pub(crate) instance: u128,
-}
-
-impl Opened {
-    /// Loads the latest snapshot and checks that it matches the log. May block.
-    pub fn new(journal: impl Journal, archive: Archive, instance: u128) -> io::Result<Self> {
-        let machine = Machine::open(archive)?;
-        let (purged, last) = journal.ends();
-        check_complete(journal.ballot().is_some() || last.is_some(), purged, &machine)?;
-        let (log, closed) = Log::new(journal);
-        Ok(Self { log, closed, machine, instance })
-    }
-}
 
 /// Opens the node's state, or creates it. Everything in the returned log is durable.
 pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
@@ -62,7 +41,7 @@ pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
 
 fn open_blocking(config: &NodeConfig) -> io::Result<Opened> {
     let environment = &config.environment;
-    match (&environment.store, &config.storage) {
+    match (&config.store, &config.storage) {
         (Some(store), _) => store.open(environment),
         (None, Storage::Directory(directory)) => open_directory(directory, config),
         (None, Storage::Memory) => {
@@ -128,17 +107,4 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
     let machine = Machine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
     check_complete(scan.is_used, scan.purged, &machine).map_err(at(directory))?;
     Ok((scan, machine))
-}
-
-/// Checks that the snapshot and the log together hold the node's whole history.
-fn check_complete(is_log_used: bool, purged: Option<Place>, machine: &Machine) -> io::Result<()> {
-    let applied = machine.applied();
-    let problem = match purged {
-        Some(Place { index, .. }) if purged > applied => {
-            format!("the snapshot is missing or outdated: the Raft log starts after entry {index}")
-        }
-        _ if !is_log_used && applied.is_some() => "a snapshot exists but the Raft log is missing".to_owned(),
-        _ => return Ok(()),
-    };
-    Err(io::Error::new(ErrorKind::InvalidData, problem))
 }

@@ -16,8 +16,9 @@ use ticketing_proto::wire::auth::Secret;
 use super::*;
 use crate::config::{ClusterConfig, Security};
 use crate::engine::{Types, entry_of};
+use crate::log::Journal as _;
 use crate::log::tests::Scripted;
-use crate::record::{Ballot, Change, Content, MAX_LEVEL, Record};
+use crate::record::{Ballot, Change, Content, MAX_LEVEL, Place, Record};
 
 const FIRST_SEGMENT: &str = "log/r-00_000_000_000_000_000_000.wal";
 
@@ -141,14 +142,14 @@ fn assert_needs_replacement(directory: &TempDir, problem: &str) {
 #[tokio::test]
 async fn open_fails_unless_the_log_can_be_synced() {
     struct Full;
-    impl crate::inject::Store for Full {
+    impl crate::opened::Store for Full {
         fn open(&self, _: &Environment) -> io::Result<Opened> {
             let journal = Scripted::new(|durable| durable(Err(ErrorKind::StorageFull.into())));
             Opened::new(journal, Archive::in_memory(), 7)
         }
     }
     let mut config = config(Path::new("unused"));
-    config.environment.store = Some(std::sync::Arc::new(Full));
+    config.store = Some(std::sync::Arc::new(Full));
     assert_eq!(open(&config).await.err().map(|error| error.kind()), Some(ErrorKind::StorageFull));
 }
 

@@ -9,7 +9,9 @@ use ticketing_proto::{server, time};
 use tokio::sync::{Notify, oneshot};
 
 use super::*;
-use crate::inject::{Frontend, drive_frontend};
+#[cfg(test)] // Only tests in `node` may depend on `drive`.
+use crate::drive::drive_frontend;
+use crate::frontend::Frontend;
 
 /// Batches requests into entries, and completes them when their entry commits.
 #[derive(Default)]

@@ -11,7 +11,7 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Syncs a file left by an earlier process, if it exists, so that later reads return durable data.
-pub(super) fn sync_existing(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_existing(path: &Path) -> io::Result<()> {
     let file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         file => file.map_err(at(path))?,
@@ -32,15 +32,23 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Syncs the ancestors of `path` on its file system. An earlier process may have created any of them and
 /// crashed before syncing.
-pub(super) fn sync_ancestors(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_ancestors(path: &Path) -> io::Result<()> {
     let path = path.canonicalize().map_err(at(path))?;
     let device = path.metadata().map_err(at(&path))?.dev();
     let is_on_device = |ancestor: &&Path| ancestor.metadata().is_ok_and(|found| found.dev() == device);
     for ancestor in path.ancestors().skip(1).take_while(is_on_device) {
         match sync_directory(ancestor) {
             // A service account may be allowed only to traverse the upper directories.
-            Err(error)
-                if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) => {}
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                #[cfg(target_os = "linux")]
+                File::open(&path)
+                    .and_then(|directory| Ok(rustix::fs::syncfs(directory)?))
+                    .map_err(at(&path))?;
+                #[cfg(not(target_os = "linux"))]
+                rustix::fs::sync();
+                break;
+            }
+            Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
             synced => synced?,
         }
     }
@@ -48,7 +56,7 @@ pub(super) fn sync_ancestors(path: &Path) -> io::Result<()> {
 }
 
 /// Fails if `path` exists and this process may not write to it.
-pub(super) fn check_writable(path: &Path) -> io::Result<()> {
+pub(crate) fn check_writable(path: &Path) -> io::Result<()> {
     match rustix::fs::access(path, rustix::fs::Access::WRITE_OK) {
         Ok(()) | Err(rustix::io::Errno::NOENT) => Ok(()),
         Err(error) => Err(at(path)(error.into())),
