@@ -88,6 +88,6 @@ run_tests() {
 
 # Builds `ticketing`, `ticketing-mio` and `ticketing-conformance` into $CARGO_TARGET_DIR/debug.
 build_programs() {
-    # Selecting examples enables the features of dev-dependencies, so this shares its artifacts with `cargo test`.
-    cargo build --locked --workspace --bins --examples
+    # Selecting an example enables the features of dev-dependencies, so this shares its artifacts with `cargo test`.
+    cargo build --locked --workspace --bins --example=soak
 }

@@ -47,9 +47,8 @@ impl Program {
     }
 }
 
-/// Cargo gives the path of a program to the tests of its own package alone, and builds it for no others. So it is asked
-/// here, which takes a moment behind `cargo test --workspace`: this package among the others has the programs' libraries
-/// built with the features that they have there.
+/// Builds the binaries, which Cargo provides only to the tests of their own package. Selecting an example too gives
+/// every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
     let own = env::current_exe().expect("the system knows it");
     // `target/debug/deps/name`
@@ -58,12 +57,7 @@ fn build() -> Vec<Value> {
     let profile = if profile == "debug" { "dev" } else { profile };
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format=json", "--profile", profile]);
-    cargo.args([
-        "--package=ticketing-cli",
-        "--package=ticketing-mio",
-        "--package=ticketing-testkit",
-        "--bins",
-    ]);
+    cargo.args(["--workspace", "--bins", "--example=soak"]);
     // What Cargo tells this test of its own package would have build scripts run again.
     for (name, _) in env::vars_os() {
         if name
