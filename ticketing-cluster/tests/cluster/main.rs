@@ -87,6 +87,7 @@ async fn a_cluster_that_restarts_knows_its_holds_and_its_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits for a 20 s proposal timeout: .ci/full slow-tests"]
 async fn a_leader_that_is_cut_off_commits_nothing_and_stops_leading() {
     let world = World::new(3).await;
     let (old, leadership) = world.leader(&[1, 2, 3]).await;

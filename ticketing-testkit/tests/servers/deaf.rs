@@ -14,6 +14,7 @@ use ticketing_testkit::peer::{PATIENCE, Peer, Said, acquire, release, response};
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
+    #[ignore = "waits for two 10 s write timeouts: .ci/full slow-tests"]
     what_is_granted_to_a_peer_that_takes_nothing_is_withdrawn_when_it_is_closed,
 }
 
