@@ -155,7 +155,7 @@ impl Session {
             let member = cluster.members.iter().find(|member| member.id == id);
             let fault = member.and_then(|member| member.fault.as_ref());
             if let Some(fault) = fault {
-                let why = format_args!("node {id} is unreachable: {fault}");
+                let why = format!("node {id} is unreachable: {fault}");
                 return Err(Failure::new(NOT_ACQUIRED, why));
             }
             let lag = member.and_then(|member| member.lag);

@@ -134,12 +134,12 @@ impl Asking<'_> {
         let waited = seconds(waited);
         match missed {
             Missed::Certain(why) => {
-                let text = format_args!("{key} not acquired after {waited}: {why}");
+                let text = format!("{key} not acquired after {waited}: {why}");
                 // Who does not want to wait knows by the exit code that another one is at it.
                 if self.plan.wait.is_zero() && matches!(why, AcquireError::Timeout { .. }) {
-                    self.voice.detail(text);
+                    self.voice.detail(format_args!("{text}"));
                 } else {
-                    self.voice.warn(text);
+                    self.voice.warn(format_args!("{text}"));
                 }
                 self.conflict
             }
