@@ -18,13 +18,16 @@ need_debian() {
 
 # use_tool INSTALLER ARGUMENT...: runs `INSTALLER DIRECTORY ARGUMENT...` once, and puts DIRECTORY/bin on the PATH.
 use_tool() {
-    local directory
+    local directory lock
     directory=$tools/${2%%[=@]*}-$(cksum <<<"$*" | cut -d ' ' -f 1)
+    exec {lock}>"$directory.lock"
+    flock "$lock"
     if [ ! -e "$directory/installed" ]; then
         rm -rf "$directory"
         "$1" "$directory" "${@:2}"
         touch "$directory/installed"
     fi
+    exec {lock}>&-
     PATH=$directory/bin:$PATH
 }
 
