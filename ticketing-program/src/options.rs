@@ -236,7 +236,7 @@ pub const OPTIONS: &[ServerOption] = &[
         name: "max-acquires-per-connection",
         earlier_name: None,
         group: "Limits",
-        summary: "Acquires in flight per connection",
+        summary: "Acquires per connection",
         help: "Limit on acquires in flight on one connection",
         takes: Takes::Limit(|limits| &mut limits.acquires_per_connection),
         default: None,
