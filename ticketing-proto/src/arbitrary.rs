@@ -4,8 +4,9 @@ use core::time::Duration;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 
-use crate::id::Token;
+use crate::id::{RequestId, Token};
 use crate::key::{Key, KeyRef, MAX_KEY_LEN};
+use crate::label::Label;
 use crate::limits::{Lease, MAX_WORK_BUDGET, WorkBudget};
 use crate::wire::{Reason, Reply, is_address};
 
@@ -33,6 +34,18 @@ impl<'a> Arbitrary<'a> for Key {
 
     fn size_hint(depth: usize) -> (usize, Option<usize>) {
         KeyRef::size_hint(depth)
+    }
+}
+
+impl<'a> Arbitrary<'a> for RequestId {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        Self::from_bytes(u.arbitrary::<u128>()?.max(1).to_be_bytes()).ok_or(arbitrary::Error::IncorrectFormat)
+    }
+}
+
+impl<'a> Arbitrary<'a> for Label {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        u.arbitrary().map(Self::truncated)
     }
 }
 

@@ -5,6 +5,10 @@ use core::fmt;
 
 use crate::scan;
 
+mod set;
+
+pub use set::{InvalidKeys, Keys, MAX_KEYS};
+
 /// The maximum key length in bytes (`FI-4`).
 pub const MAX_KEY_LEN: usize = 128;
 

@@ -149,6 +149,7 @@ pub mod client;
 pub mod histogram;
 pub mod id;
 pub mod key;
+pub mod label;
 pub mod limits;
 pub mod lock;
 mod scan;

@@ -3,11 +3,13 @@
 //! [`Decoder`] splits a stream into frames. [`Request`] and [`Reply`] parse frames without copying, and
 //! encode messages into a buffer. See the [crate docs](crate#fuzzing) for how to fuzz the parser.
 //!
-//! This module implements the text protocol. [`t2`] and [`v3`] implement the other variants.
+//! This module implements the text protocol. [`extended`], [`t2`] and [`v3`] implement the others.
 #![warn(clippy::indexing_slicing, clippy::unwrap_used, clippy::arithmetic_side_effects)]
 
 pub mod auth;
+pub mod extended;
 mod frame;
+mod prefixed;
 mod reason;
 mod reply;
 mod request;

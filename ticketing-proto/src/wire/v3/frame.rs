@@ -1,9 +1,5 @@
-use alloc::vec::Vec;
-
 use super::MAX_FRAME_LEN;
-
-/// What stands before a frame's body: the op, and the body's length.
-const HEAD_LEN: usize = 3;
+use crate::wire::prefixed::{HEAD_LEN, Splitter};
 
 /// A fatal framing error. V3 has no reply for it, so the server closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -47,17 +43,14 @@ pub struct Frame<'a> {
 /// permanent.
 #[derive(Clone, Default, Debug)]
 pub struct Decoder {
-    carry: Vec<u8>,
-    /// What is in `carry` has been given out.
-    spent: bool,
-    error: Option<Malformed>,
+    splitter: Splitter<Malformed>,
 }
 
 impl Decoder {
     /// Creates an empty decoder.
     #[must_use]
     pub const fn new() -> Self {
-        Self { carry: Vec::new(), spent: false, error: None }
+        Self { splitter: Splitter::new() }
     }
 
     /// Consumes and returns the next frame of `input`, or `None` if more input is needed.
@@ -69,57 +62,13 @@ impl Decoder {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a>>, Malformed> {
-        if let Some(error) = self.error {
-            return Err(error);
-        }
-        if self.spent {
-            self.spent = false;
-            self.carry = Vec::new();
-        }
-        if !self.carry.is_empty() {
-            return self.next_carried(input);
-        }
-        let len = frame_len(input).map_err(|error| self.fail(error))?;
-        if let Some((frame, rest)) = len.and_then(|len| input.split_at_checked(len)) {
-            *input = rest;
-            return Ok(Frame::of(frame));
-        }
-        self.keep(input, len);
-        *input = &[];
-        Ok(None)
-    }
-
-    fn next_carried<'a, 'input: 'a>(
-        &'a mut self,
-        input: &mut &'input [u8],
-    ) -> Result<Option<Frame<'a>>, Malformed> {
-        loop {
-            let len = frame_len(&self.carry).map_err(|error| self.fail(error))?;
-            let missing = len.unwrap_or(HEAD_LEN).saturating_sub(self.carry.len());
-            if missing == 0 {
-                self.spent = true;
-                return Ok(Frame::of(&self.carry));
-            }
-            let (fresh, rest) = input.split_at_checked(missing).unwrap_or((input, &[]));
-            *input = rest;
-            if fresh.is_empty() {
-                return Ok(None);
-            }
-            self.keep(fresh, len);
-        }
-    }
-
-    /// Keeps a piece of a frame of that length, if it is known.
-    fn keep(&mut self, piece: &[u8], len: Option<usize>) {
-        let room = len.unwrap_or(HEAD_LEN).saturating_sub(self.carry.len());
-        self.carry.reserve_exact(room);
-        self.carry.extend_from_slice(piece);
+        Ok(self.splitter.next(input, frame_len)?.map(|(op, body)| Frame { op, body }))
     }
 
     /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
     #[must_use]
     pub const fn is_mid_frame(&self) -> bool {
-        !self.carry.is_empty() && !self.spent
+        self.splitter.is_mid_frame()
     }
 
     /// Reports end of stream or a timeout. This never completes a frame.
@@ -127,23 +76,7 @@ impl Decoder {
     /// # Errors
     /// Returns [`Malformed::Truncated`] for a partial frame, or the decoder's earlier error.
     pub fn finish(&mut self) -> Result<(), Malformed> {
-        if self.error.is_none() && self.is_mid_frame() {
-            self.error = Some(Malformed::Truncated { len: self.carry.len() });
-        }
-        self.error.map_or(Ok(()), Err)
-    }
-
-    fn fail(&mut self, error: Malformed) -> Malformed {
-        self.carry = Vec::new();
-        self.error = Some(error);
-        error
-    }
-}
-
-impl<'a> Frame<'a> {
-    fn of(whole: &'a [u8]) -> Option<Self> {
-        let (&[op, _, _], body) = whole.split_first_chunk()?;
-        Some(Self { op, body })
+        self.splitter.finish(|len| Malformed::Truncated { len })
     }
 }
 

@@ -1,11 +1,8 @@
 use alloc::vec::Vec;
 
 use super::{ErrorCode, Frame, Malformed};
-use crate::key::KeyRef;
+use crate::key::{KeyRef, MAX_KEYS};
 use crate::limits::{Lease, Wait};
-
-/// The most keys of a set.
-const MAX_KEYS: usize = 16;
 
 /// A request from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,0 +1,246 @@
+use alloc::vec::Vec;
+use core::fmt;
+use core::marker::PhantomData;
+
+use super::reason::Reason;
+use crate::wire::prefixed::{HEAD_LEN, Splitter};
+use crate::wire::{FromClient, FromServer};
+
+/// The maximum length of a frame's body in bytes (`XF-1`).
+pub const MAX_BODY_LEN: usize = 2304;
+
+/// A protocol violation after which the connection must be closed (`XF-3`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Malformed {
+    /// The op is unknown.
+    #[error("unknown op 0x{op:02x}")]
+    UnknownOp {
+        /// The op.
+        op: u8,
+    },
+    /// The declared length exceeds [`MAX_BODY_LEN`].
+    #[error("the frame body has {len} bytes; the limit is {MAX_BODY_LEN}")]
+    TooLong {
+        /// The declared length.
+        len: u16,
+    },
+    /// The body is shorter or longer than its fields.
+    #[error("the frame's length does not match its fields")]
+    Length,
+    /// The frame ID is 0.
+    #[error("invalid frame ID 0; IDs start at 1")]
+    ZeroId,
+    /// The stream closed or timed out in the middle of a frame.
+    #[error("the frame ends after {len} bytes")]
+    Truncated {
+        /// The number of bytes received of the frame.
+        len: u16,
+    },
+    /// A grant has token 0.
+    #[error("invalid token 0; tokens start at 1")]
+    ZeroToken,
+    /// An `M` or `L` frame has an invalid address.
+    #[error("the leader address is not host:port")]
+    BadAddress,
+    /// A `C` reply has an unknown effect.
+    #[error("unknown cancel effect {effect}")]
+    UnknownEffect {
+        /// The value received.
+        effect: u8,
+    },
+}
+
+impl Malformed {
+    /// Returns the reason that a server sends before it closes the connection.
+    #[must_use]
+    pub const fn reason(self) -> Reason {
+        match self {
+            Self::UnknownOp { .. } => Reason::BadOp,
+            Self::TooLong { .. } => Reason::FrameTooLong,
+            _ => Reason::BadRequest,
+        }
+    }
+}
+
+/// A delimited but unparsed frame. `Debug` omits the body, which may contain a request ID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Frame<'a, D> {
+    op: u8,
+    body: &'a [u8],
+    direction: PhantomData<fn() -> D>,
+}
+
+impl<'a, D> Frame<'a, D> {
+    const fn new((op, body): (u8, &'a [u8])) -> Self {
+        Self { op, body, direction: PhantomData }
+    }
+
+    /// Returns the op.
+    #[must_use]
+    pub const fn op(&self) -> u8 {
+        self.op
+    }
+
+    /// Returns the body.
+    #[must_use]
+    pub const fn body(&self) -> &'a [u8] {
+        self.body
+    }
+
+    pub(super) const fn fields(&self) -> Fields<'a> {
+        Fields(self.body)
+    }
+}
+
+impl<D> fmt::Debug for Frame<'_, D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Frame").field("op", &char::from(self.op)).field("len", &self.body.len()).finish()
+    }
+}
+
+/// An incremental frame decoder for the direction [`FromClient`] or [`FromServer`].
+///
+/// Complete frames borrow from the input. A buffer is allocated only while a frame is partial. Errors are
+/// permanent.
+#[derive(Clone, Debug)]
+pub struct Decoder<D> {
+    splitter: Splitter<Malformed>,
+    direction: PhantomData<fn() -> D>,
+}
+
+impl<D> Decoder<D> {
+    /// Creates an empty decoder.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self { splitter: Splitter::new(), direction: PhantomData }
+    }
+
+    /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
+    #[must_use]
+    pub const fn is_mid_frame(&self) -> bool {
+        self.splitter.is_mid_frame()
+    }
+
+    /// Reports end of stream or a timeout. This never completes a frame.
+    ///
+    /// # Errors
+    /// Returns [`Malformed::Truncated`] for a partial frame, or the decoder's earlier error.
+    pub fn finish(&mut self) -> Result<(), Malformed> {
+        self.splitter.finish(|len| Malformed::Truncated { len: len as u16 })
+    }
+}
+
+impl<D> Default for Decoder<D> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Decoder<FromClient> {
+    /// Consumes and returns the next request frame of `input`, or `None` if more input is needed.
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] as soon as an invalid op or length is read.
+    #[inline]
+    pub fn next<'a, 'input: 'a>(
+        &'a mut self,
+        input: &mut &'input [u8],
+    ) -> Result<Option<Frame<'a, FromClient>>, Malformed> {
+        Ok(self.splitter.next(input, |bytes| frame_len(bytes, b"ARKCWP"))?.map(Frame::new))
+    }
+}
+
+impl Decoder<FromServer> {
+    /// Consumes and returns the next reply frame of `input`, or `None` if more input is needed.
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] as soon as an invalid op or length is read.
+    #[inline]
+    pub fn next<'a, 'input: 'a>(
+        &'a mut self,
+        input: &mut &'input [u8],
+    ) -> Result<Option<Frame<'a, FromServer>>, Malformed> {
+        Ok(self.splitter.next(input, |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL"))?.map(Frame::new))
+    }
+}
+
+#[inline]
+fn frame_len(bytes: &[u8], ops: &[u8]) -> Result<Option<usize>, Malformed> {
+    match *bytes {
+        [op, ..] if ops.iter().all(|&known| known != op) => Err(Malformed::UnknownOp { op }),
+        [_, high, low, ..] => match u16::from_be_bytes([high, low]) {
+            len if usize::from(len) > MAX_BODY_LEN => Err(Malformed::TooLong { len }),
+            len => Ok(Some(usize::from(len).saturating_add(HEAD_LEN))),
+        },
+        _ => Ok(None),
+    }
+}
+
+/// The unread part of a body.
+pub(super) struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline]
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        let (field, rest) = self.0.split_first_chunk().ok_or(Malformed::Length)?;
+        self.0 = rest;
+        Ok(*field)
+    }
+
+    #[inline]
+    pub(super) fn u8(&mut self) -> Result<u8, Malformed> {
+        self.array().map(u8::from_be_bytes)
+    }
+
+    #[inline]
+    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+        self.array().map(u64::from_be_bytes)
+    }
+
+    #[inline]
+    pub(super) fn id(&mut self) -> Result<u64, Malformed> {
+        match self.u64()? {
+            0 => Err(Malformed::ZeroId),
+            id => Ok(id),
+        }
+    }
+
+    /// Reads a u8 length and that many bytes.
+    #[inline]
+    pub(super) fn prefixed(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = usize::from(self.u8()?);
+        self.0.split_off(..len).ok_or(Malformed::Length)
+    }
+
+    pub(super) fn rest(&mut self) -> &'a [u8] {
+        core::mem::take(&mut self.0)
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) const fn finish(self) -> Result<(), Malformed> {
+        if self.is_empty() { Ok(()) } else { Err(Malformed::Length) }
+    }
+}
+
+/// Appends a frame whose body is the concatenation of `fields`.
+#[inline(always)]
+pub(super) fn encode<const N: usize>(out: &mut Vec<u8>, op: u8, fields: [&[u8]; N]) {
+    let len: usize = fields.iter().map(|field| field.len()).sum();
+    let [high, low] = (len as u16).to_be_bytes();
+    out.reserve(len.saturating_add(HEAD_LEN));
+    out.extend_from_slice(&[op, high, low]);
+    for field in fields {
+        out.extend_from_slice(field);
+    }
+}
+
+/// Updates the length of the last frame, which begins at `start`, after more fields were appended.
+pub(super) fn set_len(out: &mut [u8], start: usize) {
+    if let Some([_, high, low, body @ ..]) = out.get_mut(start..) {
+        [*high, *low] = (body.len() as u16).to_be_bytes();
+    }
+}

@@ -1,0 +1,86 @@
+use core::fmt;
+
+/// The reason in an `E` frame (`XF-2`, `XF-3`).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The request ID is 0.
+    BadRequestId,
+    /// The lease is outside 1 to 250 s.
+    BadLease,
+    /// The label is too long or is not UTF-8.
+    BadLabel,
+    /// A key is invalid (`FI-4`).
+    BadKey,
+    /// The key set is empty, too large or not in ascending order.
+    BadKeys,
+    /// The request ID belongs to a waiter or hold with other keys.
+    RequestMismatch,
+    /// The connection's credential does not cover every key involved.
+    Forbidden,
+    /// The node is not serving, or is shutting down.
+    NotActive,
+    /// The node knows no leader.
+    NoLeader,
+    /// The secret is wrong.
+    AuthFailed,
+    /// The op is unknown.
+    BadOp,
+    /// The body exceeds [`MAX_BODY_LEN`](super::MAX_BODY_LEN).
+    FrameTooLong,
+    /// The frame is malformed, truncated or stalled.
+    BadRequest,
+    /// A reason that this version does not know. A client treats it as a rejection.
+    Unknown,
+}
+
+impl Reason {
+    const KNOWN: [Self; 13] = [
+        Self::BadRequestId,
+        Self::BadLease,
+        Self::BadLabel,
+        Self::BadKey,
+        Self::BadKeys,
+        Self::RequestMismatch,
+        Self::Forbidden,
+        Self::NotActive,
+        Self::NoLeader,
+        Self::AuthFailed,
+        Self::BadOp,
+        Self::FrameTooLong,
+        Self::BadRequest,
+    ];
+
+    /// Returns the reason as sent on the wire.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::BadRequestId => "bad_request_id",
+            Self::BadLease => "bad_lease",
+            Self::BadLabel => "bad_label",
+            Self::BadKey => "bad_key",
+            Self::BadKeys => "bad_keys",
+            Self::RequestMismatch => "request_mismatch",
+            Self::Forbidden => "forbidden",
+            Self::NotActive => "not_active",
+            Self::NoLeader => "no_leader",
+            Self::AuthFailed => "auth_failed",
+            Self::BadOp => "bad_op",
+            Self::FrameTooLong => "frame_too_long",
+            Self::BadRequest => "bad_request",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Parses a reason.
+    #[must_use]
+    pub fn from_bytes(text: &[u8]) -> Self {
+        Self::KNOWN.into_iter().find(|reason| reason.as_str().as_bytes() == text).unwrap_or(Self::Unknown)
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}

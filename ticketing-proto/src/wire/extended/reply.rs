@@ -1,0 +1,224 @@
+use alloc::vec::Vec;
+
+use super::frame::{Fields, Frame, Malformed, encode};
+use super::reason::Reason;
+use crate::id::{Position, Token};
+use crate::wire::{FromServer, is_address};
+
+/// The effect of a cancel or a withdrawal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum Cancelled {
+    /// Nothing changed.
+    Nothing = 0,
+    /// The waiter was removed.
+    Waiter = 1,
+    /// The hold was released.
+    Hold = 2,
+}
+
+/// A reply or notification from the server (`XF-1`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Reply<'a> {
+    /// `A`: the lock was granted, or its hold was found and renewed.
+    Acquired {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The fencing token.
+        token: Token,
+        /// A lower bound on the milliseconds from the receipt of the acquire to the lease start (`XA-6`).
+        queued_ms: u32,
+    },
+    /// `Q`: the acquire is waiting. A final reply follows.
+    Queued {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The position to present when resuming (`XA-7`).
+        position: Position,
+    },
+    /// `T`: the wait expired, or the acquire was withdrawn.
+    TimedOut {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `B`: the server is at capacity, or cannot persist the lease.
+    Busy {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `F`: the request ID is finished and holds nothing (`XA-4`).
+    Finished {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `U`: another copy of the acquire has the queue position (`XA-2`).
+    Superseded {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `S`: the acquire was not executed because its stamp is stale (`XA-4`).
+    Stale {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The connection's current stamp.
+        stamp: u32,
+    },
+    /// `R`: the hold was released.
+    Released {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `K`: the hold was renewed.
+    Renewed {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `N`: no hold matches the release or renewal.
+    NotHeld {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `C`: the cancel or withdrawal was executed.
+    Cancelled {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// What changed.
+        effect: Cancelled,
+    },
+    /// `P`: the reply to a ping.
+    Pong {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `I`: the outcome is indeterminate.
+    Unknown {
+        /// The ID of the frame that this answers.
+        id: u64,
+    },
+    /// `M`: a redirect to the leader. The frame was not executed.
+    Moved {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The leader's `host:port`.
+        leader: &'a str,
+    },
+    /// `E`: the frame was not executed (`XF-2`), or the connection is closing (`XF-3`).
+    Error {
+        /// The ID of the frame that this answers, or 0 for a connection error.
+        id: u64,
+        /// The cause.
+        reason: Reason,
+    },
+    /// `L`: the leader has changed (`RD-3`).
+    LeaderChanged {
+        /// The leader's `host:port`, or `None` if no leader is known.
+        leader: Option<&'a str>,
+    },
+}
+
+impl<'a> Reply<'a> {
+    /// Parses a frame.
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] if the length or a field is invalid.
+    #[inline]
+    pub fn parse(frame: Frame<'a, FromServer>) -> Result<Self, Malformed> {
+        let mut fields = frame.fields();
+        let reply = match frame.op() {
+            b'L' if fields.is_empty() => Self::LeaderChanged { leader: None },
+            b'L' => Self::LeaderChanged { leader: Some(address(&mut fields)?) },
+            b'E' => Self::Error { id: fields.u64()?, reason: Reason::from_bytes(fields.rest()) },
+            b'A' => Self::Acquired {
+                id: fields.id()?,
+                token: Token::new(fields.u64()?).ok_or(Malformed::ZeroToken)?,
+                queued_ms: u32::from_be_bytes(fields.array()?),
+            },
+            b'Q' => Self::Queued { id: fields.id()?, position: Position::from_bytes(fields.array()?) },
+            b'S' => Self::Stale { id: fields.id()?, stamp: u32::from_be_bytes(fields.array()?) },
+            b'M' => Self::Moved { id: fields.id()?, leader: address(&mut fields)? },
+            b'C' => Self::Cancelled {
+                id: fields.id()?,
+                effect: match fields.u8()? {
+                    0 => Cancelled::Nothing,
+                    1 => Cancelled::Waiter,
+                    2 => Cancelled::Hold,
+                    effect => return Err(Malformed::UnknownEffect { effect }),
+                },
+            },
+            b'T' => Self::TimedOut { id: fields.id()? },
+            b'B' => Self::Busy { id: fields.id()? },
+            b'F' => Self::Finished { id: fields.id()? },
+            b'U' => Self::Superseded { id: fields.id()? },
+            b'R' => Self::Released { id: fields.id()? },
+            b'K' => Self::Renewed { id: fields.id()? },
+            b'N' => Self::NotHeld { id: fields.id()? },
+            b'P' => Self::Pong { id: fields.id()? },
+            b'I' => Self::Unknown { id: fields.id()? },
+            op => return Err(Malformed::UnknownOp { op }),
+        };
+        fields.finish()?;
+        Ok(reply)
+    }
+
+    /// Returns the ID of the frame that this answers, or `None` for `L` and for a connection error.
+    #[must_use]
+    pub const fn id(&self) -> Option<u64> {
+        match *self {
+            Self::LeaderChanged { .. } | Self::Error { id: 0, .. } => None,
+            Self::Acquired { id, .. }
+            | Self::Queued { id, .. }
+            | Self::Stale { id, .. }
+            | Self::Cancelled { id, .. }
+            | Self::Moved { id, .. }
+            | Self::Error { id, .. }
+            | Self::TimedOut { id }
+            | Self::Busy { id }
+            | Self::Finished { id }
+            | Self::Superseded { id }
+            | Self::Released { id }
+            | Self::Renewed { id }
+            | Self::NotHeld { id }
+            | Self::Pong { id }
+            | Self::Unknown { id } => Some(id),
+        }
+    }
+
+    /// Appends the frame. An address must satisfy [`is_address`].
+    #[inline]
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match *self {
+            Self::Acquired { id, token, queued_ms } => {
+                encode(
+                    out,
+                    b'A',
+                    [&id.to_be_bytes(), &token.value().to_be_bytes(), &queued_ms.to_be_bytes()],
+                );
+            }
+            Self::Queued { id, position } => with_id(out, b'Q', id, &position.to_bytes()),
+            Self::Stale { id, stamp } => with_id(out, b'S', id, &stamp.to_be_bytes()),
+            Self::Cancelled { id, effect } => with_id(out, b'C', id, &[effect as u8]),
+            Self::Moved { id, leader } => with_id(out, b'M', id, leader.as_bytes()),
+            Self::Error { id, reason } => with_id(out, b'E', id, reason.as_str().as_bytes()),
+            Self::LeaderChanged { leader } => encode(out, b'L', [leader.unwrap_or_default().as_bytes()]),
+            Self::TimedOut { id } => with_id(out, b'T', id, &[]),
+            Self::Busy { id } => with_id(out, b'B', id, &[]),
+            Self::Finished { id } => with_id(out, b'F', id, &[]),
+            Self::Superseded { id } => with_id(out, b'U', id, &[]),
+            Self::Released { id } => with_id(out, b'R', id, &[]),
+            Self::Renewed { id } => with_id(out, b'K', id, &[]),
+            Self::NotHeld { id } => with_id(out, b'N', id, &[]),
+            Self::Pong { id } => with_id(out, b'P', id, &[]),
+            Self::Unknown { id } => with_id(out, b'I', id, &[]),
+        }
+    }
+}
+
+#[inline]
+fn with_id(out: &mut Vec<u8>, op: u8, id: u64, rest: &[u8]) {
+    encode(out, op, [&id.to_be_bytes(), rest]);
+}
+
+fn address<'a>(fields: &mut Fields<'a>) -> Result<&'a str, Malformed> {
+    str::from_utf8(fields.rest()).ok().filter(|text| is_address(text)).ok_or(Malformed::BadAddress)
+}

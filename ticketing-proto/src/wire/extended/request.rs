@@ -1,0 +1,239 @@
+use alloc::vec::Vec;
+
+use super::frame::{Fields, Frame, Malformed, encode, set_len};
+use super::reason::Reason;
+use crate::id::{Position, RequestId, Token};
+use crate::key::{KeyRef, Keys};
+use crate::label::Label;
+use crate::limits::Lease;
+use crate::wire::FromClient;
+
+/// A request from a client (`XF-1`).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Request<'a> {
+    /// `A`: acquires a lock, or resumes an earlier acquire.
+    Acquire(Acquire<'a>),
+    /// `R`: releases a hold.
+    Release {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The fencing token. 0 never matches a hold.
+        token: u64,
+        /// Any key of the hold.
+        key: KeyRef<'a>,
+    },
+    /// `K`: extends a hold (`XR-1`).
+    Renew {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The request ID of the acquire.
+        request: RequestId,
+        /// The fencing token. 0 never matches a hold.
+        token: u64,
+        /// The minimum remaining lease after the renewal.
+        lease: Lease,
+        /// Any key of the hold.
+        key: KeyRef<'a>,
+    },
+    /// `C`: removes the waiter or releases the hold, and finishes the request ID (`XA-3`).
+    Cancel {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The request ID of the acquire.
+        request: RequestId,
+    },
+    /// `W`: gives up one copy of an acquire without affecting the others (`XA-5`).
+    Withdraw {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The request ID of the acquire.
+        request: RequestId,
+        /// The frame ID of that copy on this connection.
+        acquire: u64,
+        /// The token that the copy was granted, if any.
+        token: Option<Token>,
+    },
+    /// `P`: checks that the connection is alive (`XF-4`).
+    Ping {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+    },
+}
+
+/// One copy of a resumable acquire (`XA-2`). The fields are those of the frame, whose format is fixed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acquire<'a> {
+    /// The nonzero frame ID, echoed in the replies.
+    pub id: u64,
+    /// The highest stamp received on this connection, initially 0 (`XA-4`).
+    pub stamp: u32,
+    /// The ID that all copies share.
+    pub request: RequestId,
+    /// 0 for the first copy, and higher for each later one.
+    pub attempt: u16,
+    /// The maximum time in the queue, in seconds.
+    pub wait: u16,
+    /// The requested lease.
+    pub lease: Lease,
+    /// The holder label.
+    pub label: Label,
+    /// The keys to acquire.
+    pub keys: Keys<'a>,
+    /// The position that an earlier copy was given (`XA-7`).
+    pub position: Option<Position>,
+}
+
+/// A well-formed frame with an invalid field (`XF-2`). It needs a reply, and the connection stays open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Refused {
+    /// The frame ID.
+    pub id: u64,
+    /// The first invalid field.
+    pub reason: Reason,
+}
+
+/// The outer error is fatal. It takes precedence, so a parser reads every field before it reports an inner one.
+type Parsed<T> = Result<Result<T, Reason>, Malformed>;
+
+impl<'a> Request<'a> {
+    /// Parses a frame. An invalid field yields `Ok(Err(_))`.
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] for ID 0, or if the length does not match the fields.
+    #[inline]
+    pub fn parse(frame: Frame<'a, FromClient>) -> Result<Result<Self, Refused>, Malformed> {
+        let mut fields = frame.fields();
+        let id = fields.id()?;
+        let request = match frame.op() {
+            b'A' => acquire(id, &mut fields)?.map(Self::Acquire),
+            b'R' => {
+                let token = fields.u64()?;
+                key(&mut fields)?.map(|key| Self::Release { id, token, key })
+            }
+            b'K' => {
+                let (request, token) = (request_id(&mut fields)?, fields.u64()?);
+                let (lease, key) = (lease(&mut fields)?, key(&mut fields)?);
+                request.and_then(|request| Ok(Self::Renew { id, request, token, lease: lease?, key: key? }))
+            }
+            b'C' => request_id(&mut fields)?.map(|request| Self::Cancel { id, request }),
+            b'W' => {
+                let request = request_id(&mut fields)?;
+                let (acquire, token) = (fields.u64()?, Token::new(fields.u64()?));
+                request.map(|request| Self::Withdraw { id, request, acquire, token })
+            }
+            b'P' => Ok(Self::Ping { id }),
+            op => return Err(Malformed::UnknownOp { op }),
+        };
+        fields.finish()?;
+        Ok(request.map_err(|reason| Refused { id, reason }))
+    }
+
+    /// Returns the frame ID.
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        match *self {
+            Self::Acquire(Acquire { id, .. })
+            | Self::Release { id, .. }
+            | Self::Renew { id, .. }
+            | Self::Cancel { id, .. }
+            | Self::Withdraw { id, .. }
+            | Self::Ping { id } => id,
+        }
+    }
+
+    /// Appends the frame.
+    #[inline]
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let id = self.id().to_be_bytes();
+        match *self {
+            Self::Acquire(ref acquire) => acquire.encode(out),
+            Self::Release { token, key, .. } => {
+                let key = key.as_bytes();
+                encode(out, b'R', [&id, &token.to_be_bytes(), &[key.len() as u8], key]);
+            }
+            Self::Renew { request, token, lease, key, .. } => {
+                let (token, key) = (token.to_be_bytes(), key.as_bytes());
+                encode(out, b'K', [&id, &request.expose(), &token, &[lease.secs(), key.len() as u8], key]);
+            }
+            Self::Cancel { request, .. } => encode(out, b'C', [&id, &request.expose()]),
+            Self::Withdraw { request, acquire, token, .. } => {
+                let token = token.map_or(0, Token::value).to_be_bytes();
+                encode(out, b'W', [&id, &request.expose(), &acquire.to_be_bytes(), &token]);
+            }
+            Self::Ping { .. } => encode(out, b'P', [&id]),
+        }
+    }
+}
+
+impl Acquire<'_> {
+    /// Appends the frame.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let (start, label, keys) = (out.len(), self.label.as_bytes(), self.keys.as_slice());
+        encode(
+            out,
+            b'A',
+            [
+                &self.id.to_be_bytes(),
+                &self.stamp.to_be_bytes(),
+                &self.request.expose(),
+                &self.attempt.to_be_bytes(),
+                &self.wait.to_be_bytes(),
+                &[self.lease.secs(), label.len() as u8],
+                label,
+                &[keys.len() as u8],
+            ],
+        );
+        for key in keys {
+            out.push(key.as_bytes().len() as u8);
+            out.extend_from_slice(key.as_bytes());
+        }
+        if let Some(position) = self.position {
+            out.extend_from_slice(&position.to_bytes());
+        }
+        set_len(out, start);
+    }
+}
+
+#[inline]
+fn acquire<'a>(id: u64, fields: &mut Fields<'a>) -> Parsed<Acquire<'a>> {
+    let stamp = u32::from_be_bytes(fields.array()?);
+    let request = request_id(fields)?;
+    let attempt = u16::from_be_bytes(fields.array()?);
+    let wait = u16::from_be_bytes(fields.array()?);
+    let (lease, label, keys) = (lease(fields)?, fields.prefixed()?, keys(fields)?);
+    let position = if fields.is_empty() { None } else { Some(Position::from_bytes(fields.array()?)) };
+    Ok(request.and_then(|request| {
+        let (lease, label) = (lease?, Label::from_bytes(label).map_err(|_| Reason::BadLabel)?);
+        Ok(Acquire { id, stamp, request, attempt, wait, lease, label, keys: keys?, position })
+    }))
+}
+
+#[inline]
+fn request_id(fields: &mut Fields<'_>) -> Parsed<RequestId> {
+    Ok(RequestId::from_bytes(fields.array()?).ok_or(Reason::BadRequestId))
+}
+
+#[inline]
+fn lease(fields: &mut Fields<'_>) -> Parsed<Lease> {
+    Ok(Lease::from_secs(fields.u8()?).ok_or(Reason::BadLease))
+}
+
+#[inline]
+fn key<'a>(fields: &mut Fields<'a>) -> Parsed<KeyRef<'a>> {
+    Ok(KeyRef::new(fields.prefixed()?).map_err(|_| Reason::BadKey))
+}
+
+#[inline]
+fn keys<'a>(fields: &mut Fields<'a>) -> Parsed<Keys<'a>> {
+    let count = usize::from(fields.u8()?);
+    if count == 1 {
+        return Ok(key(fields)?.map(Keys::one));
+    }
+    let mut valid = Vec::with_capacity(count);
+    for _ in 0..count {
+        valid.extend(key(fields)?);
+    }
+    Ok(if valid.len() < count { Err(Reason::BadKey) } else { Keys::set(valid).map_err(|_| Reason::BadKeys) })
+}
