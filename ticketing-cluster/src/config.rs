@@ -1,7 +1,8 @@
 //! What a node is told at its start: the cluster's file, and what is of this node alone.
 
+mod seconds;
+
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -11,17 +12,17 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
+use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, check_address, read_file, read_pem, read_text};
 use ticketing_proto::id::Token;
 use ticketing_proto::server::{NodeNames, Nodes};
 use ticketing_proto::wire::auth::Secret;
 
+use self::seconds::Seconds;
 use crate::environment::Environment;
 use crate::network::{Network, Tcp};
 use crate::opened::Store;
 use crate::peer::{PeerTls, PeerTlsError};
 
-/// The least length of a secret in bytes.
-const MIN_SECRET: usize = 16;
 /// The greatest length of a cluster's name in bytes.
 const MAX_NAME: usize = 64;
 /// In seconds.
@@ -32,7 +33,7 @@ const ELECTION_TIMEOUT: RangeInclusive<f64> = 0.5..=60.0;
 /// ```toml
 /// cluster = "shop"
 /// secret-file = "peers.secret"    # or: [tls] with cert, key and ca
-/// election-timeout = 1            # seconds, optional
+/// election-timeout = 1            # seconds, or "1500ms"; optional
 ///
 /// [[node]]
 /// id = 1
@@ -147,7 +148,7 @@ struct File {
     #[serde(default)]
     unencrypted_network: bool,
     tls: Option<TlsFiles>,
-    election_timeout: Option<f64>,
+    election_timeout: Option<Seconds>,
     #[serde(default)]
     node: Vec<NodeAddresses>,
 }
@@ -175,9 +176,7 @@ impl ClusterConfig {
     /// # Errors
     /// Fails if a file is unreadable or malformed, or a setting is invalid.
     pub fn read(path: &Path) -> Result<Self, ClusterConfigError> {
-        let text = String::from_utf8(read(path)?);
-        let text =
-            text.map_err(|_| ClusterConfigError::Syntax(format!("{} is not UTF-8", path.display())))?;
+        let text = read_text(path, MAX_CONFIG_FILE).map_err(unreadable(path))?;
         Self::parse(&text, path.parent().unwrap_or(Path::new("")))
     }
 
@@ -193,6 +192,7 @@ impl ClusterConfig {
             ClusterConfigError::Syntax(format!("line {line}: {}", error.message()))
         })?;
         check_name(&file.cluster)?;
+        check_tcp_addresses(&file.node)?;
         check_nodes(&file.node)?;
         let (security, security_files) = match (file.secret_file, file.tls) {
             (Some(path), None) => {
@@ -209,6 +209,7 @@ impl ClusterConfig {
             }
             (None, Some(TlsFiles { cert, key, ca })) => {
                 let [certificate, key, ca] = [cert, key, ca].map(|path| directory.join(path));
+                let read = |path| read_pem(path).map_err(unreadable(path));
                 let tls = PeerTls::from_pem(&read(&certificate)?, &read(&key)?, &read(&ca)?)?;
                 (Security::Tls(tls), SecurityFiles::Tls { certificate, key })
             }
@@ -219,7 +220,7 @@ impl ClusterConfig {
         };
         let mut config = Self::new(file.cluster, file.node, security);
         (config.unencrypted_network, config.security_files) = (file.unencrypted_network, security_files);
-        if let Some(secs) = file.election_timeout {
+        if let Some(Seconds(secs)) = file.election_timeout {
             if !ELECTION_TIMEOUT.contains(&secs) {
                 let (least, most) = (ELECTION_TIMEOUT.start(), ELECTION_TIMEOUT.end());
                 return invalid(format!("election-timeout = {secs}: must be {least} to {most} seconds"));
@@ -370,6 +371,24 @@ fn check_name(name: &str) -> Result<(), ClusterConfigError> {
     ))
 }
 
+fn named_addresses(node: &NodeAddresses) -> impl Iterator<Item = (&'static str, &String)> {
+    let client_t2 = node.client_t2.iter().map(|address| ("client-t2", address));
+    [("peer", &node.peer), ("client", &node.client)].into_iter().chain(client_t2)
+}
+
+/// Applies to files only: a configuration built in code may name the hosts of a custom [`Network`].
+fn check_tcp_addresses(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
+    for (name, address) in nodes.iter().flat_map(named_addresses) {
+        let checked = match address.strip_suffix(":0") {
+            // No peer or redirect refers to a single node, so the OS may choose its ports.
+            Some(host) if nodes.len() == 1 => check_address(&format!("{host}:1")),
+            _ => check_address(address),
+        };
+        checked.or_else(|why| invalid(format!("{name} = {address:?}: {why}")))?;
+    }
+    Ok(())
+}
+
 fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
     if nodes.is_empty() {
         return invalid("no nodes are configured: add a [[node]] section");
@@ -379,8 +398,7 @@ fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
         if node.id == 0 || !ids.insert(node.id) {
             return invalid(format!("id = {}: node ids must be unique and nonzero", node.id));
         }
-        let client_t2 = node.client_t2.iter().map(|address| ("client-t2", address));
-        for (name, address) in [("peer", &node.peer), ("client", &node.client)].into_iter().chain(client_t2) {
+        for (name, address) in named_addresses(node) {
             let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
                 return invalid(format!("{name} = {address:?}: expected host:port"));
@@ -394,7 +412,7 @@ fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
                      others connect to, and set the bind address in the node's own options"
                 ));
             }
-            if !addresses.insert(address) {
+            if !addresses.insert(address.to_ascii_lowercase()) {
                 return invalid(format!("{name} = {address:?}: duplicate address; each must be unique"));
             }
         }
@@ -405,11 +423,11 @@ fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
 fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 fn secret(path: &Path) -> Result<Secret, ClusterConfigError> {
-    let bytes = read(path)?;
+    let bytes = read_file(path, MAX_CONFIG_FILE).map_err(unreadable(path))?;
     let secret = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
     let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
     check_secret(secret, &format!("the secret in {}", path.display()))?;
@@ -423,8 +441,8 @@ fn check_secret(secret: &[u8], name: &str) -> Result<(), ClusterConfigError> {
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, ClusterConfigError> {
-    fs::read(path).map_err(|error| ClusterConfigError::File { path: path.to_owned(), error })
+fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> ClusterConfigError {
+    |error| ClusterConfigError::File { path: path.to_owned(), error }
 }
 
 fn invalid<T>(why: impl Into<String>) -> Result<T, ClusterConfigError> {

@@ -43,6 +43,7 @@
 pub mod calendar;
 pub mod client;
 pub mod clock;
+pub mod input;
 pub mod names;
 pub mod runtime;
 pub mod server;

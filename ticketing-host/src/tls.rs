@@ -3,8 +3,7 @@
 //! TLS itself runs inside the sans-IO core, so adapters move the same opaque bytes with or without it. This
 //! module supplies the parts that need the OS: files, the system trust store and wall-clock time.
 
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +19,7 @@ use ticketing_proto::tls::rustls::{CertificateError, Error, RootCertStore};
 use ticketing_proto::tls::{ClientTls, PemInput, Roots, ServerTls, TlsConfigError, TlsError};
 
 use crate::calendar::Second;
-
-/// The greatest length in bytes of a file: more is surely neither a key nor certificates.
-const MAX_FILE: u64 = 4 << 20;
+use crate::input::read_pem;
 
 /// Returns the system clock as a time source for certificate validation.
 #[must_use]
@@ -232,14 +229,7 @@ pub enum TlsFileError {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    let unreadable = |error| TlsFileError::Unreadable { path: path.to_owned(), error };
-    let mut text = Vec::new();
-    File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut text)).map_err(unreadable)?;
-    if text.len() as u64 > MAX_FILE {
-        let why = format!("the file has more than {MAX_FILE} bytes; expected a PEM certificate or key");
-        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidData, why)));
-    }
-    Ok(text)
+    read_pem(path).map_err(|error| TlsFileError::Unreadable { path: path.to_owned(), error })
 }
 
 #[cfg(test)]
@@ -361,8 +351,21 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_an_end_is_not_read_for_ever() {
-        let error = read(Path::new("/dev/zero")).expect_err("no certificate is that long");
-        assert!(error.to_string().contains("more than"), "{error}");
+    fn pem_files_survive_editors() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let Identity { certificate, key } = identity();
+        let both = format!("\u{feff}{certificate}\u{feff}{key}");
+        assert!(ServerTls::from_pem(both.as_bytes(), both.as_bytes(), system_time()).is_ok());
+        for bytes in [
+            both.clone().into_bytes(),
+            format!("\n{certificate}{key}").replace('\n', " \r\n    ").into_bytes(),
+            both.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            [b"subject=caf\xe9\n", both.as_bytes()].concat(),
+        ] {
+            fs::write(&file, bytes).expect("written");
+            let judged = ServerFiles::new(file.path(), file.path()).read_and_judge().expect("valid");
+            assert!(judged.end.is_some());
+            client_with_authorities(file.path()).expect("valid");
+        }
     }
 }

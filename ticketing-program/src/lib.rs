@@ -56,6 +56,7 @@ pub use secret::{
 pub use settings::{Life, NodeStart, Settings, ready_line};
 pub use sources::{Source, resolve};
 pub use thread::start_thread;
+pub use ticketing_host::input;
 pub use values::{switch, words};
 
 /// The number of connections that the admin API serves concurrently.

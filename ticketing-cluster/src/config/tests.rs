@@ -1,3 +1,5 @@
+use std::fs;
+
 use super::*;
 
 const NODES: &str = r#"
@@ -79,6 +81,10 @@ fn what_is_wrong_is_said_with_its_value() {
         ),
         (parse(head, &node("127.0.0.1")), "peer = \"127.0.0.1\": expected host:port"),
         (parse(head, &node("a:65536")), "peer = \"a:65536\": expected host:port"),
+        (parse(head, &node("tcp://127.0.0.1:1")), "not a URL; remove `tcp://`"),
+        (parse(head, &node("B:1")), "duplicate address"),
+        (parse("cluster = 'shop'\nsecret-file = '/dev/zero'", NODES), "larger than 1048576 bytes"),
+        (parse("cluster = 'shop'\nelection-timeout = 'soon'", NODES), "line 2: `soon` is not a duration"),
         (parse(head, &node("0.0.0.0:1")), "peer = \"0.0.0.0:1\": a wildcard address"),
         (parse(head, &node("[::]:1")), "peer = \"[::]:1\": a wildcard address"),
         (parse(head, &node("b:1")), "client = \"b:1\": duplicate address"),
@@ -103,4 +109,12 @@ fn what_is_wrong_is_said_with_its_value() {
     let misplaced = parse("cluster = 'shop'\nsecret = 'correct horse'", NODES).unwrap_err();
     assert!(misplaced.contains("unknown field `secret`") && !misplaced.contains("horse"), "{misplaced}");
     assert!(parse(&[head, "\nunencrypted-network = true"].concat(), &node("10.0.0.1:1")).is_ok());
+}
+
+#[test]
+fn the_election_timeout_accepts_units() {
+    for value in ["2", "2.0", "'2s'", "'2000ms'"] {
+        let head = format!("cluster = 'shop'\nsecret-file = 'peers.secret'\nelection-timeout = {value}");
+        assert_eq!(parse(&head, NODES).unwrap().election_timeout, Duration::from_secs(2));
+    }
 }

@@ -139,8 +139,8 @@ pub enum TlsConfigError {
     /// The key is protected by a password.
     #[error("the key is encrypted with a password; provide an unencrypted key")]
     EncryptedKey,
-    /// The key is not RSA of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519.
-    #[error("unsupported key type; use RSA of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519")]
+    /// The key is not RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519.
+    #[error("unsupported key type; use RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519")]
     UnsupportedKey,
     /// The private key does not match the certificate.
     #[error("the key does not match the first certificate in the chain")]

@@ -38,6 +38,7 @@
 
 mod channel;
 mod error;
+mod normalize;
 
 #[cfg(feature = "tls")]
 mod client;
@@ -53,6 +54,7 @@ mod absent;
 
 pub(crate) use channel::Channel;
 pub use error::{PemFault, PemInput, TlsConfigError, TlsError};
+pub use normalize::normalize_pem;
 
 #[cfg(feature = "tls")]
 pub use client::{ClientTls, Roots};

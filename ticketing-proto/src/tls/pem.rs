@@ -6,13 +6,14 @@ use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::error::{PemFault, PemInput, TlsConfigError};
+use super::normalize::normalize_pem;
 
 /// All certificates, in their order. Other blocks are passed over.
 pub(super) fn certificates(
     input: PemInput,
     text: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(text)).collect();
     let certificates = certificates.map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoCertificate { input }, |fault| {
             TlsConfigError::MalformedPem { input, fault }
@@ -30,7 +31,7 @@ pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConf
     if contains(text, b"-----BEGIN ENCRYPTED PRIVATE KEY-----") || contains(text, b"Proc-Type: 4,ENCRYPTED") {
         return Err(TlsConfigError::EncryptedKey);
     }
-    PrivateKeyDer::from_pem_slice(text).map_err(|error| {
+    PrivateKeyDer::from_pem_slice(&normalize_pem(text)).map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoPrivateKey, |fault| TlsConfigError::MalformedPem {
             input: PemInput::Key,
             fault,

@@ -1,0 +1,16 @@
+//! Reads files and values as people write them, with the same rules for every binary.
+
+mod address;
+mod duration;
+mod file;
+mod secret;
+
+pub use address::check_address;
+pub use duration::parse_duration;
+pub use file::{
+    MAX_CONFIG_FILE, MAX_PEM_FILE, MAX_SECRET_FILE, read_file, read_pem, read_text, read_text_from,
+};
+pub use secret::{MIN_SECRET, bearer_token, secret_hint};
+
+/// The UTF-8 byte order mark.
+const BOM: &[u8] = b"\xef\xbb\xbf";

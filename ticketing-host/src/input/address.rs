@@ -1,0 +1,79 @@
+//! Validation of `host:port` addresses.
+
+use std::net::Ipv6Addr;
+
+use ticketing_proto::wire::is_address;
+
+/// Checks that `address` is a `host:port` that can be connected to and sent in a redirect. Does not resolve it.
+///
+/// # Errors
+/// Returns a message that names the cause. The caller adds the address and its source.
+pub fn check_address(address: &str) -> Result<(), String> {
+    let expected = |detail: &str| Err(format!("expected host:port{detail}"));
+    if let Some((scheme, _)) = address.split_once("://") {
+        return expected(&format!(", not a URL; remove `{}://`", scheme.escape_debug()));
+    }
+    if let Some(stray) = address.chars().find(|&c| !c.is_ascii_alphanumeric() && !"-._:[]%".contains(c)) {
+        return expected(&format!(", which cannot contain {stray:?}"));
+    }
+    let Some((host, port)) = address.rsplit_once(':').filter(|_| !address.ends_with(']')) else {
+        return expected("; add the port");
+    };
+    if !port.parse::<u16>().is_ok_and(|port| port != 0) {
+        return expected(" with a port from 1 to 65535");
+    }
+    let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(literal) => {
+            literal.split_once('%').map_or(literal, |(ip, _zone)| ip).parse::<Ipv6Addr>().is_ok()
+        }
+        None if host.contains(':') => return expected("; put an IPv6 address in brackets, as in [::1]:5225"),
+        None => is_name_or_ipv4(host),
+    };
+    if is_host && is_address(address) { Ok(()) } else { expected(" with a valid host name or IP address") }
+}
+
+fn is_name_or_ipv4(host: &str) -> bool {
+    let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
+    if host.contains('.') && host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        // Resolvers also accept short forms such as 127.1.
+        return labels.clone().count() <= 4 && labels.all(|label| label.parse::<u8>().is_ok());
+    }
+    labels.all(|label| !label.is_empty() && !label.contains('%'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_ip_addresses_are_accepted() {
+        for address in ["a:1", "db_1.example.:65535", "127.0.0.1:5225", "127.1:1", "[::1]:1", "[fe80::1%2]:1"]
+        {
+            assert_eq!(check_address(address), Ok(()), "{address}");
+        }
+    }
+
+    #[test]
+    fn the_cause_is_named() {
+        for (address, cause) in [
+            ("tcp://127.0.0.1:5225", "remove `tcp://`"),
+            ("a:1/", "'/'"),
+            (" a:1", "' '"),
+            ("a:1,b:2", "','"),
+            ("user@a:1", "'@'"),
+            ("a:+1", "'+'"),
+            ("a", "add the port"),
+            ("[::1]", "add the port"),
+            ("a:0", "1 to 65535"),
+            ("a:65536", "1 to 65535"),
+            ("::1:5225", "brackets"),
+            (":1", "valid host"),
+            ("a..b:1", "valid host"),
+            ("[a]:1", "valid host"),
+            ("127.0.0.256:1", "valid host"),
+        ] {
+            let error = check_address(address).expect_err(address);
+            assert!(error.contains(cause), "{address}: {error}");
+        }
+    }
+}
