@@ -15,7 +15,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber, info};
 
-use crate::escape::{Escaped, is_plain};
+use crate::escape::{Escaped, classify, unescape_debug};
 use crate::failure::Failure;
 use crate::thread::start_thread;
 use ticketing_host::calendar::Second;
@@ -42,7 +42,7 @@ impl FromStr for LogFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
             _ => Err(format!("`{text}` is neither text nor json")),
@@ -204,7 +204,7 @@ struct Fields {
 /// What a field holds.
 enum Value {
     Text(String),
-    /// What stood between the quotes of a string's `Debug` form: a quote in it has a backslash.
+    /// A string that was recorded in its `Debug` form. The text format always quotes it.
     Quoted(String),
     /// A number or a truth value, which JSON writes in the same way.
     Literal(String),
@@ -247,7 +247,7 @@ impl Visit for Fields {
         self.put(
             field,
             unquoted(&text)
-                .map_or_else(|| Value::Text(text.clone()), |inner| Value::Quoted(inner.to_owned())),
+                .map_or_else(|| Value::Text(text.clone()), |inner| Value::Quoted(unescape_debug(inner))),
         );
     }
 }
@@ -280,17 +280,19 @@ fn unquoted(text: &str) -> Option<&str> {
 fn text_line(now: SystemTime, level: Level, fields: &Fields) -> String {
     let mut line = format!("{} {level} {}", Timestamp(now), Escaped(&fields.message));
     for (name, value) in &fields.others {
-        let value = match value {
-            Value::Quoted(inner) => {
-                let _ = write!(line, " {name}=\"{}\"", Escaped(inner));
-                continue;
+        let (Value::Text(text) | Value::Quoted(text) | Value::Literal(text)) = value;
+        let mut is_quoted = matches!(value, Value::Quoted(_)) || text.is_empty();
+        let mut inner = String::new();
+        for character in text.chars() {
+            is_quoted |= matches!(character, ' ' | '=' | '"' | '\\');
+            if matches!(character, '"' | '\\') {
+                inner.push('\\');
             }
-            Value::Text(value) | Value::Literal(value) => value,
-        };
-        let quoted = value.is_empty() || value.contains([' ', '"', '=']);
-        let quote = if quoted { "\"" } else { "" };
+            inner.push(character);
+        }
+        let quote = if is_quoted { "\"" } else { "" };
         // Writing to a String does not fail.
-        let _ = write!(line, " {name}={quote}{}{quote}", Escaped(&value.replace('"', "'")));
+        let _ = write!(line, " {name}={quote}{}{quote}", Escaped(&inner));
     }
     line.push('\n');
     line
@@ -317,10 +319,10 @@ pub struct Json<'a>(pub &'a str);
 impl fmt::Display for Json<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_char('"')?;
-        for character in self.0.chars() {
+        for (character, is_plain) in classify(self.0) {
             match character {
                 '"' | '\\' => write!(f, "\\{character}")?,
-                plain if is_plain(plain) => f.write_char(plain)?,
+                plain if is_plain => f.write_char(plain)?,
                 other => {
                     for unit in other.encode_utf16(&mut [0; 2]) {
                         write!(f, "\\u{unit:04x}")?;

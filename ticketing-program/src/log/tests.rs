@@ -15,7 +15,7 @@ fn what_peers_chose_is_escaped_in_both_formats() {
     let text = text_line(UNIX_EPOCH, Level::WARN, &fields());
     assert_eq!(
         text,
-        "1970-01-01T00:00:00.000Z WARN refused\\u{1b}[2J peer=[::1]:9 why=\"a 'b'\\u{a}\\u{202e}\"\n"
+        "1970-01-01T00:00:00.000Z WARN refused\\u{1b}[2J peer=[::1]:9 why=\"a \\\"b\\\"\\u{a}\\u{202e}\"\n"
     );
     let json = json_line(UNIX_EPOCH, Level::WARN, &fields());
     assert_eq!(
@@ -81,8 +81,25 @@ fn the_level_changes_while_it_runs_and_keys_keep_their_quotes() {
     let text = String::from_utf8(sink.0.lock().expect("no panic").clone()).expect("UTF-8");
     let said: Vec<&str> =
         text.lines().filter_map(|line| line.split_once("DEBUG ")).map(|(_, said)| said).collect();
-    assert_eq!(said, [r#"said number=2 key="a \"b\" c=\n" odd="' x=""#], "{text}");
+    assert_eq!(said, [r#"said number=2 key="a \"b\" c=\u{a}" odd="\" x=""#], "{text}");
     assert_eq!(text.matches("log level").count(), 2, "{text}");
+}
+
+#[test]
+fn different_values_are_logged_differently() {
+    for (format, expected) in [
+        (LogFormat::Text, r#"a="\"b\"" b='b' c=\u{9} d="\\u{9}" e="न्\"""#),
+        (LogFormat::Json, r#""a":"\"b\"","b":"'b'","c":"\u0009","d":"\\u{9}","e":"न्\"""#),
+    ] {
+        let sink = Kept::default();
+        let (log, handle) = Log::start(format, Level::INFO, sink.clone()).expect("a thread");
+        tracing::subscriber::with_default(log, || {
+            tracing::info!(a = "\"b\"", b = "'b'", c = "\t", d = r"\u{9}", e = ?"न्\"");
+        });
+        handle.flush();
+        let text = String::from_utf8(sink.0.lock().expect("no panic").clone()).expect("UTF-8");
+        assert!(text.contains(expected), "{text}");
+    }
 }
 
 /// Keeps what was written.
