@@ -1,14 +1,15 @@
 //! Files of configuration, in TOML.
 
 use std::fmt;
-use std::fs;
 use std::path::Path;
 
 use clap::{Args as _, Command};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use ticketing_program::input::{MAX_CONFIG_FILE, read_text};
 use ticketing_program::{Failure, Form, ServerOption, Source};
 
 use crate::arguments::ServeArgs;
+use crate::options;
 
 /// Reads a configuration file. The paths in it are relative to the directory that the file is in.
 ///
@@ -16,7 +17,7 @@ use crate::arguments::ServeArgs;
 /// If it can't be read, is no TOML, or has an option that there is not, or a value that can't be used.
 pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
     let shown = path.display();
-    let text = fs::read_to_string(path).map_err(|error| {
+    let text = read_text(path, MAX_CONFIG_FILE).map_err(|error| {
         Failure::usage(format_args!("the configuration file {shown} cannot be read: {error}"))
     })?;
     parse(&text, path.parent().unwrap_or(Path::new(""))).map_err(|error| {
@@ -24,7 +25,9 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
         let before = error.span().map_or("", |span| &text[..span.start]);
         let lines_before = before.matches('\n').count();
         let line = text.lines().nth(lines_before).unwrap_or_default();
-        let key = line.split_once('=').map_or(String::new(), |(key, _)| format!(", {}", key.trim()));
+        // An unknown key may be a base64 secret, which ends with `=`.
+        let key = line.split_once('=').map(|(key, _)| key.trim()).filter(|key| find(key).is_some());
+        let key = key.map_or(String::new(), |key| format!(", {key}"));
         let (number, why) = (1 + lines_before, error.message());
         Failure::usage(format_args!("invalid configuration file {shown}, line {number}{key}: {why}"))
     })
@@ -33,6 +36,28 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
 /// Reads what is in a file in `dir`.
 fn parse(text: &str, dir: &Path) -> Result<Source, toml::de::Error> {
     toml::Deserializer::parse(text)?.deserialize_map(Table { dir })
+}
+
+fn find(name: &str) -> Option<&'static ServerOption> {
+    options::all()
+        .find(|option| option.is_of_files() && (option.name == name || option.earlier_name == Some(name)))
+}
+
+/// Explains why `name` is not a key of the file, and suggests the option that it resembles.
+fn unknown(name: &str) -> String {
+    let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_', ' '], "");
+    let typed = letters(name);
+    let typed = typed.strip_prefix("ticketing").unwrap_or(&typed);
+    let command = ServeArgs::augment_args(Command::new("serve"));
+    let flags = command.get_arguments().filter_map(|argument| argument.get_long());
+    let nearest = flags.map(|flag| (strsim::osa_distance(typed, &letters(flag)), flag)).min();
+    match nearest {
+        Some((0..=2, flag)) if find(flag).is_some() => {
+            format!("unknown option `{name}`; did you mean `{flag}`?")
+        }
+        Some((0, flag)) => format!("`{name}` is not allowed in the file; pass --{flag} instead"),
+        _ => format!("unknown option `{name}`; see `ticketing serve --help`"),
+    }
 }
 
 /// The file as a whole.
@@ -77,15 +102,7 @@ impl Visitor<'_> for Name<'_> {
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        let option = ServerOption::find(name).filter(|option| option.is_of_files());
-        let option = option.ok_or_else(|| {
-            let known = ServeArgs::augment_args(Command::new("serve"));
-            let is_flag = known.get_arguments().any(|argument| argument.get_long() == Some(name));
-            match is_flag {
-                true => E::custom(format_args!("`{name}` is not allowed in the file; pass --{name} instead")),
-                false => E::custom(format_args!("unknown option `{name}`; see `ticketing serve --help`")),
-            }
-        })?;
+        let option = find(name).ok_or_else(|| E::custom(unknown(name)))?;
         if self.source.has(option) {
             return Err(E::custom(format_args!("`{}` is set twice; remove one entry", option.name)));
         }
@@ -134,10 +151,7 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 
     fn visit_str<E: Error>(mut self, text: &str) -> Result<(), E> {
-        match self.option.form() {
-            Form::Text | Form::Path | Form::List => self.add(text),
-            Form::Number | Form::Switch => Err(E::invalid_type(serde::de::Unexpected::Str(text), &self)),
-        }
+        self.add(text)
     }
 
     fn visit_i64<E: Error>(mut self, number: i64) -> Result<(), E> {
@@ -241,7 +255,10 @@ mod tests {
         assert!(error("listen = []").contains("expected at least one address"));
         assert!(error("log-format = \"xml\"").contains("xml"));
         assert!(error("log-level = [\"info\"]").contains("a string"));
-        assert!(error("allow-no-secret = \"true\"").contains("true or false"));
+        assert!(error("allow-no-secret = \"maybe\"").contains("neither true nor false"));
+        for name in ["state_dir", "stateDir", "--state-dir", "TICKETING_STATE_DIR", "stat-dri"] {
+            assert!(error(&format!("{name} = 's'")).contains("did you mean `state-dir`?"), "{name}");
+        }
         assert!(error("token-file = \"a\"\nsecret-file = \"b\"").contains("`secret-file` is set twice"));
     }
 

@@ -5,7 +5,12 @@ use std::ffi::OsString;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use ticketing_program::{Form, OPTIONS, ServerOption, Source};
+use ticketing_program::{Form, HTTP_OPTIONS, OPTIONS, ServerOption, Source};
+
+/// Returns the table options of `ticketing serve`.
+pub(crate) fn all() -> impl Iterator<Item = &'static ServerOption> {
+    OPTIONS.iter().chain(HTTP_OPTIONS)
+}
 
 /// What the command line says of them.
 #[derive(Clone, Default, Debug)]
@@ -13,7 +18,7 @@ pub(crate) struct Options(pub(crate) Source);
 
 impl Args for Options {
     fn augment_args(command: Command) -> Command {
-        OPTIONS.iter().fold(command, |command, option| command.arg(argument(option)))
+        all().fold(command, |command, option| command.arg(argument(option)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -29,7 +34,7 @@ impl FromArgMatches for Options {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        for option in OPTIONS {
+        for option in all() {
             let values = matches
                 .try_get_many::<OsString>(option.name)
                 .map_err(|error| clap::Error::raw(ErrorKind::UnknownArgument, error))?;

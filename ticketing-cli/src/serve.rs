@@ -1,23 +1,22 @@
 //! `ticketing serve`.
 
 mod node;
+mod reload;
 
 use std::cell::Cell;
 use std::env;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
 
 use nix::sys::signal::Signal;
-use ticketing_program::admin::{Admin, Clustered};
-use ticketing_program::{Credentials, LogHandle, Look, Manager, Settings, print_line, ready_line, resolve};
+use ticketing_program::{LogHandle, Look, Manager, Settings, print_line, ready_line, resolve};
 use ticketing_tokio::{Server, ServerHandle};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{self, SignalKind, signal};
-use tokio::task::spawn_blocking;
-use tracing::{error, info};
+use tracing::info;
 
 use self::node::Place;
+use self::reload::Hooks;
 
 use crate::arguments::ServeArgs;
 use crate::config;
@@ -83,7 +82,8 @@ async fn serve_alone(settings: &Settings, log: &LogHandle) -> Result<u8, Failure
             has_begun.set(true);
             server.serve().await
         };
-        let code = until_the_end(settings, log, &handle, None, &ready, serving, async || ()).await?;
+        let code =
+            until_the_end(settings, log, &handle, Hooks::default(), &ready, serving, async || ()).await?;
         Ok((code, handle))
     };
     let served = served.await;
@@ -100,7 +100,7 @@ async fn until_the_end(
     settings: &Settings,
     log: &LogHandle,
     handle: &ServerHandle,
-    node: Option<Arc<dyn Clustered>>,
+    mut hooks: Hooks,
     ready: &str,
     serving: impl Future<Output = io::Result<()>>,
     before: impl AsyncFnOnce(),
@@ -119,13 +119,11 @@ async fn until_the_end(
             _ = int.recv() => Signal::SIGINT,
         }
     };
-    let admin =
-        settings.admin.map(|address| Admin::start(address, &settings.loaded, handle.overseen(), node));
-    let admin = admin.transpose()?;
+    hooks.start_admin(settings, handle)?;
     print_line(format_args!("{ready}"));
 
     let manager = Manager::find();
-    tokio::spawn(read_again(hangup, settings.credentials.clone(), handle.clone(), manager, admin));
+    tokio::spawn(hooks.reload_on(hangup, settings.credentials.clone(), handle.clone(), manager));
     let (runtime, looked_at) = (Handle::current(), handle.clone());
     manager.ready(move || look(&runtime, &looked_at))?;
     let mut serving = std::pin::pin!(serving);
@@ -163,31 +161,5 @@ fn look(runtime: &Handle, server: &ServerHandle) -> Option<Look> {
 async fn at_each(mut signal: unix::Signal, log: LogHandle, change: fn(&LogHandle)) {
     while signal.recv().await.is_some() {
         change(&log);
-    }
-}
-
-/// Reads certificate, key and secret again at each signal, for ever.
-async fn read_again(
-    mut hangup: unix::Signal,
-    credentials: Credentials,
-    server: ServerHandle,
-    manager: Manager,
-    admin: Option<Admin>,
-) {
-    while hangup.recv().await.is_some() {
-        let (credentials, server, admin) = (credentials.clone(), server.clone(), admin.clone());
-        let reading = spawn_blocking(move || {
-            manager.reloading(|| {
-                credentials.read_again(|loaded| {
-                    if let Some(admin) = admin {
-                        admin.reload(&loaded);
-                    }
-                    server.reload(loaded.tls, loaded.secret);
-                });
-            });
-        });
-        if let Err(panic) = reading.await {
-            error!(error = %panic, "reload failed; keeping the current credentials");
-        }
     }
 }

@@ -7,8 +7,15 @@ use crate::exit::Failure;
 
 /// How a client reaches its servers; `None` in plain text.
 pub(crate) fn client(args: &TlsArgs) -> Result<Option<ClientTls>, Failure> {
-    let implied =
-        args.tls_ca.is_some() || args.tls_name.is_some() || args.tls_dangerously_without_verification;
+    client_or_default(args, false)
+}
+
+/// Like [`client`], but `is_default` enables TLS unless `--tls=false` is given.
+pub(crate) fn client_or_default(args: &TlsArgs, is_default: bool) -> Result<Option<ClientTls>, Failure> {
+    let implied = is_default
+        || args.tls_ca.is_some()
+        || args.tls_name.is_some()
+        || args.tls_dangerously_without_verification;
     if args.tls.unwrap_or(implied) { trust(args).map(Some) } else { Ok(None) }
 }
 

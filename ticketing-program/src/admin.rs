@@ -13,7 +13,8 @@
 //!
 //! If an admin token is set, every route requires it except `/livez`, `/readyz` and the static files of the
 //! web UI. Cross-origin browser requests are rejected based on `Origin` and `Sec-Fetch-Site`. Without a
-//! token, `Host` must be an IP address or `localhost`, which prevents DNS rebinding.
+//! token, `Host` must be an IP address or `localhost`, which prevents DNS rebinding. The read-only token
+//! allows only `GET` and `HEAD`.
 //!
 //! # Web UI
 //!
@@ -25,7 +26,7 @@
 mod cluster;
 mod diagnostics;
 mod exchange;
-mod gate;
+pub mod gate;
 mod live;
 mod metrics;
 mod page;
@@ -40,14 +41,14 @@ mod web;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use ticketing_host::server::{Overseen, Overview};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tracing::{error, info};
 
-use crate::credentials::Loaded;
+use crate::credentials::{Access, Loaded};
 use crate::failure::{Failure, SYSTEM};
 use crate::thread::start_thread;
 
@@ -55,6 +56,7 @@ use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
+pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;
 pub use schema::{
     Break, Broken, Connection, Connections, Fault, Gate, Lock, LockDetails, Locks, Status, Totals, Waiter,
@@ -72,13 +74,17 @@ struct State {
     node: Option<Arc<dyn Clustered>>,
     credentials: RwLock<Arc<Credentials>>,
     live: Live,
+    more_metrics: Mutex<Vec<MetricsSource>>,
 }
+
+type MetricsSource = Box<dyn Fn(&mut MetricsPage) + Send>;
 
 /// What operators see of the program's credentials, and what is asked of them.
 #[derive(Debug)]
 struct Credentials {
     tls: Option<ServerTls>,
     token: Secret,
+    read_token: Secret,
     certificate_end: Option<u64>,
 }
 
@@ -95,6 +101,20 @@ impl Admin {
         server: Arc<dyn Overseen>,
         node: Option<Arc<dyn Clustered>>,
     ) -> Result<Self, Failure> {
+        Self::start_with(address, loaded, &Access::default(), server, node)
+    }
+
+    /// Like [`start`](Self::start), but also accepts the read-only token of `access`.
+    ///
+    /// # Errors
+    /// Fails like [`start`](Self::start).
+    pub fn start_with(
+        address: SocketAddr,
+        loaded: &Loaded,
+        access: &Access,
+        server: Arc<dyn Overseen>,
+        node: Option<Arc<dyn Clustered>>,
+    ) -> Result<Self, Failure> {
         record_start_time();
         let failed = |error: io::Error| {
             Failure::new(
@@ -108,7 +128,7 @@ impl Admin {
         let listener = TcpListener::bind(address).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let state = Arc::new(State::new(server, node, loaded));
+        let state = Arc::new(State::new(server, node, Credentials::new(loaded, access)));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(2)
@@ -129,22 +149,47 @@ impl Admin {
 
     /// Replaces the certificate and admin token for new connections.
     pub fn reload(&self, loaded: &Loaded) {
+        self.reload_with(loaded, &Access::default());
+    }
+
+    /// Like [`reload`](Self::reload), but also accepts the read-only token of `access`.
+    pub fn reload_with(&self, loaded: &Loaded, access: &Access) {
         *self.state.credentials.write().unwrap_or_else(PoisonError::into_inner) =
-            Arc::new(Credentials::new(loaded));
+            Arc::new(Credentials::new(loaded, access));
+    }
+
+    /// Calls `write` on every scrape to append metrics.
+    pub fn add_metrics(&self, write: impl Fn(&mut MetricsPage) + Send + 'static) {
+        self.state.more_metrics.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(write));
     }
 }
 
 impl Credentials {
-    fn new(loaded: &Loaded) -> Self {
+    fn new(loaded: &Loaded, access: &Access) -> Self {
         let Loaded { tls, admin_token, certificate_end, .. } = loaded;
-        Self { tls: tls.clone(), token: admin_token.clone(), certificate_end: *certificate_end }
+        Self {
+            tls: tls.clone(),
+            token: admin_token.clone(),
+            read_token: access.admin_read_token().clone(),
+            certificate_end: *certificate_end,
+        }
     }
 }
 
 impl State {
-    fn new(server: Arc<dyn Overseen>, node: Option<Arc<dyn Clustered>>, loaded: &Loaded) -> Self {
-        let credentials = RwLock::new(Arc::new(Credentials::new(loaded)));
-        Self { server, node, credentials, live: Live::default() }
+    fn new(server: Arc<dyn Overseen>, node: Option<Arc<dyn Clustered>>, credentials: Credentials) -> Self {
+        let credentials = RwLock::new(Arc::new(credentials));
+        Self { server, node, credentials, live: Live::default(), more_metrics: Mutex::default() }
+    }
+
+    fn metrics(&self) -> String {
+        let ((overview, node), diagnostics) = (self.look(), self.diagnostics());
+        let certificate_end = self.credentials().certificate_end;
+        let mut page = metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), certificate_end);
+        for write in &*self.more_metrics.lock().unwrap_or_else(PoisonError::into_inner) {
+            write(&mut page);
+        }
+        page.0
     }
 
     /// How the server is, and what the node knows if there is one. Of tokens it knows also where others have given them.

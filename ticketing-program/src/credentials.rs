@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ticketing_host::input::bearer_token;
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tracing::{error, info, warn};
@@ -10,6 +11,8 @@ use crate::failure::Failure;
 use crate::openness::openness;
 use crate::secret::{self, ADMIN_TOKEN, SECRET, SecretSource};
 
+const READ_TOKEN: &str = "read-only admin token";
+
 /// The sources of a server's secret, admin token, certificate and key.
 #[derive(Clone, Default, Debug)]
 pub struct Credentials {
@@ -17,6 +20,22 @@ pub struct Credentials {
     /// The certificate's file, and the key's.
     tls: Option<(PathBuf, PathBuf)>,
     admin_token: SecretSource,
+    admin_read_token: SecretSource,
+    at_startup: Access,
+}
+
+/// The credentials with limited rights that were loaded together with a [`Loaded`].
+#[derive(Clone, Default, Debug)]
+pub struct Access {
+    admin_read_token: Secret,
+}
+
+impl Access {
+    /// Returns the read-only token of the admin API. Empty if there is none.
+    #[must_use]
+    pub const fn admin_read_token(&self) -> &Secret {
+        &self.admin_read_token
+    }
 }
 
 /// Credentials that have been loaded and validated.
@@ -56,12 +75,34 @@ impl Credentials {
                 return Err(Failure::usage("--tls-key requires --tls-cert"));
             }
         };
-        Ok(Self { secret, tls, admin_token: SecretSource::None })
+        Ok(Self { secret, tls, ..Self::default() })
     }
 
-    /// The same with the operators' token out of this file.
-    pub(crate) fn with_admin_token(self, file: Option<PathBuf>) -> Self {
-        Self { admin_token: file.map_or(SecretSource::None, SecretSource::File), ..self }
+    /// Adds the files of the admin token and the read-only admin token.
+    pub(crate) fn with_admin_tokens(
+        mut self,
+        full: Option<PathBuf>,
+        read_only: Option<PathBuf>,
+    ) -> Result<Self, Failure> {
+        if full.is_none() && read_only.is_some() {
+            return Err(Failure::usage("--admin-read-token-file requires --admin-token-file"));
+        }
+        self.admin_token = full.map_or(SecretSource::None, SecretSource::File);
+        self.admin_read_token = read_only.map_or(SecretSource::None, SecretSource::File);
+        Ok(self)
+    }
+
+    /// Returns the access rules that [`resolve`](crate::resolve) loaded at startup.
+    #[must_use]
+    pub const fn access(&self) -> &Access {
+        &self.at_startup
+    }
+
+    /// Loads the credentials at startup.
+    pub(crate) fn load(&mut self) -> Result<Loaded, Failure> {
+        let loaded;
+        (loaded, self.at_startup) = self.read_all()?;
+        Ok(loaded)
     }
 
     /// Loads and validates the credentials. Blocks on file I/O.
@@ -70,33 +111,50 @@ impl Credentials {
     /// Fails if a file is unreadable or invalid, the secret or admin token is shorter than 16 bytes (`AU-9`),
     /// or TLS is configured without the `tls` feature.
     pub fn read(&self) -> Result<Loaded, Failure> {
+        self.read_all().map(|(loaded, _)| loaded)
+    }
+
+    fn read_all(&self) -> Result<(Loaded, Access), Failure> {
         let secret = self.secret.read(SECRET)?;
         secret::check_for_server(SECRET, &secret)?;
-        let admin_token = self.admin_token.read(ADMIN_TOKEN)?;
+        let admin_token = self.admin_token.read_token(ADMIN_TOKEN)?;
         secret::check_for_server(ADMIN_TOKEN, &admin_token)?;
+        let admin_read_token = self.admin_read_token.read_token(READ_TOKEN)?;
+        secret::check_for_server(READ_TOKEN, &admin_read_token)?;
+        let read_only = bearer_token(admin_read_token.expose());
+        if !read_only.is_empty() && read_only == bearer_token(admin_token.expose()) {
+            return Err(Failure::usage("the read-only admin token must differ from the admin token"));
+        }
         let mut loaded = Loaded { secret, admin_token, ..Loaded::default() };
         self.read_tls(&mut loaded)?;
         loaded.warnings.extend(self.secret.warning(SECRET));
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));
+        loaded.warnings.extend(self.admin_read_token.warning(READ_TOKEN));
+        loaded.warnings.extend(self.secret.hint(&loaded.secret));
         if let Some((_, key)) = &self.tls {
             loaded.warnings.extend(openness(key, "key"));
         }
-        Ok(loaded)
+        Ok((loaded, Access { admin_read_token }))
     }
 
     /// Reloads the credentials and passes them to `reload`. Blocks on file I/O.
     ///
     /// If loading fails or clients would reject the certificate, logs the error and does not call `reload`.
     pub fn read_again(&self, reload: impl FnOnce(Loaded)) {
+        self.reload(|loaded, _| reload(loaded));
+    }
+
+    /// Like [`read_again`](Self::read_again), but also passes the reloaded [`Access`].
+    pub fn reload(&self, reload: impl FnOnce(Loaded, Access)) {
         let refused = |why: String| error!(error = %why, "reload failed; keeping the current credentials");
-        match self.read() {
-            Ok(Loaded { refusal: Some(why), .. }) => refused(why),
-            Ok(loaded) => {
+        match self.read_all() {
+            Ok((Loaded { refusal: Some(why), .. }, _)) => refused(why),
+            Ok((loaded, access)) => {
                 for warning in &loaded.warnings {
                     warn!("{warning}");
                 }
                 let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
-                reload(loaded);
+                reload(loaded, access);
                 info!(tls = has_tls, secret = has_secret, "credentials reloaded");
             }
             Err(Failure { message, .. }) => refused(message),

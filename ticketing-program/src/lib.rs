@@ -41,23 +41,23 @@ mod state;
 mod thread;
 mod values;
 
-pub use credentials::{Credentials, Loaded};
+pub use credentials::{Access, Credentials, Loaded};
 #[expect(deprecated, reason = "part of the released API")]
 pub use descriptors::make_room;
-pub use escape::Escaped;
+pub use escape::{Escaped, EscapedKey, unescape_key};
 pub use failure::{Failure, INTERNAL, SYSTEM, USAGE, by_signal, print_line, report};
 pub use log::{Json, Log, LogFormat, LogHandle};
 pub use manager::{Look, Manager};
-pub use options::{ENDING, Form, NOTES, OPTIONS, READY, ServerOption};
+pub use options::{ENDING, Form, HTTP_OPTIONS, HttpSettings, NOTES, OPTIONS, READY, ServerOption};
 pub use secret::{
     ADMIN_TOKEN, SECRET, SECRET_FILE_VARIABLE, SECRET_VARIABLE, SECRET_VARIABLES, SecretSource,
     SecretVariables, secret_source,
 };
 pub use settings::{Life, NodeStart, Settings, ready_line};
-pub use sources::{Source, resolve};
+pub use sources::{Source, resolve, resolve_http};
 pub use thread::start_thread;
 pub use ticketing_host::input;
-pub use values::{switch, words};
+pub use values::{HttpAddress, switch, words};
 
 /// The number of connections that the admin API serves concurrently.
 const ADMIN_CONNECTIONS: usize = 64;

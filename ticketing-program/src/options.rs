@@ -1,5 +1,8 @@
 //! The option table that all server binaries share.
 
+mod help;
+mod http;
+
 use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +11,12 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::server::Wire;
 
 use crate::settings::Settings;
-use crate::values::{admin_address, first_token, lease, limit, listen_addresses, part_of_second, switch};
+use crate::values::{
+    first_token, http_listen_address, lease, limit, listen_addresses, part_of_second, switch,
+};
+
+pub use help::{ENDING, NOTES, READY};
+pub use http::{HTTP_OPTIONS, HttpSettings};
 
 /// A server option.
 ///
@@ -65,6 +73,10 @@ pub(crate) struct Draft {
     pub(crate) tls_cert: Option<PathBuf>,
     pub(crate) tls_key: Option<PathBuf>,
     pub(crate) admin_token_file: Option<PathBuf>,
+    pub(crate) admin_read_token_file: Option<PathBuf>,
+    /// Whether a listen address was given as an `https` URL.
+    pub(crate) needs_tls: bool,
+    pub(crate) http: HttpSettings,
 }
 
 /// The option that says where the secret is. All sources together decide on it.
@@ -251,7 +263,8 @@ pub const OPTIONS: &[ServerOption] = &[
                Without --admin-token-file, requests are not authenticated and the address must be \
                loopback. ticketing-mio must be built with the `admin` feature",
         takes: Takes::Text("ADDR", |draft, text| {
-            draft.settings.admin = Some(admin_address(text)?);
+            let (address, is_https) = http_listen_address(text)?;
+            (draft.settings.admin, draft.needs_tls) = (Some(address), is_https);
             Ok(())
         }),
         default: None,
@@ -264,6 +277,16 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "File with the admin token (at least 16 bytes). Requests must send it as `Authorization: \
                Bearer TOKEN`, except for /livez and /readyz",
         takes: Takes::Path("FILE", |draft| &mut draft.admin_token_file),
+        default: None,
+    },
+    ServerOption {
+        name: "admin-read-token-file",
+        earlier_name: None,
+        group: "Admin API",
+        summary: "File with a read-only admin token",
+        help: "File with a second admin token for monitoring. It cannot break locks or change the cluster. \
+               Requires --admin-token-file",
+        takes: Takes::Path("FILE", |draft| &mut draft.admin_read_token_file),
         default: None,
     },
     ServerOption {
@@ -334,7 +357,8 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "error, warn, info, debug or trace",
         help: "Minimum log level: error, warn, info, debug or trace",
         takes: Takes::Text("LEVEL", |draft, text| {
-            let level = text.parse().ok().filter(|_| text.chars().all(|letter| letter.is_ascii_lowercase()));
+            let name = if text.eq_ignore_ascii_case("warning") { "warn" } else { text };
+            let level = name.parse().ok().filter(|_| name.bytes().all(|byte| byte.is_ascii_alphabetic()));
             draft.settings.log_level =
                 level.ok_or_else(|| format!("`{text}` is not one of error, warn, info, debug, trace"))?;
             Ok(())
@@ -342,41 +366,6 @@ pub const OPTIONS: &[ServerOption] = &[
         default: Some("info"),
     },
 ];
-
-/// Help text that describes the server's startup output.
-pub const READY: &str =
-    "When ready, the server prints its listen addresses on one line to stdout. Logs go to stderr.";
-
-/// Help text that describes signal handling, as unwrapped paragraphs.
-pub const ENDING: &str = "\
-SIGTERM or SIGINT starts a clean shutdown: the server stops accepting connections, notifies its clients and \
-exits with code 0 within 6 s. A second signal exits immediately. With --state-dir, the next start restores \
-the held locks; without it, they are lost.
-
-SIGHUP reloads the certificate, key, secret and admin token from their files. New connections use the new \
-credentials, and existing client connections stay open. If a file is invalid or clients would reject the \
-certificate, the server logs the error and keeps all current credentials.
-
-SIGUSR1 makes the log one level more verbose; debug and trace include individual lock events. SIGUSR2 \
-restores the initial level. Under systemd (Type=notify), the server reports readiness, reloads, shutdown and \
-status.";
-
-/// Help text on the secret and the exit codes, wrapped to 80 columns.
-pub const NOTES: &str = "\
-The secret cannot be passed as an argument. Name a file with --secret-file or
-TICKETING_SECRET_FILE, or put the secret itself in TICKETING_SECRET. It must be
-at least 16 bytes long. One trailing newline (LF or CRLF) is stripped from the
-file; the variable is used as is. Without a secret, the server only listens on
-loopback addresses unless --allow-no-secret is set.
-
-Exit codes:
-  0      clean shutdown, or --check-config passed
-  64     invalid options, configuration, secret, certificate or key, or a state
-         directory that does not belong to this cluster node
-  70     internal error
-  71     OS error: address in use, state directory locked or unusable, open file
-         limit too low, or stdout not writable
-  128+n  shutdown interrupted by a second signal n";
 
 impl ServerOption {
     /// Looks up an option by its current or former name.
@@ -442,7 +431,9 @@ impl ServerOption {
     }
 
     pub(crate) fn set(&self, draft: &mut Draft, value: &OsStr) -> Result<(), String> {
-        let text = || value.to_str().ok_or_else(|| format!("`{}` is not UTF-8", value.display()));
+        let text = || {
+            value.to_str().map(str::trim_ascii).ok_or_else(|| format!("`{}` is not UTF-8", value.display()))
+        };
         match self.takes {
             Takes::Text(_, set) | Takes::List(_, set) | Takes::Number(set) => set(draft, text()?)?,
             Takes::Path(_, field) => *field(draft) = Some(value.into()),

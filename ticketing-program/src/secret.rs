@@ -2,11 +2,10 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
+use ticketing_host::input::{MAX_SECRET_FILE, MIN_SECRET, bearer_token, read_file, secret_hint};
 use ticketing_proto::wire::auth::Secret;
 
 use crate::failure::Failure;
@@ -26,10 +25,6 @@ pub const SECRET_VARIABLES: [&str; 4] =
 pub const SECRET: &str = "secret";
 /// The name of the admin token in error messages.
 pub const ADMIN_TOKEN: &str = "admin token";
-/// The least length in bytes that a server accepts.
-const MIN_SERVER_SECRET: usize = 16;
-/// The greatest length in bytes of a secret file: more is surely not a secret.
-const MAX_SECRET_FILE: u64 = 4096;
 
 /// A variable that is set: its name and its value.
 type Variable = (&'static str, OsString);
@@ -87,6 +82,31 @@ impl SecretSource {
         }
     }
 
+    /// Reads a bearer token, without the whitespace that an HTTP header cannot carry. Blocks on file I/O.
+    ///
+    /// # Errors
+    /// Fails like [`read`](Self::read), or if the token is blank or cannot be sent in a header.
+    pub fn read_token(&self, what: &str) -> Result<Secret, Failure> {
+        let secret = self.read(what)?;
+        let is_sendable = |token: &[u8]| token.iter().all(|&byte| byte == b'\t' || !byte.is_ascii_control());
+        // Leading bytes are kept where possible, because earlier servers compare them.
+        let token = Some(secret.expose().trim_ascii_end()).filter(|token| is_sendable(token));
+        let cause = match token.unwrap_or(bearer_token(secret.expose())) {
+            [] if !secret.is_empty() => "is blank",
+            token if is_sendable(token) => return Ok(Secret::new(token)),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "is in UTF-16",
+            _ => "contains a newline or control character",
+        };
+        Err(Failure::usage(format_args!("the {what} {cause}; its file must contain one line of UTF-8")))
+    }
+
+    /// Returns a warning if `secret`, read from this source, has bytes that were probably added by accident.
+    pub(crate) fn hint(&self, secret: &Secret) -> Option<String> {
+        let hint = secret_hint(secret)?;
+        let source = if let Self::File(path) = self { path } else { Path::new(SECRET_VARIABLE) };
+        Some(format!("the secret in {} {hint}, which counts as part of it", source.display()))
+    }
+
     /// Returns a warning if the source is a world-readable or world-writable file.
     #[must_use]
     pub fn warning(&self, what: &str) -> Option<String> {
@@ -129,24 +149,17 @@ pub fn secret_source(
 /// Refuses a secret, or what is like one, that is too short for a server (`AU-9`).
 pub(crate) fn check_for_server(what: &str, secret: &Secret) -> Result<(), Failure> {
     match secret.len() {
-        0 | MIN_SERVER_SECRET.. => Ok(()),
+        0 | MIN_SECRET.. => Ok(()),
         len => Err(Failure::usage(format_args!(
-            "the {what} is too short ({len} bytes); use {MIN_SERVER_SECRET} bytes or more"
+            "the {what} is too short ({len} bytes); use {MIN_SECRET} bytes or more"
         ))),
     }
 }
 
 fn read(path: &Path, what: &str) -> Result<Secret, Failure> {
     let shown = path.display();
-    let mut secret = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_SECRET_FILE + 1).read_to_end(&mut secret))
+    let mut secret = read_file(path, MAX_SECRET_FILE)
         .map_err(|error| Failure::usage(format_args!("{what} file {shown} cannot be read: {error}")))?;
-    if secret.len() as u64 > MAX_SECRET_FILE {
-        return Err(Failure::usage(format_args!(
-            "{shown} is larger than {MAX_SECRET_FILE} bytes; the file must contain only the {what}"
-        )));
-    }
     strip_line_end(&mut secret);
     non_empty(secret, &format!("the file {shown}"), what)
 }

@@ -115,6 +115,31 @@ impl Settings {
         }
     }
 
+    /// Checks that `listen` and the V3, T2 and admin addresses can all be bound together.
+    ///
+    /// # Errors
+    /// Fails with [`SYSTEM`], as binding would, if two addresses overlap.
+    pub fn check_distinct(&self, listen: &[SocketAddr]) -> Result<(), Failure> {
+        let mut all = listen.to_vec();
+        all.extend(self.listen_over.iter().map(|&(_, address)| address).chain(self.admin));
+        while let Some(one) = all.pop() {
+            let overlaps = |other: &&SocketAddr| {
+                let has_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+                let is_same_port = one.port() == other.port() && one.is_ipv4() == other.is_ipv4();
+                // Other systems allow a specific address beside the wildcard.
+                one.port() != 0
+                    && (one == **other || (cfg!(target_os = "linux") && has_wildcard && is_same_port))
+            };
+            if let Some(other) = all.iter().find(overlaps) {
+                return Err(Failure::new(
+                    SYSTEM,
+                    format_args!("listen addresses {other} and {one} overlap; use different ports"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Runs the checks of [`server_config`](Self::server_config) without changing anything.
     ///
     /// Does not lock the state directory, so it works while a server is running.
@@ -124,6 +149,7 @@ impl Settings {
     /// the state directory is unusable.
     pub fn check_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
+        self.check_distinct(&self.listen)?;
         match (&self.state_dir, self.first_token) {
             (Some(path), given) => state::check(path, given),
             (None, None) => first_token::from_clock().map(drop),
@@ -248,6 +274,7 @@ impl Settings {
     /// # Errors
     /// Fails if the system clock is wrong, the tokens are exhausted, or the state directory is unusable.
     pub fn server_config(&self) -> Result<(ServerConfig, Life), Failure> {
+        self.check_distinct(&self.listen)?;
         let secret = self.loaded.secret.clone();
         let (mut config, life) = match &self.state_dir {
             None => {

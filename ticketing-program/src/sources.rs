@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::credentials::Credentials;
 use crate::failure::Failure;
-use crate::options::{Draft, OPTIONS, SECRET_FILE, ServerOption};
+use crate::options::{Draft, HTTP_OPTIONS, HttpSettings, OPTIONS, SECRET_FILE, ServerOption};
 use crate::secret::{SecretVariables, secret_source};
 use crate::settings::Settings;
 
@@ -39,10 +39,10 @@ impl Source {
     }
 
     /// As `lookup` has the environment's variables.
-    fn environment(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
+    fn environment(options: &'static [ServerOption], lookup: &dyn Fn(&str) -> Option<OsString>) -> Self {
         let mut source = Self::default();
         // Where the secret comes from is decided over all sources at once.
-        for option in OPTIONS.iter().filter(|option| option.name != SECRET_FILE) {
+        for option in options.iter().filter(|option| option.name != SECRET_FILE) {
             if let Some((text, name)) = option.variables().find_map(|name| Some((lookup(&name)?, name))) {
                 source.add(option, text, name);
             }
@@ -67,16 +67,9 @@ pub fn resolve(
     variable: impl Fn(&str) -> Option<OsString>,
     file: &Source,
 ) -> Result<Settings, Failure> {
-    let environment = Source::environment(&variable);
     let mut draft = Draft::default();
-    for option in OPTIONS {
-        let strongest = [arguments, &environment, file].into_iter().find(|source| source.has(option));
-        for value in strongest.into_iter().flat_map(|source| source.of(option)) {
-            let wrong = |error| Failure::usage(format_args!("{}: {error}", value.name));
-            option.set(&mut draft, &value.text).map_err(wrong)?;
-        }
-    }
-    let Draft { mut settings, listen, secret_file, tls_cert, tls_key, admin_token_file } = draft;
+    merge(&mut draft, OPTIONS, arguments, &variable, file)?;
+    let Draft { mut settings, listen, secret_file, tls_cert, tls_key, .. } = draft;
     if !listen.is_empty() {
         settings.listen = listen;
         settings.is_listen_given = true;
@@ -87,9 +80,48 @@ pub fn resolve(
     let named = secret_file.as_deref();
     let (flag, configured): (Option<&Path>, _) = if is_argument { (named, None) } else { (None, named) };
     let secret = secret_source(flag, SecretVariables::from_lookup(variable), configured)?;
-    settings.credentials = Credentials::new(secret, tls_cert, tls_key)?.with_admin_token(admin_token_file);
-    settings.loaded = settings.credentials.read()?;
+    settings.credentials = Credentials::new(secret, tls_cert, tls_key)?
+        .with_admin_tokens(draft.admin_token_file, draft.admin_read_token_file)?;
+    settings.loaded = settings.credentials.load()?;
     settings.check()
+}
+
+/// Merges the [`HTTP_OPTIONS`] with the same precedence as [`resolve`].
+///
+/// # Errors
+/// Fails if an effective value is invalid. The message names the source of the value.
+pub fn resolve_http(
+    arguments: &Source,
+    variable: impl Fn(&str) -> Option<OsString>,
+    file: &Source,
+) -> Result<HttpSettings, Failure> {
+    let mut draft = Draft::default();
+    for options in [OPTIONS, HTTP_OPTIONS] {
+        merge(&mut draft, options, arguments, &variable, file)?;
+    }
+    Ok(draft.http)
+}
+
+/// Sets each of `options` from the first source that has it.
+fn merge(
+    draft: &mut Draft,
+    options: &'static [ServerOption],
+    arguments: &Source,
+    variable: &dyn Fn(&str) -> Option<OsString>,
+    file: &Source,
+) -> Result<(), Failure> {
+    let environment = Source::environment(options, variable);
+    for option in options {
+        let strongest = [arguments, &environment, file].into_iter().find(|source| source.has(option));
+        for value in strongest.into_iter().flat_map(|source| source.of(option)) {
+            let wrong = |error| Failure::usage(format_args!("{}: {error}", value.name));
+            option.set(draft, &value.text).map_err(wrong)?;
+        }
+    }
+    if draft.needs_tls && draft.tls_cert.is_none() {
+        return Err(Failure::usage("an https:// listen address requires --tls-cert and --tls-key"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -170,7 +202,7 @@ mod tests {
             error(&[("allow-no-secret", "maybe")], &[]),
             "--allow-no-secret: `maybe` is neither true nor false"
         );
-        assert!(error(&[("log-level", "INFO")], &[]).contains("not one of error"));
+        assert!(error(&[("log-level", "loud")], &[]).contains("not one of error"));
         assert!(error(&[("log-format", "xml")], &[]).contains("neither text nor json"));
         assert!(error(&[], &[("TICKETING_SECRET", "")]).contains("empty secret"));
         assert!(error(&[], &[("TICKETING_SECRET", "short")]).contains("16 bytes"));
@@ -203,7 +235,7 @@ mod tests {
         assert!(error(&[("admin", "0.0.0.0:5226")], &[]).contains("--admin-token-file"));
         assert!(resolved(&[("admin", "0.0.0.0:5226"), token], &[], &[]).is_ok());
         assert!(error(&[token], &[]).contains("--admin"));
-        assert!(error(&[("admin", "localhost:5226")], &[]).contains("neither a port nor an IP address"));
+        assert!(error(&[("admin", "locks.example:5226")], &[]).contains("neither a port nor an IP address"));
         std::fs::write(&path, "short").expect("a file");
         assert!(error(&[("admin", "5226"), token], &[]).contains("the admin token is too short"));
     }
@@ -241,5 +273,20 @@ mod tests {
             error(&[], &[("TICKETING_ALLOW_NO_TOKEN", "maybe")]).starts_with("TICKETING_ALLOW_NO_TOKEN: ")
         );
         assert!(error(&[("token-file", "/nonexistent")], &[]).contains("/nonexistent"));
+    }
+
+    #[test]
+    fn values_ignore_case_and_surrounding_whitespace() {
+        let typed = [
+            ("log-level", "WARNING"),
+            ("log-format", "JSON\r"),
+            ("max-keys", " 5 "),
+            ("admin", "http://localhost:1/"),
+        ];
+        let plain = [("log-level", "warn"), ("log-format", "json"), ("max-keys", "5"), ("admin", "1")];
+        let [typed, plain] =
+            [typed, plain].map(|flags| format!("{:?}", resolved(&flags, &[], &[]).expect("valid")));
+        assert_eq!(typed, plain);
+        assert!(error(&[("admin", "https://127.0.0.1:1")], &[]).contains("requires --tls-cert"));
     }
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
+use ticketing_host::input::parse_duration;
 use ticketing_proto::limits::{DEFAULT_PORT, LeaseSecs};
 
 /// Splits a list at commas and whitespace, skipping empty items.
@@ -37,15 +38,62 @@ pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     if addresses.is_empty() { Err("expected at least one address".to_owned()) } else { Ok(addresses) }
 }
 
-/// An address for operators: an IP address with a port, or a port of 127.0.0.1.
-///
-/// # Errors
-/// What is wrong, for people.
-pub(crate) fn admin_address(text: &str) -> Result<SocketAddr, String> {
-    let loopback = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-    text.parse().or_else(|_| text.parse().map(loopback)).map_err(|_| {
+/// The address of an HTTP server: a port on 127.0.0.1, `host:port`, or a URL without a path.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct HttpAddress {
+    /// The `host:port`, which the caller still has to validate.
+    pub authority: String,
+    /// For a URL, whether its scheme is `https`.
+    pub is_https: Option<bool>,
+}
+
+impl HttpAddress {
+    /// Parses an address. A URL without a port gets the default port of its scheme.
+    ///
+    /// # Errors
+    /// Fails on a user name, a path, or a scheme other than `http` and `https`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim_ascii();
+        if text.contains('@') {
+            return Err("the address cannot contain a user name or password".to_owned());
+        }
+        let after = |scheme: &str| {
+            let (start, rest) = text.split_at_checked(scheme.len())?;
+            start.eq_ignore_ascii_case(scheme).then_some(rest)
+        };
+        let (is_https, rest) = match (after("http://"), after("https://")) {
+            (Some(rest), _) => (Some(false), rest),
+            (_, Some(rest)) => (Some(true), rest),
+            _ => (None, text),
+        };
+        // The web UI's links add a fragment to the address bar.
+        let rest = rest.split_once('#').map_or(rest, |(rest, _)| rest);
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        if rest.contains('/') {
+            return Err(format!("`{text}` must be HOST:PORT, or an http:// or https:// URL without a path"));
+        }
+        let authority = match is_https {
+            None if rest.parse::<u16>().is_ok() => format!("127.0.0.1:{rest}"),
+            Some(is_https) if !rest.contains(':') || rest.ends_with(']') => {
+                format!("{rest}:{}", if is_https { "443" } else { "80" })
+            }
+            _ => rest.to_owned(),
+        };
+        Ok(Self { authority, is_https })
+    }
+}
+
+/// Parses the bind address of an HTTP listener. Also returns whether it is an `https` URL.
+pub(crate) fn http_listen_address(text: &str) -> Result<(SocketAddr, bool), String> {
+    let HttpAddress { mut authority, is_https } = HttpAddress::parse(text)?;
+    if let Some(port) = authority.strip_prefix("localhost:") {
+        authority = format!("127.0.0.1:{port}");
+    }
+    let address = authority.parse().map_err(|_| {
         format!("`{text}` is neither a port nor an IP address and port, such as 5226 or 127.0.0.1:5226")
-    })
+    })?;
+    Ok((address, is_https == Some(true)))
 }
 
 /// Parses a boolean, ignoring case: `true`, `1`, `yes` or `on`; `false`, `0`, `no` or `off`.
@@ -73,7 +121,8 @@ pub(crate) fn limit(text: &str) -> Result<NonZeroU32, String> {
 /// # Errors
 /// What is wrong, for people.
 pub(crate) fn lease(text: &str) -> Result<LeaseSecs, String> {
-    let secs = text.parse().ok().and_then(LeaseSecs::new);
+    let whole = parse_duration(text).ok().filter(|lease| lease.subsec_nanos() == 0);
+    let secs = whole.and_then(|lease| LeaseSecs::new(lease.as_secs().try_into().ok()?));
     secs.ok_or_else(|| format!("{text} is not a whole number of seconds from 1 to {}", u16::MAX))
 }
 
@@ -82,9 +131,12 @@ pub(crate) fn lease(text: &str) -> Result<LeaseSecs, String> {
 /// # Errors
 /// What is wrong, for people.
 pub(crate) fn part_of_second(text: &str) -> Result<Duration, String> {
-    let millis = text.parse().ok().filter(|&millis| millis < 1000);
-    millis
-        .map(Duration::from_millis)
+    // A bare number is in milliseconds here, so `0.5` is ambiguous.
+    let has_unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());
+    let parsed =
+        if has_unit { parse_duration(text).ok() } else { text.parse().ok().map(Duration::from_millis) };
+    parsed
+        .filter(|span| span.as_secs() == 0 && span.subsec_nanos() % 1_000_000 == 0)
         .ok_or_else(|| format!("{text} is not a whole number of milliseconds from 0 to 999"))
 }
 
@@ -116,7 +168,9 @@ mod tests {
     fn spans_name_value_and_rule() {
         assert_eq!(lease("65535").map(LeaseSecs::secs), Ok(65535));
         assert_eq!(lease("0"), Err("0 is not a whole number of seconds from 1 to 65535".to_owned()));
-        assert!(lease("65536").is_err());
+        assert!(lease("65536").is_err() && lease("1.5s").is_err() && part_of_second("0.5").is_err());
+        assert_eq!(lease("2m").map(LeaseSecs::secs), Ok(120));
+        assert_eq!(part_of_second("0.25s"), Ok(Duration::from_millis(250)));
         assert_eq!(part_of_second("0"), Ok(Duration::ZERO));
         assert_eq!(part_of_second("999"), Ok(Duration::from_millis(999)));
         let rule = "1000 is not a whole number of milliseconds from 0 to 999";
@@ -141,5 +195,20 @@ mod tests {
         assert!(limit("-1").is_err());
         assert!(limit("4294967296").is_err());
         assert!(first_token("0").is_err());
+    }
+
+    #[test]
+    fn an_http_address_may_be_a_url() {
+        for (text, authority, is_https) in [
+            ("5226", "127.0.0.1:5226", None),
+            (" a:1/\r", "a:1", None),
+            ("http://127.0.0.1:5226/#locks-section", "127.0.0.1:5226", Some(false)),
+            ("HTTPS://[::1]", "[::1]:443", Some(true)),
+        ] {
+            assert_eq!(HttpAddress::parse(text), Ok(HttpAddress { authority: authority.into(), is_https }));
+        }
+        for text in ["tcp://a:1", "http://a:1/metrics", "http://me:hunter2@a:1"] {
+            assert!(!HttpAddress::parse(text).expect_err(text).contains("hunter2"));
+        }
     }
 }

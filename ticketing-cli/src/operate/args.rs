@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use ticketing_program::unescape_key;
 
 use crate::arguments::TlsArgs;
 
@@ -71,12 +72,31 @@ impl Order {
     }
 }
 
+/// The key of an existing lock.
+#[derive(Args, Debug)]
+pub(crate) struct KeyArgs {
+    /// Lock name, as `locks list` prints it
+    ///
+    /// `\u{HEX}` stands for one character. Put `--` before a name that starts with a hyphen.
+    key: String,
+
+    /// Do not interpret escapes in KEY, for example if it comes from JSON
+    #[arg(long)]
+    literal: bool,
+}
+
+impl KeyArgs {
+    pub(crate) fn decoded(&self) -> String {
+        if self.literal { self.key.clone() } else { unescape_key(&self.key) }
+    }
+}
+
 /// Show a lock's holder and waiters.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ShowArgs {
-    /// Lock name
-    pub(crate) key: String,
+    #[command(flatten)]
+    pub(crate) key: KeyArgs,
 
     /// Print the admin API's JSON response
     #[arg(long)]
@@ -94,8 +114,8 @@ pub(crate) struct ShowArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct BreakArgs {
-    /// Lock name
-    pub(crate) key: String,
+    #[command(flatten)]
+    pub(crate) key: KeyArgs,
 
     /// Fencing token of the hold to revoke [default: the current hold]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -144,7 +164,8 @@ pub(crate) struct TopArgs {
 pub(crate) struct EndpointArgs {
     /// Admin API address
     ///
-    /// The address passed to `ticketing serve --admin`: HOST:PORT, or a port on 127.0.0.1.
+    /// The address passed to `ticketing serve --admin`: HOST:PORT, a port on 127.0.0.1, or a URL. An https://
+    /// URL implies --tls.
     #[arg(
         long,
         env = "TICKETING_ADMIN",
@@ -178,7 +199,7 @@ Exit codes:
   71  cannot write the output
   75  the lock is not held, its token has changed, or you declined the prompt
   76  the lock may or may not have been broken; check `ticketing locks show`
-  77  wrong or missing admin token, or the server's certificate was rejected";
+  77  wrong, missing or read-only admin token, or the certificate was rejected";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:

@@ -17,7 +17,7 @@ pub(super) fn is_confirmed(question: &str, otherwise: &str) -> Result<bool, Fail
     write!(stderr, "{question} [y/N] ").map_err(unanswered)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(unanswered)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Who asks for something, for the server's log.

@@ -12,7 +12,8 @@ use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ticketing_program::admin::Fault;
-use ticketing_program::{ADMIN_TOKEN, SecretSource};
+use ticketing_program::input::check_address;
+use ticketing_program::{ADMIN_TOKEN, HttpAddress, SecretSource};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -40,14 +41,24 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     pub(super) fn new(args: &EndpointArgs) -> Result<Self, Failure> {
-        let address = match args.admin.parse::<u16>() {
-            Ok(port) => format!("127.0.0.1:{port}"),
-            Err(_) => args.admin.clone(),
-        };
+        let invalid = |why| Failure::usage(format_args!("invalid --admin address: {why}"));
+        let HttpAddress { authority: address, is_https, .. } =
+            HttpAddress::parse(&args.admin).map_err(invalid)?;
+        check_address(&address).map_err(|why| invalid(format!("`{address}`: {why}")))?;
+        let tls = tls::client_or_default(&args.tls, is_https == Some(true))?;
+        match (is_https, &tls) {
+            (Some(true), None) => return Err(invalid("https:// conflicts with --tls=false".to_owned())),
+            (Some(false), Some(_)) => {
+                return Err(invalid(
+                    "http:// conflicts with the TLS options; use https:// or --tls=false".to_owned(),
+                ));
+            }
+            _ => {}
+        }
         let token = args.admin_token_file.clone().map_or(SecretSource::None, SecretSource::File);
-        let token = token.read(ADMIN_TOKEN)?;
+        let token = token.read_token(ADMIN_TOKEN)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::internal)?;
-        Ok(Self { address, tls: tls::client(&args.tls)?, token, runtime })
+        Ok(Self { address, tls, token, runtime })
     }
 
     pub(super) fn look<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
@@ -110,12 +121,8 @@ impl Endpoint {
                 Failure::usage(format_args!("invalid --admin address `{}`: {error}", self.address))
             })?;
         if !self.token.is_empty() {
-            let mut token =
-                HeaderValue::from_bytes(&[b"Bearer ", self.token.expose()].concat()).map_err(|_| {
-                    Failure::usage(
-                        "the admin token contains a newline or control character; check --admin-token-file",
-                    )
-                })?;
+            let mut token = HeaderValue::from_bytes(&[b"Bearer ", self.token.expose()].concat())
+                .map_err(Failure::internal)?;
             token.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, token);
         }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use ticketing_program::admin::{Break, Broken, Lock, LockDetails, Locks};
-use ticketing_program::{Escaped, report};
+use ticketing_program::{EscapedKey, report, unescape_key};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
@@ -27,10 +27,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
     let order = args.order.map(|order| format!("&order={}", order.as_str())).unwrap_or_default();
     let limit = if args.all { PAGE } else { args.limit };
+    let prefix = unescape_key(&args.prefix);
     let mut from = Some(0);
     let mut is_headed = args.json;
     while let Some(place) = from {
-        let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}", encoded(&args.prefix));
+        let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}", encoded(&prefix));
         let Locks { locks, next, behind, .. } = endpoint.look(&path)?;
         let mut text = String::new();
         if !is_headed && !locks.is_empty() {
@@ -59,7 +60,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 }
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {
-    let found = find(&Endpoint::new(&args.endpoint)?, &args.key)?;
+    let found = find(&Endpoint::new(&args.endpoint)?, &args.key.decoded())?;
     if args.json {
         return report(format_args!("{}\n", json(&found)?));
     }
@@ -71,7 +72,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     let token = match (args.token, args.yes) {
         (Some(token), true) => token,
         (given, _) => {
-            let found = find(&endpoint, &args.key)?;
+            let found = find(&endpoint, &args.key.decoded())?;
             let question =
                 || format!("{}The holder may still be working. Break the lock?", described(&found));
             if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
@@ -80,12 +81,12 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
             given.unwrap_or(found.lock.token)
         }
     };
-    let path = format!("/api/locks/{}/break", encoded(&args.key));
+    let path = format!("/api/locks/{}/break", encoded(&args.key.decoded()));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
     let Broken { key, token, others } = endpoint.act(&path, &what)?;
-    let mut text = format!("{}: revoked the hold with token {token}\n", Escaped(&key));
+    let mut text = format!("{}: revoked the hold with token {token}\n", EscapedKey(&key));
     for other in &others {
-        text += &format!("{}: also revoked (same token)\n", Escaped(other));
+        text += &format!("{}: also revoked (same token)\n", EscapedKey(other));
     }
     report(format_args!("{text}"))
 }
@@ -98,11 +99,11 @@ fn described(found: &LockDetails) -> String {
     let Lock {
         key, token, others, held_since, held_seconds, lease_left_seconds, waiters, connection, ..
     } = &found.lock;
-    let with = |other: &String| format!("  with     {} (released together)\n", Escaped(other));
+    let with = |other: &String| format!("  with     {} (released together)\n", EscapedKey(other));
     let with: String = others.iter().map(with).collect();
     let mut text = format!(
         "{}\n  token    {token}\n  held     for {}, since {held_since}\n  left     {} at most\n  by       {}\n{with}  waiting  {waiters}\n",
-        Escaped(key),
+        EscapedKey(key),
         span(*held_seconds),
         span(*lease_left_seconds),
         peer(found.lock.peer.as_deref(), *connection),

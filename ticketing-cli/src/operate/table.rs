@@ -1,6 +1,6 @@
 //! Locks as lines. The key comes last: it may have any length, and letters of any width.
 
-use ticketing_program::Escaped;
+use ticketing_program::EscapedKey;
 use ticketing_program::admin::Lock;
 
 pub(super) const HEAD: &str =
@@ -12,12 +12,12 @@ pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY";
 /// A lock under that head.
 pub(super) fn line(lock: &Lock) -> String {
     let from = peer(lock.peer.as_deref(), lock.connection);
-    format!("{}  {:<17} {from:<22} {}", times(lock), lock.token, Escaped(&lock.key))
+    format!("{}  {:<17} {from:<22} {}", times(lock), lock.token, EscapedKey(&lock.key))
 }
 
 /// The same for narrow terminals.
 pub(super) fn short_line(lock: &Lock) -> String {
-    format!("{}  {}", times(lock), Escaped(&lock.key))
+    format!("{}  {}", times(lock), EscapedKey(&lock.key))
 }
 
 fn times(lock: &Lock) -> String {

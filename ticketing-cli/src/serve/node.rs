@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
+use super::reload::Hooks;
 use super::until_the_end;
 use crate::exit::{self, Failure};
 
@@ -109,12 +110,23 @@ impl Place {
         if let Some(refusal) = &self.refusal {
             return Err(Failure::usage(refusal));
         }
-        // The name may be one that only the node's machine knows.
-        if let Ok(listen) = self.listen(settings) {
-            settings.check_open(&listen)?;
+        match self.listen(settings) {
+            Ok(listen) => self.check_listen(settings, &listen)?,
+            // The name may be one that only the node's machine knows.
+            Err(error) => exit::say(format_args!(
+                "warning: the node cannot start on this host: failed to resolve {}: {error}",
+                self.node.client
+            )),
         }
         settings.check_node_files()?;
         Node::check(&self.config(None)).map_err(not_started)
+    }
+
+    /// Validates the bind addresses, for both `--check-config` and the start.
+    fn check_listen(&self, settings: &Settings, listen: &[SocketAddr]) -> Result<(), Failure> {
+        settings.check_open(listen)?;
+        let peers = self.listen_peers.or_else(|| self.node.peer.parse().ok());
+        settings.check_distinct(&[listen, peers.as_slice()].concat())
     }
 
     /// Where to listen for clients: at the node's address for them, unless the settings say where else. It blocks.
@@ -195,7 +207,7 @@ pub(super) async fn serve(
     let listen = place.listen(settings).map_err(|error| {
         system(&format_args!("failed to resolve client address {client}: {error}; fix it or set --listen"))
     })?;
-    settings.check_open(&listen)?;
+    place.check_listen(settings, &listen)?;
     place.warn_of_loopback(settings);
     if let Some(refusal) = &place.refusal {
         error!(error = %refusal, "peers will reject this node's certificate");
@@ -256,7 +268,9 @@ pub(super) async fn serve(
         leave.send(()).ok();
         driven = Some((&mut driving).await);
     };
-    let code = until_the_end(settings, log, &handle, Some(shown), &ready, server.serve(), hand_over).await?;
+    let code =
+        until_the_end(settings, log, &handle, Hooks::for_node(shown), &ready, server.serve(), hand_over)
+            .await?;
     if code != 0 {
         // By a second signal: nobody waits for what the node still does.
         return Ok(code);

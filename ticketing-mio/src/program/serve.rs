@@ -75,8 +75,9 @@ fn start(
     let server = bound.map_err(|error| Failure::new(SYSTEM, error))?;
     let (handle, looked_at) = (server.handle(), server.handle());
     #[cfg(feature = "admin")]
-    let admin =
-        settings.admin.map(|address| Admin::start(address, &settings.loaded, handle.overseen(), None));
+    let admin = settings.admin.map(|address| {
+        Admin::start_with(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
+    });
     #[cfg(feature = "admin")]
     let admin = admin.transpose()?;
     let (credentials, signal_log) = (settings.credentials.clone(), log.clone());
@@ -84,10 +85,10 @@ fn start(
     start_thread("signals", move || {
         let read_again = || {
             manager.reloading(|| {
-                credentials.read_again(|loaded| {
+                credentials.reload(|loaded, access| {
                     #[cfg(feature = "admin")]
                     if let Some(admin) = &admin {
-                        admin.reload(&loaded);
+                        admin.reload_with(&loaded, &access);
                     }
                     handle.reload(loaded.tls, loaded.secret);
                 });

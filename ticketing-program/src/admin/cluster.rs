@@ -1,5 +1,6 @@
 //! A node of a cluster, as operators see it: what it says in JSON, and what it is asked.
 
+use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -177,6 +178,19 @@ pub enum Order {
         /// The ID of the new leader, or `None` for the most up-to-date voter.
         to: Option<u64>,
     },
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Add { id, peer } => write!(f, "add node {id} at {peer}"),
+            Self::Promote { id } => write!(f, "promote node {id}"),
+            Self::Remove { id } => write!(f, "remove node {id}"),
+            Self::Replace { old, new } => write!(f, "replace node {old} with node {new}"),
+            Self::Transfer { to: Some(id) } => write!(f, "transfer leadership to node {id}"),
+            Self::Transfer { to: None } => f.write_str("transfer leadership to the most up-to-date voter"),
+        }
+    }
 }
 
 /// Whether a free lock would be granted now, by this server or by the node that leads (`CL-13`); and what else is to be

@@ -1,9 +1,10 @@
-//! Who is let in: nobody without the token, if there is one, and no web page in an operator's browser but the endpoint's own.
+//! Access checks for HTTP APIs: bearer tokens, DNS rebinding and cross-origin requests.
 
 use std::net::IpAddr;
 
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
+use ticketing_host::input::bearer_token;
 use ticketing_proto::wire::auth::Secret;
 
 /// What browsers say of where a request comes from.
@@ -11,26 +12,38 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Why a request is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Refusal {
+#[non_exhaustive]
+pub enum Refusal {
+    /// The `Host` header is missing, malformed or not allowed.
     Host,
+    /// A web page of another origin sent the request.
     Page,
+    /// The token is missing or wrong.
     Token,
+    /// The read-only token was used for a change.
+    ReadOnly,
 }
 
-/// The host that a request is for. A web page elsewhere may have a name of its own resolve to this address (DNS rebinding),
-/// and then that name stands there. So a name is good only where there is a token, which no such page has.
-pub(super) fn check_host<'a>(headers: &'a HeaderMap, token: &Secret) -> Result<&'a [u8], Refusal> {
+/// Returns the request's `Host`.
+///
+/// # Errors
+/// Unless the API requires a token, rejects hosts other than IP addresses and `localhost`, because a foreign web
+/// page can make its own name resolve to this server (DNS rebinding).
+pub fn check_host(headers: &HeaderMap, has_token: bool) -> Result<&[u8], Refusal> {
     let mut hosts = headers.get_all(HOST).iter();
     let (Some(given), None) = (hosts.next(), hosts.next()) else { return Err(Refusal::Host) };
     let host = Authority::try_from(given.as_bytes()).map_err(|_| Refusal::Host)?;
     let name = host.host();
     let literal = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     let is_known = literal.parse::<IpAddr>().is_ok() || name.eq_ignore_ascii_case("localhost");
-    if is_known || !token.is_empty() { Ok(given.as_bytes()) } else { Err(Refusal::Host) }
+    if is_known || has_token { Ok(given.as_bytes()) } else { Err(Refusal::Host) }
 }
 
-/// Refuses what another web page than that of this host has sent from an operator's browser, which says so.
-pub(super) fn check_page(headers: &HeaderMap, host: &[u8]) -> Result<(), Refusal> {
+/// Checks `Origin` and `Sec-Fetch-Site`.
+///
+/// # Errors
+/// Rejects a browser request from an origin other than `host`.
+pub fn check_page(headers: &HeaderMap, host: &[u8]) -> Result<(), Refusal> {
     let is_own = |origin: &HeaderValue| {
         let origin = origin.as_bytes();
         let origin = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
@@ -41,13 +54,28 @@ pub(super) fn check_page(headers: &HeaderMap, host: &[u8]) -> Result<(), Refusal
     if is_from_here && headers.get_all(ORIGIN).iter().all(is_own) { Ok(()) } else { Err(Refusal::Page) }
 }
 
-/// Refuses who does not know the token, in a time that tells nothing of it but its length.
-pub(super) fn check_token(headers: &HeaderMap, token: &Secret) -> Result<(), Refusal> {
-    let given = headers.get(AUTHORIZATION).and_then(|given| {
-        let (scheme, given) = given.as_bytes().split_at_checked(b"Bearer ".len())?;
-        scheme.eq_ignore_ascii_case(b"Bearer ").then(|| Secret::new(given))
-    });
-    if token.is_empty() || given.is_some_and(|given| given == *token) { Ok(()) } else { Err(Refusal::Token) }
+/// Returns the bearer token of the `Authorization` header, as it was sent.
+#[must_use]
+pub fn bearer(headers: &HeaderMap) -> Option<Secret> {
+    let (scheme, given) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(b"Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| Secret::new(given))
+}
+
+/// Checks that the request carries `token`, or `read_token` if it only reads. Timing reveals only their lengths.
+pub(super) fn check_token(
+    headers: &HeaderMap,
+    token: &Secret,
+    read_token: &Secret,
+    is_read: bool,
+) -> Result<(), Refusal> {
+    let trimmed = |token: &Secret| Secret::new(bearer_token(token.expose()));
+    let given = trimmed(&bearer(headers).unwrap_or_default());
+    let carries = |token| !given.is_empty() && given == trimmed(token);
+    match (token.is_empty() || carries(token), carries(read_token)) {
+        (false, false) => Err(Refusal::Token),
+        (false, true) if !is_read => Err(Refusal::ReadOnly),
+        _ => Ok(()),
+    }
 }
 
 impl Refusal {
@@ -57,6 +85,10 @@ impl Refusal {
             Self::Host => "Host must be an IP address or localhost unless --admin-token-file is set",
             Self::Page => {
                 "cross-origin requests are not allowed; a reverse proxy must preserve the Host header"
+            }
+            Self::ReadOnly => {
+                "this admin token is read-only; breaking locks and changing the cluster need the token from \
+                 the server's --admin-token-file"
             }
             Self::Token => {
                 "missing or wrong admin token; send the token from --admin-token-file as `Authorization: \
@@ -82,7 +114,7 @@ mod tests {
     #[test]
     fn names_that_a_page_may_have_chosen_are_refused_without_a_token() {
         let check = |host: &str, token: &str| {
-            check_host(&headers(&[("host", host)]), &secret(token)).map(<[u8]>::to_vec)
+            check_host(&headers(&[("host", host)]), !token.is_empty()).map(<[u8]>::to_vec)
         };
         for host in ["127.0.0.1:5226", "[::1]:5226", "localhost", "LOCALHOST:1", "192.0.2.1"] {
             assert_eq!(check(host, ""), Ok(host.into()), "{host}");
@@ -91,9 +123,9 @@ mod tests {
             assert_eq!(check(host, ""), Err(Refusal::Host), "{host}");
         }
         assert_eq!(check("locks.example:5226", "sixteen bytes or more"), Ok("locks.example:5226".into()));
-        assert_eq!(check_host(&headers(&[]), &secret("")), Err(Refusal::Host));
+        assert_eq!(check_host(&headers(&[]), false), Err(Refusal::Host));
         let two = [("host", "127.0.0.1"), ("host", "evil.example")];
-        assert_eq!(check_host(&headers(&two), &secret("")), Err(Refusal::Host));
+        assert_eq!(check_host(&headers(&two), false), Err(Refusal::Host));
     }
 
     #[test]
@@ -117,6 +149,8 @@ mod tests {
 
     #[test]
     fn the_token_must_be_all_of_it_and_nothing_more() {
+        let check_token =
+            |headers: &HeaderMap, token: &Secret| check_token(headers, token, &secret(""), true);
         let check = |given: &str| check_token(&headers(&[("authorization", given)]), &secret("the token"));
         assert_eq!((check("Bearer the token"), check("bearer the token")), (Ok(()), Ok(())));
         for given in ["Bearer the toke", "Bearer the token2", "Bearer ", "Basic the token", "the token", "B"]

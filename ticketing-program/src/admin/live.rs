@@ -49,7 +49,10 @@ impl Live {
     pub(super) fn watch(&self, state: &Arc<State>, exchange: Exchange) -> Option<Channel<Bytes>> {
         let place = Arc::clone(&self.room).try_acquire_owned().ok()?;
         let (state, credentials) = (Arc::clone(state), state.credentials());
-        let is_let_in = move || state.credentials().token == credentials.token;
+        let is_let_in = move || {
+            let current = state.credentials();
+            current.token == credentials.token && current.read_token == credentials.read_token
+        };
         let mut events = self.events.subscribe();
         self.newcomer.notify_one();
         let (mut page, body) = Channel::new(1);

@@ -16,7 +16,7 @@ pub(super) fn render(
     node: Option<&NodeView>,
     diagnostics: Option<&Diagnostics>,
     certificate_end: Option<u64>,
-) -> String {
+) -> Page {
     let mut page = Page::default();
     let version = env!("CARGO_PKG_VERSION");
     page.head("ticketing_build_info", "gauge", "Always 1, labeled with the server version.");
@@ -46,7 +46,7 @@ pub(super) fn render(
         page.gauge("ticketing_certificate_expiry_timestamp_seconds", help, end);
     }
     process::write(&mut page);
-    page.0
+    page
 }
 
 fn requests(page: &mut Page, overview: &Overview) {

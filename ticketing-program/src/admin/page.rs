@@ -4,13 +4,13 @@ use std::fmt::{Display, Write as _};
 
 use ticketing_proto::histogram::Histogram;
 
-/// A page that grows.
-#[derive(Default)]
-pub(super) struct Page(pub(super) String);
+/// Writes metrics in Prometheus' text format. Names, help and label values are not escaped.
+#[derive(Default, Debug)]
+pub struct Page(pub(super) String);
 
 impl Page {
-    /// Numbers that only rise, by the value of a label.
-    pub(super) fn counters(
+    /// Writes a counter with one sample per label value.
+    pub fn counters(
         &mut self,
         name: &str,
         help: &str,
@@ -23,8 +23,8 @@ impl Page {
         }
     }
 
-    /// Numbers that go up and down, by the value of a label.
-    pub(super) fn gauges<T: Display>(
+    /// Writes a gauge with one sample per label value.
+    pub fn gauges<T: Display>(
         &mut self,
         name: &str,
         help: &str,
@@ -37,17 +37,20 @@ impl Page {
         }
     }
 
-    pub(super) fn counter(&mut self, name: &str, help: &str, count: impl Display) {
+    /// Writes a counter.
+    pub fn counter(&mut self, name: &str, help: &str, count: impl Display) {
         self.head(name, "counter", help);
         self.sample(name, "", count);
     }
 
-    pub(super) fn gauge(&mut self, name: &str, help: &str, number: impl Display) {
+    /// Writes a gauge.
+    pub fn gauge(&mut self, name: &str, help: &str, number: impl Display) {
         self.head(name, "gauge", help);
         self.sample(name, "", number);
     }
 
-    pub(super) fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
+    /// Writes a histogram.
+    pub fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.head(name, "histogram", help);
         let mut total = 0;
         for (end, count) in histogram.buckets() {

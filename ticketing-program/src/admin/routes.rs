@@ -30,7 +30,8 @@ use super::live::PAGES;
 use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus, Locks};
 use super::view::{self, names, peer_of};
 use super::walk::{self, Order};
-use super::{State, metrics, web};
+use super::{State, web};
+use crate::escape::EscapedKey;
 
 /// How many entries a page has where nothing is said.
 const PAGE: usize = 100;
@@ -67,7 +68,7 @@ pub(super) async fn answer(state: &Arc<State>, exchange: &Exchange, request: Req
 
 async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<Answer> {
     let credentials = state.credentials();
-    let host = check_host(request.headers(), &credentials.token)?;
+    let host = check_host(request.headers(), !credentials.token.is_empty())?;
     let path = request.uri().path();
     let is_look = matches!(*request.method(), Method::GET | Method::HEAD);
     if let Some((content_type, content)) = web::file(path).filter(|_| is_look) {
@@ -86,17 +87,17 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
                 false => text(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready{remark}\n")),
             });
         }
-        _ => check_token(request.headers(), &credentials.token)?,
+        _ => check_token(request.headers(), &credentials.token, &credentials.read_token, is_look)?,
     }
-    if path.starts_with("/api/locks") {
+    let query = Query(request.uri().query().unwrap_or_default());
+    if path.starts_with("/api/lock") {
         check_knows_locks(state)?;
     }
     if request.method() == Method::POST && path == "/api/cluster" {
         return change_cluster(state, exchange, request).await;
     }
     if request.method() == Method::POST {
-        let key = path.strip_prefix("/api/locks/").and_then(|rest| rest.strip_suffix("/break"));
-        let key = decoded(key.ok_or_else(|| unknown(path))?)?;
+        let key = named_key(path, "/break", query)?;
         return break_lock(state, exchange, key, request).await;
     }
     if !is_look {
@@ -105,15 +106,8 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             format!("method {} is not allowed; use GET, HEAD or POST", request.method()),
         ));
     }
-    let query = Query(request.uri().query().unwrap_or_default());
     Ok(match path {
-        "/metrics" => {
-            let (overview, node) = state.look();
-            let diagnostics = state.diagnostics();
-            let page =
-                metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), credentials.certificate_end);
-            with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
-        }
+        "/metrics" => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", state.metrics()),
         "/api/status" => {
             let (overview, node) = state.look();
             let status = view::status(&overview, node, credentials.certificate_end);
@@ -132,7 +126,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/locks" => json(StatusCode::OK, &locks(state, query).await?),
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => {
-            let key = decoded(path.strip_prefix("/api/locks/").ok_or_else(|| unknown(path))?)?;
+            let key = named_key(path, "", query)?;
             let name = checked(&key)?;
             let found = view::details(&*state.server, name, QUEUE);
             json(StatusCode::OK, &found.ok_or_else(|| not_held(&*state.server, name))?)
@@ -202,7 +196,7 @@ async fn change_cluster(
 ) -> Result<Answer> {
     let node = node(state)?;
     let Change { change, by } = said(request).await?;
-    warn!(peer = %exchange.peer, by = shortened(by), ?change, "cluster change requested");
+    warn!(peer = %exchange.peer, by = shortened(by), %change, "cluster change requested");
     node.change(change.clone()).await?;
     Ok(json(StatusCode::OK, &change))
 }
@@ -250,7 +244,8 @@ async fn break_lock(
         });
     }
     let (by, reason) = (shortened(by), shortened(reason));
-    warn!(peer = %exchange.peer, by, reason, key, token, ?others, "lock broken by an operator");
+    // Keys contain no spaces.
+    warn!(peer = %exchange.peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
     Ok(json(StatusCode::OK, &Broken { key, token, others }))
 }
 
@@ -280,7 +275,15 @@ impl<'a> Query<'a> {
     }
 }
 
-fn decoded(text: &str) -> Result<String> {
+/// Returns the key of `/api/locks/KEY` or `/api/lock?key=KEY`, where the path ends with `action`.
+///
+/// Browsers and proxies remove the path segments `.` and `..`, even if they are percent-encoded.
+fn named_key(path: &str, action: &str, query: Query<'_>) -> Result<String> {
+    let rest = path.strip_suffix(action).unwrap_or_default();
+    if rest == "/api/lock" {
+        return query.text("key").map(Cow::into_owned).ok_or_else(|| bad("the `key` parameter is missing"));
+    }
+    let text = rest.strip_prefix("/api/locks/").ok_or_else(|| unknown(path))?;
     let decoded = percent_decode_str(text).decode_utf8().map_err(|error| bad(&error))?;
     Ok(decoded.into_owned())
 }
@@ -298,7 +301,7 @@ fn unknown(path: &str) -> Wrong {
 }
 
 fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> Wrong {
-    let key = name.as_str();
+    let key = EscapedKey(name.as_str());
     let why = match server.kept_for(name) {
         0 => format!("{key} is not held"),
         waiters => {

@@ -12,10 +12,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::admin::Admin;
 use crate::admin::exchange::EXCHANGE;
 use crate::admin::live::PAGES;
-use crate::credentials::Loaded;
+use crate::admin::{Admin, Credentials};
+use crate::credentials::{Access, Loaded};
 
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 const LIVE: &[u8] = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -54,7 +54,7 @@ impl Overseen for Nobody {
 }
 
 fn state() -> Arc<State> {
-    Arc::new(State::new(Arc::new(Nobody), None, &Loaded::default()))
+    Arc::new(State::new(Arc::new(Nobody), None, Credentials::new(&Loaded::default(), &Access::default())))
 }
 
 #[tokio::test(start_paused = true)]

@@ -95,7 +95,7 @@ export function refreshOpened() {
 async function lookAtOpened() {
   const { key } = opened;
   try {
-    const lock = await look(`api/locks/${encodeURIComponent(key)}`);
+    const lock = await look(`api/lock?key=${encodeURIComponent(key)}`);
     if (opened.key !== key) return;
     if (!find("break").hidden && lock.token !== opened.token) {
       say(find("break-fault"), `The lock has a new holder (token ${lock.token}), which this request will not affect.`);
@@ -149,7 +149,7 @@ async function breakOpened(event) {
   const { key, token } = opened;
   const [by, reason] = [find("by").value, find("reason").value];
   try {
-    await ask(`api/locks/${encodeURIComponent(key)}/break`, { method: "POST", body: JSON.stringify({ token, by, reason }) });
+    await ask(`api/lock/break?key=${encodeURIComponent(key)}`, { method: "POST", body: JSON.stringify({ token, by, reason }) });
   } catch (error) {
     const isKnown = error instanceof Refusal;
     say(find("break-fault"), `${isKnown ? "Failed to break the lock" : "Outcome unknown; check the lock again"}: ${error.message}`);

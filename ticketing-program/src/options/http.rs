@@ -1,0 +1,64 @@
+//! The options of the HTTP lock API, which only `ticketing serve` offers.
+
+use std::net::SocketAddr;
+
+use super::{ServerOption, Takes};
+use crate::values::{http_listen_address, limit};
+
+/// The configuration of the HTTP lock API, as produced by [`resolve_http`](crate::resolve_http).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct HttpSettings {
+    /// The listen address, if the API is enabled.
+    pub listen: Option<SocketAddr>,
+    /// The limit on concurrent connections.
+    pub max_connections: u32,
+    /// Whether a non-loopback address is allowed without TLS.
+    pub allow_plaintext: bool,
+}
+
+impl Default for HttpSettings {
+    fn default() -> Self {
+        Self { listen: None, max_connections: 10_000, allow_plaintext: false }
+    }
+}
+
+/// The options of the HTTP lock API. They are not part of [`OPTIONS`](super::OPTIONS).
+pub const HTTP_OPTIONS: &[ServerOption] = &[
+    ServerOption {
+        name: "listen-http",
+        earlier_name: None,
+        group: "HTTP lock API",
+        summary: "Address for HTTP clients",
+        help: "Address for the HTTP lock API. A bare port binds to 127.0.0.1. Clients send their secret as a \
+               bearer token. Uses TLS if --tls-cert is set",
+        takes: Takes::Text("ADDR", |draft, text| {
+            let (address, is_https) = http_listen_address(text)?;
+            (draft.http.listen, draft.needs_tls) = (Some(address), is_https);
+            Ok(())
+        }),
+        default: None,
+    },
+    ServerOption {
+        name: "http-max-connections",
+        earlier_name: None,
+        group: "HTTP lock API",
+        summary: "Limit on HTTP connections",
+        help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one",
+        takes: Takes::Number(|draft, text| {
+            draft.http.max_connections = limit(text)?.get();
+            Ok(())
+        }),
+        default: Some("10000"),
+    },
+    ServerOption {
+        name: "http-allow-plaintext",
+        earlier_name: None,
+        group: "HTTP lock API",
+        summary: "Allow a non-loopback address without TLS",
+        help: "Allow --listen-http on a non-loopback address without TLS, for example behind a proxy that \
+               terminates TLS. Secrets then cross the network unencrypted",
+        takes: Takes::Switch(|draft| &mut draft.http.allow_plaintext),
+        default: None,
+    },
+];
