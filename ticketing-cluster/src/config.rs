@@ -23,6 +23,8 @@ use crate::network::{Network, Tcp};
 use crate::opened::Store;
 use crate::peer::{PeerTls, PeerTlsError};
 
+/// Each extra secret can cost one more connection attempt.
+const MAX_EXTRA_SECRETS: usize = 3;
 /// The greatest length of a cluster's name in bytes.
 const MAX_NAME: usize = 64;
 /// In seconds.
@@ -65,6 +67,11 @@ pub struct ClusterConfig {
     pub unencrypted_network: bool,
     /// The files that `security` was loaded from, so that the caller can check them.
     pub security_files: SecurityFiles,
+    /// Up to three more valid peer secrets, for [rotation](crate::NodeHandle::reload_secrets). A node accepts all of
+    /// them, and tries them in order if a peer rejects the secret in `security`.
+    pub extra_secrets: Vec<Secret>,
+    /// The files that `extra_secrets` were loaded from.
+    pub extra_secret_files: Vec<PathBuf>,
 }
 
 /// The paths of the peer credentials.
@@ -144,6 +151,8 @@ pub enum ClusterConfigError {
 struct File {
     cluster: String,
     secret_file: Option<PathBuf>,
+    #[serde(default)]
+    extra_secret_files: Vec<PathBuf>,
     /// Without TLS, peers beyond this host are refused unless this says that their network is safe.
     #[serde(default)]
     unencrypted_network: bool,
@@ -167,7 +176,16 @@ impl ClusterConfig {
     pub fn new(name: String, nodes: Vec<NodeAddresses>, security: Security) -> Self {
         let security_files = SecurityFiles::None;
         let election_timeout = Duration::from_secs(1);
-        Self { name, nodes, security, election_timeout, unencrypted_network: false, security_files }
+        Self {
+            name,
+            nodes,
+            security,
+            election_timeout,
+            unencrypted_network: false,
+            security_files,
+            extra_secrets: Vec::new(),
+            extra_secret_files: Vec::new(),
+        }
     }
 
     /// Reads a cluster file and the credential files that it names, relative to its directory. Performs
@@ -220,6 +238,11 @@ impl ClusterConfig {
         };
         let mut config = Self::new(file.cluster, file.node, security);
         (config.unencrypted_network, config.security_files) = (file.unencrypted_network, security_files);
+        for path in file.extra_secret_files.iter().map(|path| directory.join(path)) {
+            config.extra_secrets.push(secret(&path)?);
+            config.extra_secret_files.push(path);
+        }
+        config.check_secrets()?;
         if let Some(Seconds(secs)) = file.election_timeout {
             if !ELECTION_TIMEOUT.contains(&secs) {
                 let (least, most) = (ELECTION_TIMEOUT.start(), ELECTION_TIMEOUT.end());
@@ -237,9 +260,28 @@ impl ClusterConfig {
     pub fn check(&self) -> Result<(), ClusterConfigError> {
         check_name(&self.name)?;
         check_nodes(&self.nodes)?;
+        self.check_secrets()
+    }
+
+    pub(crate) fn check_secrets(&self) -> Result<(), ClusterConfigError> {
+        match (&self.security, self.extra_secrets.len()) {
+            (Security::Tls(_), 0) => Ok(()),
+            (Security::Tls(_), _) => invalid("extra-secret-files and [tls] are both set: remove one of them"),
+            (Security::Secret(_), 0..=MAX_EXTRA_SECRETS) => self
+                .secrets()
+                .iter()
+                .try_for_each(|secret| check_secret(secret.expose(), "the cluster secret")),
+            (Security::Secret(_), count) => invalid(format!(
+                "extra-secret-files lists {count} secrets; at most {MAX_EXTRA_SECRETS} are allowed"
+            )),
+        }
+    }
+
+    /// Returns the secrets for the peer handshake, in order of preference.
+    pub(crate) fn secrets(&self) -> Vec<Secret> {
         match &self.security {
-            Security::Secret(secret) => check_secret(secret.expose(), "the cluster secret"),
-            Security::Tls(_) => Ok(()),
+            Security::Secret(secret) => [secret].into_iter().chain(&self.extra_secrets).cloned().collect(),
+            Security::Tls(_) => vec![Secret::default()],
         }
     }
 

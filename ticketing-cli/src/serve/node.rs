@@ -1,9 +1,11 @@
 //! `ticketing serve` as a node of a cluster.
 
+mod secrets;
+
 use std::convert::identity;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +41,8 @@ const PEER_DESCRIPTORS: usize = 4;
 /// Which node of which cluster a server is to be.
 pub(super) struct Place {
     cluster: ClusterConfig,
+    /// The cluster file.
+    path: PathBuf,
     /// The node as the cluster's file has it.
     node: NodeAddresses,
     /// Where it listens for other nodes, if not at its address for them.
@@ -79,6 +83,7 @@ impl Place {
             .ok_or_else(|| Failure::usage("a cluster node requires --state-dir for its Raft log"))?;
         let Loaded { certificate_end, mut refusal, warnings, .. } = judge(&cluster.security_files)?;
         settings.loaded.warnings.extend(warnings);
+        settings.loaded.warnings.extend(secrets::extra_warnings(&cluster)?);
         if let (Security::Tls(tls), SecurityFiles::Tls { certificate, .. }) =
             (&cluster.security, &cluster.security_files)
             && let Err(error) = tls.check(&node.peer)
@@ -93,7 +98,7 @@ impl Place {
             }
         }
         let storage = Storage::Directory(directory);
-        Ok(Self { cluster, node, listen_peers, storage, certificate_end, refusal })
+        Ok(Self { cluster, path: path.to_owned(), node, listen_peers, storage, certificate_end, refusal })
     }
 
     /// Returns the number of file descriptors to reserve for storage and peers.
@@ -219,6 +224,7 @@ pub(super) async fn serve(
     let v3_fingerprint = listens_v3.then(|| hexadecimal(&place.cluster.fingerprint()));
     server_config.wires.nodes = Some(place.cluster.known_to_clients());
     let certificate_end = place.certificate_end;
+    let reloaded_file = matches!(place.cluster.security, Security::Secret(_)).then(|| place.path.clone());
     let mut config = place.config(start.first_token);
     config.least_token = start.least_token;
     config.earlier_leases = start.earlier_leases;
@@ -226,6 +232,9 @@ pub(super) async fn serve(
     let (server, lead) = bound.map_err(|error| system(&error))?;
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;
     let node = node.map_err(not_started)?;
+    if let Some(path) = reloaded_file {
+        secrets::reload_on_hangup(path, node.handle())?;
+    }
     info!(node = id, "node started");
 
     let (handle, role) = (server.handle(), node.role());

@@ -118,3 +118,19 @@ fn the_election_timeout_accepts_units() {
         assert_eq!(parse(&head, NODES).unwrap().election_timeout, Duration::from_secs(2));
     }
 }
+
+#[test]
+fn extra_secrets_are_validated_and_hidden() {
+    let parse = |files: &[&str]| {
+        parse(
+            &format!("cluster = 'shop'\nsecret-file = 'peers.secret'\nextra-secret-files = {files:?}"),
+            NODES,
+        )
+    };
+    let config = parse(&["peers.secret"; 3]).unwrap();
+    assert_eq!(config.secrets().len(), 4);
+    assert!(!format!("{config:?}").contains("horse"));
+    assert!(parse(&["peers.secret"; 4]).unwrap_err().contains("at most 3"));
+    assert!(parse(&["short"]).unwrap_err().contains("DIRECTORY/short has 13 bytes"));
+    assert!(parse(&["missing"]).unwrap_err().starts_with("failed to read DIRECTORY/missing"));
+}

@@ -2,6 +2,7 @@
 
 mod latency;
 mod network;
+mod peers;
 mod retention;
 
 use std::collections::BTreeMap;

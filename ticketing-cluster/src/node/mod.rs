@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod conditions;
+mod forwarding;
 mod founding;
 mod leadership;
 mod members;
@@ -127,12 +128,13 @@ impl Node {
         let address = config.listen.unwrap_or_else(|| addresses.peer.clone());
         let listener = config.network.listen(&address).await;
         let listener = listener.map_err(|error| StartError::Listen { address, error })?;
-        let (secret, tls) = match config.cluster.security {
-            Security::Secret(secret) => (Some(secret), None),
-            Security::Tls(tls) => (None, Some(tls)),
+        let secrets = config.cluster.secrets();
+        let tls = match config.cluster.security {
+            Security::Secret(_) => None,
+            Security::Tls(tls) => Some(tls),
         };
         let (name, election_timeout) = (config.cluster.name, config.cluster.election_timeout);
-        let acquaintance = Arc::new(Acquaintance::new(name.clone(), Identity { id, instance }, secret));
+        let acquaintance = Arc::new(Acquaintance::new(name.clone(), Identity { id, instance }, secrets));
         let outside = Outside::new(Arc::clone(&acquaintance), config.network, tls);
 
         let timing = Timing::new(election_timeout);

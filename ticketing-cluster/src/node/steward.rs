@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::proposals::Proposals;
 use super::timers::Timing;
 use super::{MemberStatus, Role, Status};
+use crate::config::{ClusterConfig, ClusterConfigError, Security};
 use crate::engine::Types;
 use crate::log::Log;
 use crate::order::{MembersError, Order, Report, Survey, Surveyed};
@@ -77,7 +78,7 @@ impl Handovers {
 /// and may outlive the node.
 #[derive(Clone)]
 pub struct NodeHandle {
-    steward: Weak<Steward>,
+    pub(super) steward: Weak<Steward>,
     role: watch::Receiver<Role>,
 }
 
@@ -114,8 +115,26 @@ impl NodeHandle {
         })
     }
 
+    /// Replaces this node's peer secrets with those of `cluster`, and ignores its other settings.
+    ///
+    /// The node closes incoming connections whose secret was removed. The call does nothing if the node has stopped.
+    ///
+    /// # Errors
+    /// Fails without changing anything if a secret is invalid, or if the node or `cluster` uses TLS.
+    pub fn reload_secrets(&self, cluster: &ClusterConfig) -> Result<(), ClusterConfigError> {
+        cluster.check_secrets()?;
+        let Some(steward) = self.steward.upgrade() else { return Ok(()) };
+        if steward.outside.tls.is_some() || matches!(cluster.security, Security::Tls(_)) {
+            return Err(ClusterConfigError::Invalid(
+                "[tls] cannot be changed by a reload; restart the node".to_owned(),
+            ));
+        }
+        steward.outside.acquaintance.secrets.replace(cluster.secrets());
+        Ok(())
+    }
+
     /// Who works on something when the node stops does not keep it from that.
-    async fn unless_stopped<T>(&self, work: impl AsyncFnOnce(&Steward) -> T) -> Result<T, String> {
+    pub(super) async fn unless_stopped<T>(&self, work: impl AsyncFnOnce(&Steward) -> T) -> Result<T, String> {
         if let Some(steward) = self.steward.upgrade() {
             tokio::select! {
                 biased;

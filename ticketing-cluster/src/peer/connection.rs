@@ -58,6 +58,10 @@ impl Connection {
         }
     }
 
+    pub(super) fn into_frames(self) -> Frames {
+        self.frames
+    }
+
     pub(super) fn has_capacity(&self) -> bool {
         self.outstanding.len() < WINDOW_REQUESTS && self.outstanding.values().sum::<usize>() < WINDOW_BYTES
     }

@@ -21,14 +21,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt as _, StreamExt as _};
-use hmac::{Hmac, KeyInit as _, Mac as _};
+use hmac::Mac as _;
 use serde::{Deserialize, Serialize};
-use sha2::Sha256;
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use super::message::{MAX_MESSAGE, decode, encode};
+use super::secrets::{PeerSecret, Secrets};
 use super::versions::{MAX_PROTOCOL, MIN_PROTOCOL, Versions};
 use crate::network::Stream;
 use crate::record::BASE_LEVEL;
@@ -47,6 +47,16 @@ pub(super) const WRONG_SECRET: &str =
 /// A connection that carries whole messages.
 pub(super) type Frames = Framed<Stream, LengthDelimitedCodec>;
 
+/// The result of a successful handshake.
+#[derive(Debug)]
+pub(super) struct Authenticated {
+    pub(super) frames: Frames,
+    pub(super) peer: Identity,
+    pub(super) protocol: u16,
+    /// The secret that both sides proved.
+    pub(super) secret: PeerSecret,
+}
+
 /// A node as its peers know it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -61,7 +71,7 @@ pub(crate) struct Acquaintance {
     pub(crate) cluster: String,
     pub(crate) me: Identity,
     /// What peers prove that they know, unless TLS proves who they are.
-    pub(crate) secret: Option<Secret>,
+    pub(crate) secrets: Secrets,
     /// The instances of the members.
     known: Mutex<BTreeMap<u64, u128>>,
     /// The applied feature level.
@@ -131,8 +141,14 @@ pub(super) fn in_words(error: io::Error) -> io::Error {
 }
 
 impl Acquaintance {
-    pub(crate) const fn new(cluster: String, me: Identity, secret: Option<Secret>) -> Self {
-        Self { cluster, me, secret, known: Mutex::new(BTreeMap::new()), level: AtomicU16::new(BASE_LEVEL) }
+    pub(crate) fn new(cluster: String, me: Identity, secrets: Vec<Secret>) -> Self {
+        Self {
+            cluster,
+            me,
+            secrets: Secrets::new(secrets),
+            known: Mutex::new(BTreeMap::new()),
+            level: AtomicU16::new(BASE_LEVEL),
+        }
     }
 
     /// Refuses peers that do not support this feature level from now on.
@@ -170,23 +186,13 @@ impl Acquaintance {
         )
     }
 
-    pub(super) fn proof(&self, who: &str, messages: &[&[u8]]) -> Hmac<Sha256> {
-        let secret = self.secret.as_ref().map_or(&[][..], Secret::expose);
-        let mut proof = Hmac::new_from_slice(secret).expect("any length will do");
-        proof.update(who.as_bytes());
-        for message in messages {
-            proof.update(&(message.len() as u64).to_be_bytes());
-            proof.update(message);
-        }
-        proof
-    }
-
-    /// Greets the node at the other end of a connection that this node has opened. Also returns the protocol version.
+    /// Greets the node at the other end of a connection that this node has opened.
     pub(super) async fn greet(
         &self,
         stream: Stream,
         expected: Option<Expected>,
-    ) -> Result<(Frames, Identity, u16), HandshakeError> {
+        secret: PeerSecret,
+    ) -> Result<Authenticated, HandshakeError> {
         let mut frames = frames(stream);
         let hello = Hello { cluster: self.cluster.clone(), from: self.me, to: expected, nonce: nonce() };
         let hello: Bytes =
@@ -208,12 +214,12 @@ impl Acquaintance {
             )));
         }
         let messages = [&hello[..], &answer[..]];
-        let mine = self.proof("dialler", &messages).finalize().into_bytes().into();
+        let mine = secret.proof("dialler", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
         match decode(&reply(&mut frames).await?) {
-            Ok(Reply::Proof(proof)) if self.proof("acceptor", &messages).verify_slice(&proof).is_ok() => {}
+            Ok(Reply::Proof(proof)) if secret.proof("acceptor", &messages).verify_slice(&proof).is_ok() => {}
             Ok(Reply::WithoutState(proof))
-                if self.proof("without state", &messages).verify_slice(&proof).is_ok() =>
+                if secret.proof("without state", &messages).verify_slice(&proof).is_ok() =>
             {
                 let why = self.lost(self.me.id);
                 return Err(HandshakeError::WithoutState(format!("rejected by the peer: {why}")));
@@ -227,11 +233,11 @@ impl Acquaintance {
             return Err(HandshakeError::Unwanted(self.lost(peer.id)));
         }
         frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok((frames, peer, protocol))
+        Ok(Authenticated { frames, peer, protocol, secret })
     }
 
     /// Receives whoever has opened a connection to this node.
-    pub(super) async fn receive(&self, stream: Stream) -> Result<(Frames, Identity, u16), HandshakeError> {
+    pub(super) async fn receive(&self, stream: Stream) -> Result<Authenticated, HandshakeError> {
         let mut frames = frames(stream);
         let hello = next(&mut frames).await?;
         let (peer, expected, protocol) = match self.judge(&hello) {
@@ -241,10 +247,12 @@ impl Acquaintance {
         let welcome = encode(&(Reply::Welcome { from: self.me, nonce: nonce() }, self.versions()));
         frames.send(welcome.clone()).await?;
         let messages = [&hello[..], &welcome[..]];
-        match decode(&next(&mut frames).await?) {
-            Ok(Reply::Proof(proof)) if self.proof("dialler", &messages).verify_slice(&proof).is_ok() => {}
-            _ => return refuse(frames, WRONG_SECRET.to_owned()).await,
-        }
+        let secret = match decode(&next(&mut frames).await?) {
+            Ok(Reply::Proof(proof)) => (self.secrets.current().into_iter())
+                .find(|secret| secret.proof("dialler", &messages).verify_slice(&proof).is_ok()),
+            _ => None,
+        };
+        let Some(secret) = secret else { return refuse(frames, WRONG_SECRET.to_owned()).await };
         if expected.is_some_and(|instance| instance != self.me.instance) {
             let why = self.lost(self.me.id);
             return match self.is_member(peer) {
@@ -267,14 +275,14 @@ impl Acquaintance {
             };
         }
         if self.is_member(peer) == Some(false) {
-            let proof = self.proof("without state", &messages).finalize().into_bytes().into();
+            let proof = secret.proof("without state", &messages).finalize().into_bytes().into();
             frames.send(encode(&Reply::WithoutState(proof))).await?;
             return Err(HandshakeError::Unwanted(self.lost(peer.id)));
         }
-        let mine = self.proof("acceptor", &messages).finalize().into_bytes().into();
+        let mine = secret.proof("acceptor", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
         frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok((frames, peer, protocol))
+        Ok(Authenticated { frames, peer, protocol, secret })
     }
 
     /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the protocol version.

@@ -14,9 +14,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::confirmed::Confirmed;
 use super::connection::Connection;
-use super::handshake::{Acquaintance, Expected, HandshakeError, Identity, STEP_TIMEOUT};
+use super::handshake::{Acquaintance, Authenticated, Expected, HandshakeError, Identity, STEP_TIMEOUT};
 use super::message::{Answer, Numbered, Request};
+use super::secrets::PeerSecret;
 use super::tls::PeerTls;
+use super::tunnel::Tunnels;
 use crate::network::Network;
 use crate::record::{Member, Place};
 
@@ -33,7 +35,8 @@ pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 pub(crate) struct Outside {
     pub(crate) acquaintance: Arc<Acquaintance>,
     network: Arc<dyn Network>,
-    pub(super) tls: Option<PeerTls>,
+    pub(crate) tls: Option<PeerTls>,
+    pub(crate) tunnels: Tunnels,
     /// How many pre-votes this node has granted to nodes with a lower id.
     pub(super) pre_votes_ceded: AtomicU64,
     /// By id, instance and address.
@@ -80,6 +83,7 @@ impl Outside {
             acquaintance,
             network,
             tls,
+            tunnels: Tunnels::new(),
             pre_votes_ceded: AtomicU64::new(0),
             links: Mutex::default(),
         })
@@ -122,9 +126,27 @@ impl Outside {
         self.round_trips().into_iter().map(|(_, time)| time).max().unwrap_or_default()
     }
 
-    /// Opens a connection and authenticates the peer.
-    async fn connect(
+    /// Opens a connection and authenticates the peer. A handshake proves one secret, so each is tried in turn.
+    pub(super) async fn connect(
         &self,
+        address: &str,
+        expected: Option<Expected>,
+        stall_timeout: Duration,
+    ) -> Result<(Connection, Identity), HandshakeError> {
+        let mut reasons = Vec::new();
+        for secret in self.acquaintance.secrets.current() {
+            match self.connect_with(secret, address, expected, stall_timeout).await {
+                Err(HandshakeError::Refused(why)) => reasons.push(why),
+                outcome => return outcome,
+            }
+        }
+        reasons.dedup();
+        Err(HandshakeError::Refused(reasons.join("; with another secret: ")))
+    }
+
+    async fn connect_with(
+        &self,
+        secret: PeerSecret,
         address: &str,
         expected: Option<Expected>,
         stall_timeout: Duration,
@@ -134,8 +156,10 @@ impl Outside {
         if let Some(tls) = &self.tls {
             stream = timeout(STEP_TIMEOUT, tls.connect(address, stream)).await.map_err(timed_out)??;
         }
-        match self.acquaintance.greet(stream, expected).await {
-            Ok((frames, peer, protocol)) => Ok((Connection::new(frames, protocol, stall_timeout), peer)),
+        match self.acquaintance.greet(stream, expected, secret).await {
+            Ok(Authenticated { frames, peer, protocol, .. }) => {
+                Ok((Connection::new(frames, protocol, stall_timeout), peer))
+            }
             Err(HandshakeError::Broken(error)) if error.kind() == io::ErrorKind::TimedOut => {
                 Err(late(address, STEP_TIMEOUT).into())
             }

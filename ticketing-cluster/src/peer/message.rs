@@ -50,12 +50,18 @@ pub(crate) enum Request {
     Relapsed,
     /// Requests lower bounds on the ages of holds. Since protocol 2.
     Ages,
+    /// Turns the connection into a [tunnel](super::tunnel). Since protocol 3.
+    Tunnel,
 }
 
 impl Request {
     /// Returns the protocol version that introduced the request.
     pub(super) const fn protocol(&self) -> u16 {
-        if matches!(self, Self::Ages) { 2 } else { 1 }
+        match self {
+            Self::Tunnel => 3,
+            Self::Ages => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -89,6 +95,9 @@ pub(crate) enum Answer {
     Ages(AgeReport),
     /// A request is still being received or processed. The message's number is ignored.
     Busy,
+    // Since protocol 3:
+    /// The tunnel is open.
+    Tunnel,
 }
 
 impl Answer {

@@ -7,9 +7,11 @@ mod link;
 mod message;
 mod remote;
 mod replication;
+mod secrets;
 mod service;
 mod succession;
 mod tls;
+mod tunnel;
 mod v1;
 mod versions;
 

@@ -22,7 +22,7 @@ use tokio::task::{coop::unconstrained, yield_now};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::confirmed::Confirmed;
-use super::handshake::{Frames, HandshakeError, Identity};
+use super::handshake::{Authenticated, Frames, HandshakeError};
 use super::link::Outside;
 use super::message::{Answer, Appended, NotTransferred, Numbered, Request, decode, encode};
 use super::succession::{Callers, last_entry, succeed};
@@ -44,6 +44,8 @@ const MAX_REQUESTS: usize = 256;
 const MAX_EARLY_ACKS: usize = 32;
 /// The interval of [`Answer::Busy`].
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a peer may take to reconnect with another secret before it counts as disconnected.
+const RECONNECT_GRACE: Duration = Duration::from_secs(1);
 /// The system has no descriptor or memory left for another connection: it may have soon.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -174,12 +176,7 @@ impl Service {
                     _ = evicted => return service.tell_refused(&from, &"too many unauthenticated connections"),
                 };
                 match greeted {
-                    Ok(Ok((frames, peer, protocol))) => {
-                        callers.come(peer.id);
-                        drop(service.answer(frames, protocol, &callers).await);
-                        callers.go(peer.id);
-                        succeed(&service.raft, &service.outside, &callers, peer.id).await;
-                    }
+Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
                     Ok(Err(HandshakeError::WithoutState(_))) => service.relapsed.notify_one(),
                     Ok(Err(HandshakeError::Broken(error)))
                         if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -196,15 +193,40 @@ impl Service {
         }
     }
 
-    async fn greet(&self, mut stream: Stream) -> Result<(Frames, Identity, u16), HandshakeError> {
+    async fn greet(&self, mut stream: Stream) -> Result<Authenticated, HandshakeError> {
         if let Some(tls) = &self.outside.tls {
             stream = tls.accept(stream).await?;
         }
         self.outside.acquaintance.receive(stream).await
     }
 
+    /// Serves a connection until it closes or its secret is revoked.
+    async fn serve_peer(&self, connection: Authenticated, callers: &Callers) {
+        let Authenticated { frames, peer, protocol, secret } = connection;
+        callers.come(peer.id);
+        let ended = secret.revoked.run_until_cancelled(self.answer(frames, protocol, callers)).await;
+        if ended.is_none() {
+            sleep(RECONNECT_GRACE).await;
+        }
+        // A tunnel is no evidence that its sender is still the leader.
+        callers.go(peer.id);
+        let tunnel = secret.revoked.run_until_cancelled(async {
+            if let Some(Ok(Some((frames, number)))) = ended {
+                drop(self.outside.tunnels.serve(frames, number).await);
+            }
+        });
+        tokio::join!(tunnel, succeed(&self.raft, &self.outside, callers, peer.id));
+    }
+
     /// Starts requests in the order of their arrival, and responds to each as it completes.
-    async fn answer(&self, mut frames: Frames, protocol: u16, callers: &Callers) -> io::Result<()> {
+    ///
+    /// Returns the connection and the request number if the peer requests a tunnel.
+    async fn answer(
+        &self,
+        mut frames: Frames,
+        protocol: u16,
+        callers: &Callers,
+    ) -> io::Result<Option<(Frames, u64)>> {
         let snapshot = &Mutex::new(Vec::new());
         let mut work = FuturesUnordered::new();
         let mut busy = interval_at(Instant::now() + BUSY_INTERVAL, BUSY_INTERVAL);
@@ -231,8 +253,11 @@ impl Service {
                     }
                 }
                 request = frames.next(), if work.len() < MAX_REQUESTS => {
-                    let Some(request) = request else { return Ok(()) };
+                    let Some(request) = request else { return Ok(None) };
                     let Numbered { number, body } = decode(&request?).map_err(io::Error::other)?;
+                    if matches!(body, Request::Tunnel) && work.is_empty() {
+                        return Ok(Some((frames, number)));
+                    }
                     let respond = move |body: Answer| encode(&Numbered { number, body: body.downgrade(protocol) });
                     let mut is_acked = false;
                     if let Request::Append { ballot, previous, records, .. } = &body && self.accepts(*ballot) {
@@ -338,6 +363,7 @@ impl Service {
             Request::Survey => return Answer::Survey(self.desk.survey().await),
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
             Request::Ages => return Answer::Ages(self.state.age_report()),
+            Request::Tunnel => return refuse("a tunnel needs an idle connection"),
             Request::Relapsed => {
                 self.relapsed.notify_one();
                 return refuse("the node is shutting down");

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::handshake::{Acquaintance, Expected, Frames, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET};
 use super::message::{Appended, Numbered, decode, encode};
 use super::replication::{pipeline, send_snapshot};
+use super::secrets::PeerSecret;
 use super::tls::PeerTls;
 use super::{Answer, Candidate, Outside, Request};
 use crate::engine::{EngineEntry, EngineVote};
@@ -31,7 +32,11 @@ const SECRET: &[u8] = b"correct horse battery staple";
 
 fn node(cluster: &str, id: u64, secret: &[u8]) -> Acquaintance {
     let identity = Identity { id, instance: 10 * u128::from(id) };
-    Acquaintance::new(cluster.to_owned(), identity, Some(Secret::new(secret)))
+    Acquaintance::new(cluster.to_owned(), identity, vec![Secret::new(secret)])
+}
+
+fn primary(node: &Acquaintance) -> PeerSecret {
+    node.secrets.current().remove(0)
 }
 
 fn expected(id: u64, instance: u128) -> Option<Expected> {
@@ -45,9 +50,11 @@ async fn meet(
     acceptor: &Acquaintance,
 ) -> [Result<u64, String>; 2] {
     let (here, there) = duplex(64 << 10);
-    let (greeted, received) =
-        tokio::join!(dialler.greet(Box::new(here), expected), acceptor.receive(Box::new(there)));
-    [greeted, received].map(|met| met.map(|(_, peer, _)| peer.id).map_err(|error| error.to_string()))
+    let (greeted, received) = tokio::join!(
+        dialler.greet(Box::new(here), expected, primary(dialler)),
+        acceptor.receive(Box::new(there))
+    );
+    [greeted, received].map(|met| met.map(|met| met.peer.id).map_err(|error| error.to_string()))
 }
 
 #[test]
@@ -95,11 +102,14 @@ async fn that_its_state_is_lost_a_node_believes_who_knows_the_secret_alone() {
         let (one, two) = (node("shop", 1, SECRET), node("shop", 2, secret));
         two.know([(1, 11)].into_iter());
         let (here, there) = duplex(64 << 10);
-        let (greeted, _) = tokio::join!(one.greet(Box::new(here), None), two.receive(Box::new(there)));
+        let (greeted, _) =
+            tokio::join!(one.greet(Box::new(here), None, primary(&one)), two.receive(Box::new(there)));
         assert_eq!(matches!(greeted, Err(HandshakeError::WithoutState(_))), is_believed);
         let (here, there) = duplex(64 << 10);
-        let (_, received) =
-            tokio::join!(two.greet(Box::new(here), expected(1, 11)), one.receive(Box::new(there)));
+        let (_, received) = tokio::join!(
+            two.greet(Box::new(here), expected(1, 11), primary(&two)),
+            one.receive(Box::new(there))
+        );
         assert_eq!(matches!(received, Err(HandshakeError::WithoutState(_))), is_believed);
     }
 }
@@ -111,8 +121,10 @@ async fn what_is_left_of_an_earlier_cluster_ends_no_node_of_the_later_one() {
     earlier.know([(1, 11), (2, 21), (3, 30)].into_iter());
     let meet = async || {
         let (here, there) = duplex(64 << 10);
-        let (greeted, received) =
-            tokio::join!(earlier.greet(Box::new(here), expected(1, 11)), later.receive(Box::new(there)));
+        let (greeted, received) = tokio::join!(
+            earlier.greet(Box::new(here), expected(1, 11), primary(&earlier)),
+            later.receive(Box::new(there))
+        );
         (greeted.unwrap_err().to_string(), received.unwrap_err())
     };
     later.know([(1, 10)].into_iter());
@@ -140,8 +152,8 @@ async fn a_stranger_gets_a_reason_at_most_and_no_memory() {
     let (answer, error) = say(b"\0\0\0\x10GET / HTTP/1.1\r\n").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
     assert!(answer.ends_with(NOT_A_PEER.as_bytes()));
-    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x03").await;
-    assert_eq!(error.to_string(), "peer protocol 3 is required, but node 1 supports 1 to 2; upgrade node 1");
+    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x04").await;
+    assert_eq!(error.to_string(), "peer protocol 4 is required, but node 1 supports 1 to 3; upgrade node 1");
     let (_, error) = say(b"\0\0\0\x0fticketing peer\0").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
     for length in [b"GET ", b"\0\0\x04\x01", b"\xff\xff\xff\xff"] {
@@ -188,7 +200,7 @@ fn member_two() -> Member {
 
 /// Accepts the next connection as node 2.
 async fn accept(connected: &mut mpsc::UnboundedReceiver<Stream>) -> Frames {
-    node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap().0
+    node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap().frames
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::record::{BASE_LEVEL, MAX_LEVEL};
 
 pub(super) const MIN_PROTOCOL: u16 = 1;
-pub(super) const MAX_PROTOCOL: u16 = 2;
+pub(super) const MAX_PROTOCOL: u16 = 3;
 
 /// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it but include
 /// it in their proofs. Later versions can append fields in the same way.
@@ -65,9 +65,9 @@ mod tests {
             let newer = Versions { min_protocol, max_protocol: 9, level, max_level: 9 };
             Versions::at_level(2).negotiate(1, 2, &encode(&(newer, "a later field")))
         };
-        assert_eq!(negotiate(2, 2), Ok(2));
-        assert!(negotiate(3, 2).unwrap_err().ends_with("requires at least 3; upgrade node 1"));
-        assert!(negotiate(2, 3).unwrap_err().ends_with("is at level 3; upgrade node 1"));
+        assert_eq!(negotiate(2, 2), Ok(3));
+        assert!(negotiate(4, 2).unwrap_err().ends_with("requires at least 4; upgrade node 1"));
+        assert!(negotiate(2, 4).unwrap_err().ends_with("is at level 4; upgrade node 1"));
         assert!(Versions::at_level(1).negotiate(1, 2, &[1]).unwrap_err().contains("malformed"));
     }
 }

@@ -119,7 +119,7 @@ fn snapshot_parts_keep_their_encoding() {
 }
 
 fn proof(role: &str, hello: &[u8], welcome: &[u8]) -> Bytes {
-    let mac = node("shop", 1, SECRET).proof(role, &[hello, welcome]).finalize().into_bytes();
+    let mac = primary(&node("shop", 1, SECRET)).proof(role, &[hello, welcome]).finalize().into_bytes();
     [&[1], &mac[..]].concat().into()
 }
 
@@ -145,13 +145,13 @@ async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
 
     let (here, there) = duplex(4096);
     let mut release = frames(Box::new(there));
-    let (dialled, ()) = tokio::join!(current.greet(Box::new(here), None), async {
+    let (dialled, ()) = tokio::join!(current.greet(Box::new(here), None, primary(&current)), async {
         let hello = release.next().await.unwrap().unwrap();
         assert!(hello.starts_with(b"ticketing peer\0\x01\x04shop"));
         release.send(welcome.clone()).await.unwrap();
         drop(release.send(proof("acceptor", &hello, &welcome)).await);
     });
-    [accepted, dialled].map(|met| met.map(|(.., protocol)| protocol).map_err(|error| error.to_string()))
+    [accepted, dialled].map(|met| met.map(|met| met.protocol).map_err(|error| error.to_string()))
 }
 
 #[tokio::test(start_paused = true)]

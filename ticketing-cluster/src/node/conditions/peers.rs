@@ -1,0 +1,119 @@
+//! Peer secret rotation and tunnels.
+
+use std::io::ErrorKind;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split};
+
+use super::*;
+use crate::network::Stream;
+
+const OLD: &str = "correct horse battery staple";
+const NEW: &str = "the secret after the rotation";
+
+fn config(secrets: &[&str]) -> ClusterConfig {
+    let mut secrets = secrets.iter().map(|secret| Secret::new(secret.as_bytes()));
+    let mut config =
+        ClusterConfig::new("test".to_owned(), Vec::new(), Security::Secret(secrets.next().unwrap()));
+    config.extra_secrets = secrets.collect();
+    config
+}
+
+impl Cluster {
+    /// Checks that each node can open a new connection to each other node.
+    async fn assert_connected(&self) {
+        for (&from, node) in &self.nodes {
+            for to in (1..=3).filter(|&to| to != from) {
+                node.steward.ask_how_it_is(to, &peer(to)).await.unwrap();
+            }
+        }
+    }
+
+    /// Makes each node's tunnel target send the node's id and then echo.
+    fn echo(&self) {
+        for (&id, node) in &self.nodes {
+            node.handle().accept_tunnels(move || {
+                let (near, far) = duplex(1024);
+                let (mut reader, mut writer) = split(far);
+                tokio::spawn(async move {
+                    writer.write_u64(id).await?;
+                    copy(&mut reader, &mut writer).await
+                });
+                Ok(Box::new(near))
+            });
+        }
+    }
+
+    async fn tunnel(&self, from: u64) -> Stream {
+        let mut tunnel = self.nodes[&from].handle().connect_to_leader().await.unwrap();
+        assert_eq!(tunnel.read_u64().await.unwrap(), self.leader().await.0.status().id);
+        tunnel
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_secret_rotates_within_one_leader_epoch() {
+    let cluster = Cluster::start(20 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    for secrets in [&[OLD, NEW][..], &[NEW]] {
+        for node in cluster.nodes.values() {
+            node.handle().reload_secrets(&config(secrets)).unwrap();
+            assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+            cluster.assert_connected().await;
+        }
+    }
+    assert!(leader.handle().reload_secrets(&config(&[OLD, "short"])).is_err());
+    cluster.assert_connected().await;
+    cluster.serves().await;
+    assert_eq!(leader.status().role, Role::Leading { leadership });
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_secret_closes_its_connections() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.echo();
+    let mut tunnel = cluster.tunnel(3).await;
+    let leader = cluster.leader().await.0.handle();
+    leader.reload_secrets(&config(&[NEW, OLD])).unwrap();
+    tunnel.write_u8(7).await.unwrap();
+    assert_eq!(tunnel.read_u8().await.unwrap(), 7);
+    leader.reload_secrets(&config(&[NEW])).unwrap();
+    tunnel.write_u8(8).await.unwrap();
+    assert!(tunnel.read_u8().await.is_err());
+    let error = cluster.nodes[&3].handle().connect_to_leader().await.unwrap_err();
+    assert!(error.to_string().contains("wrong cluster secret"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_reaches_the_current_leader() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.echo();
+    let sent = grants(0, 2000);
+    for id in 1..=3 {
+        let (mut reader, mut writer) = split(cluster.tunnel(id).await);
+        sleep(10 * SECOND).await;
+        let mut received = Vec::new();
+        let send = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
+        tokio::try_join!(send, reader.read_to_end(&mut received)).unwrap();
+        assert!(received == sent);
+    }
+    let mut stale = cluster.tunnel(3).await;
+    let _isolated = cluster.isolate_leader().await;
+    cluster.tunnel(3).await;
+    assert!(stale.read_u8().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn tunnels_need_a_target_and_are_bounded() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let refusal = async || cluster.nodes[&3].handle().connect_to_leader().await.unwrap_err().kind();
+    assert_eq!(refusal().await, ErrorKind::ConnectionRefused);
+    cluster.echo();
+    let mut open = Vec::new();
+    for _ in 0..512 {
+        open.push(cluster.tunnel(3).await);
+    }
+    assert_eq!(refusal().await, ErrorKind::ConnectionRefused);
+    open.pop();
+    sleep(SECOND).await;
+    cluster.tunnel(3).await;
+}
