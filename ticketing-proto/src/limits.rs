@@ -10,6 +10,8 @@ pub const DEFAULT_PORT: u16 = 5225;
 pub const MAX_FRAME_LEN: usize = 192;
 /// The longest wait (`FI-1`).
 pub const MAX_WAIT: Duration = Duration::from_secs(255);
+/// The longest wait of the extended protocol (`XA-9`).
+pub const MAX_LONG_WAIT: Duration = Duration::from_secs(65_535);
 /// The longest lease (`FI-2`).
 pub const MAX_LEASE: Duration = Duration::from_secs(250);
 /// The maximum `min_work_budget` (`CD-2`).
@@ -208,12 +210,14 @@ pub enum DurationField {
     MinWorkBudget,
     /// How long past its deadline a sent acquire waits for a definite answer (`CA-12`).
     ResponseGrace,
+    /// How long an acquire may take when long waits are allowed (`XA-9`).
+    LongWait,
 }
 
 impl DurationField {
     const fn name(self) -> &'static str {
         match self {
-            Self::Wait => "wait",
+            Self::Wait | Self::LongWait => "wait",
             Self::Lease => "lease",
             Self::MinWorkBudget => "min_work_budget",
             Self::ResponseGrace => "response_grace",
@@ -223,6 +227,7 @@ impl DurationField {
     const fn allowed(self) -> (&'static str, Duration) {
         match self {
             Self::Wait => ("0 s", MAX_WAIT),
+            Self::LongWait => ("0 s", MAX_LONG_WAIT),
             Self::Lease => ("1 s", MAX_LEASE),
             Self::MinWorkBudget => ("0 s", MAX_WORK_BUDGET),
             Self::ResponseGrace => ("0 s", Duration::from_secs(10)),

@@ -278,10 +278,10 @@ pub const BUGS: &[Bug] = &[
             ),
             edit(
                 "client/acquires.rs",
-                "                self.keep_ticket(now, &grant, from);",
+                "                self.keep_ticket(now, owner, &grant, from);",
                 "                let valid_until = if PLANTED { from_now_on } else { grant.valid_until };
                 let grant = Grant { valid_until, ..grant };
-                self.keep_ticket(now, &grant, from);",
+                self.keep_ticket(now, owner, &grant, from);",
             ),
         ],
     ),

@@ -1,10 +1,12 @@
 //! One acquire: what was asked for, where it is, and how long it has.
 
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::config::{AcquireOptions, check_grace};
 use super::error::AcquireError;
-use crate::id::{ConnectionId, Owner, Token};
+use super::options::Extras;
+use crate::id::{ConnectionId, Owner, RequestId, Token};
 use crate::key::{Key, KeyRef};
 use crate::limits::{Lease, Wait, WorkBudget, whole_secs_up};
 use crate::time::Instant;
@@ -27,13 +29,14 @@ pub struct Grant {
 }
 
 /// What a caller asks for, within the bounds of the protocol.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Terms {
-    key: Key,
-    wait: Wait,
-    lease: Lease,
-    budget: Duration,
-    grace: Duration,
+    pub(super) key: Key,
+    pub(super) wait: Wait,
+    pub(super) lease: Lease,
+    pub(super) budget: Duration,
+    pub(super) grace: Duration,
+    pub(super) extras: Option<Arc<Extras>>,
 }
 
 impl Terms {
@@ -47,15 +50,31 @@ impl Terms {
             let left = lease.duration();
             return Err(AcquireError::InsufficientLease { needed: budget, left, granted: None });
         }
-        Ok(Self { key, wait, lease, budget, grace })
+        Ok(Self { key, wait, lease, budget, grace, extras: None })
+    }
+
+    pub(super) fn requires_extension(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.requires_extension)
+    }
+
+    /// Returns the request ID that a gateway's caller chose.
+    pub(super) fn request(&self) -> Option<RequestId> {
+        self.extras.as_ref()?.request
+    }
+
+    /// Returns the end of the maximum hold time for a ticket issued at `now`.
+    pub(super) fn limit(&self, now: Instant) -> Option<Instant> {
+        Some(now + self.extras.as_ref()?.max_hold?)
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Acquire {
-    terms: Terms,
+    pub(super) terms: Terms,
     /// The one deadline of the operation (`CA-1`).
-    deadline: Instant,
+    pub(super) deadline: Instant,
+    /// Whether the extension sends it, and must be told what becomes of its grant.
+    pub(super) is_resumable: bool,
     pub(super) state: State,
     /// How many sessions there had been at the call, if none was usable then.
     pub(super) sessions_before: Option<u64>,
@@ -81,6 +100,8 @@ pub(super) enum State {
     Pausing { until: Instant },
     /// On the connection with this index; its sender knows whether it may have been sent.
     On { link: usize, caller: Caller },
+    /// The extension sends it, counts it as in flight and enforces its deadline.
+    Resumable,
     /// A grant has come, and the caller has not come for it yet. Until then the lock is this client's to release.
     Granted { grant: Grant, from: ConnectionId },
     /// It has ended without a grant, and the caller has not come for the outcome yet.
@@ -101,7 +122,7 @@ impl State {
     pub(super) const fn is_in_flight(&self) -> bool {
         match self {
             Self::Pending | Self::AwaitingLeader { .. } | Self::Pausing { .. } | Self::On { .. } => true,
-            Self::HeldBack | Self::Granted { .. } | Self::Failed(_) => false,
+            Self::HeldBack | Self::Resumable | Self::Granted { .. } | Self::Failed(_) => false,
         }
     }
 
@@ -109,7 +130,7 @@ impl State {
     pub(super) const fn is_unsent(&self) -> bool {
         match self {
             Self::HeldBack | Self::Pending | Self::AwaitingLeader { .. } | Self::Pausing { .. } => true,
-            Self::On { .. } | Self::Granted { .. } | Self::Failed(_) => false,
+            Self::On { .. } | Self::Resumable | Self::Granted { .. } | Self::Failed(_) => false,
         }
     }
 }
@@ -117,10 +138,12 @@ impl State {
 impl Acquire {
     /// One that was called for at `now`.
     pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>) -> Self {
-        let time = if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { terms.wait.duration() };
+        let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
+        let time = if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait };
         Self {
             terms,
             deadline: now + time,
+            is_resumable: false,
             state: State::HeldBack,
             sessions_before,
             has_waited_for_leader: false,
@@ -199,7 +222,7 @@ impl Acquire {
 
     pub(super) fn wakes_at(&self) -> Option<Instant> {
         match self.state {
-            State::Failed(_) => None,
+            State::Resumable | State::Failed(_) => None,
             State::AwaitingLeader { until } | State::Pausing { until } => Some(until.min(self.deadline)),
             State::HeldBack | State::Pending | State::On { .. } | State::Granted { .. } => {
                 Some(self.deadline)

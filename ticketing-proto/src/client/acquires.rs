@@ -18,6 +18,10 @@ use crate::key::{Key, KeyRef};
 use crate::time::Instant;
 use crate::wire::{Reason, Request};
 
+mod handoff;
+
+pub(super) use handoff::Handoff;
+
 /// How long a grant can still be claimed when its client closes, of the 5 s that closing takes at most: what nobody came
 /// for can be released in the rest (`CC-6`).
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(4);
@@ -28,6 +32,9 @@ pub(super) struct Acquires {
     next_owner: Option<Owner>,
     max_in_flight: usize,
     in_flight: usize,
+    /// The number of acquires that the extension has in flight.
+    pub(super) resumable: usize,
+    handoffs: VecDeque<(Owner, Handoff)>,
     /// Those that wait for a place in flight (`CC-5`), in the order of their calls.
     held_back: BTreeSet<Owner>,
     /// Those without a connection to go over, in the order of their calls.
@@ -51,6 +58,8 @@ struct Ticket {
     /// The end of what can be vouched for.
     valid_until: Instant,
     from: ConnectionId,
+    /// The acquire's owner, until the extension watches the ticket.
+    unwatched: Option<Owner>,
 }
 
 /// A grant that no caller can use. It is to be released (`CR-3`).
@@ -69,6 +78,8 @@ impl Acquires {
             next_owner: Some(first_owner),
             max_in_flight,
             in_flight: 0,
+            resumable: 0,
+            handoffs: VecDeque::new(),
             held_back: BTreeSet::new(),
             pending: BTreeSet::new(),
             awaiting_leader: BTreeSet::new(),
@@ -87,7 +98,7 @@ impl Acquires {
 
     /// Whether no more may be in flight (`CC-5`).
     fn are_full(&self) -> bool {
-        self.in_flight + self.unwanted.len() >= self.max_in_flight
+        self.in_flight + self.resumable + self.unwanted.len() >= self.max_in_flight
     }
 
     /// Whether no lock is held, and none can come any more.
@@ -144,10 +155,17 @@ impl Acquires {
                 let left = grant.valid_until.saturating_since(now);
                 if left < needed || left.is_zero() {
                     let token = grant.token;
-                    self.unwanted.push_back(Unwanted { key: grant.key, token, from: Some(from) });
+                    self.reject(owner, acquire.is_resumable, grant, from);
                     return Some(Err(AcquireError::InsufficientLease { needed, left, granted: Some(token) }));
                 }
-                self.keep_ticket(now, &grant, from);
+                if acquire.is_resumable {
+                    let limit = acquire.terms.limit(now).unwrap_or(grant.valid_until);
+                    let grant = Grant { valid_until: grant.valid_until.min(limit), ..grant };
+                    let ticket = Handoff::Ticket { grant: grant.clone(), from, extras: acquire.terms.extras };
+                    self.handoffs.push_back((owner, ticket));
+                    return Some(Ok(grant));
+                }
+                self.keep_ticket(now, owner, &grant, from);
                 Some(Ok(grant))
             }
             State::Failed(error) => Some(Err(error)),
@@ -162,8 +180,8 @@ impl Acquires {
         if let State::Granted { grant, from } = &acquire.state
             && acquire.time_left(now).is_none()
         {
-            let unwanted = Unwanted { key: grant.key.clone(), token: grant.token, from: Some(*from) };
-            self.unwanted.push_back(unwanted);
+            let (is_resumable, grant, from) = (acquire.is_resumable, grant.clone(), *from);
+            self.reject(owner, is_resumable, grant, from);
             self.enter(owner, State::Failed(AcquireError::Indeterminate));
         }
     }
@@ -176,8 +194,12 @@ impl Acquires {
             && !links.sender(*link).withdraw(Item::Acquire(owner))
         {
             *caller = Caller::Gone;
-        } else if let Some(Acquire { state: State::Granted { grant, from }, .. }) = self.forget(owner) {
-            self.unwanted.push_back(Unwanted { key: grant.key, token: grant.token, from: Some(from) });
+        } else if let Some(Acquire { state, is_resumable, .. }) = self.forget(owner) {
+            match state {
+                State::Granted { grant, from } => self.reject(owner, is_resumable, grant, from),
+                State::Resumable => self.handoffs.push_back((owner, Handoff::Abandon)),
+                _ => {}
+            }
         }
     }
 
@@ -195,12 +217,13 @@ impl Acquires {
     }
 
     /// Remembers a ticket until it is given back; forgets those that were leaked, once they are over.
-    fn keep_ticket(&mut self, now: Instant, grant: &Grant, from: ConnectionId) {
+    fn keep_ticket(&mut self, now: Instant, owner: Owner, grant: &Grant, from: ConnectionId) {
         const SWEEP_ABOVE: usize = 1024;
         if self.tickets.len() >= SWEEP_ABOVE && self.tickets.len().is_power_of_two() {
             self.tickets.retain(|_, ticket| ticket.valid_until > now);
         }
-        let ticket = Ticket { key: grant.key.clone(), valid_until: grant.valid_until, from };
+        let ticket =
+            Ticket { key: grant.key.clone(), valid_until: grant.valid_until, from, unwatched: Some(owner) };
         self.tickets.insert(grant.token, ticket);
     }
 
@@ -220,13 +243,13 @@ impl Acquires {
             State::HeldBack => _ = self.held_back.remove(&owner),
             State::Pending => _ = self.pending.remove(&owner),
             State::AwaitingLeader { .. } => _ = self.awaiting_leader.remove(&owner),
-            State::Pausing { .. } | State::On { .. } | State::Granted { .. } | State::Failed(_) => {}
+            _ => {}
         }
         match acquire.state {
             State::HeldBack => _ = self.held_back.insert(owner),
             State::Pending => _ = self.pending.insert(owner),
             State::AwaitingLeader { .. } => _ = self.awaiting_leader.insert(owner),
-            State::Pausing { .. } | State::On { .. } | State::Granted { .. } | State::Failed(_) => {}
+            _ => {}
         }
         let wakes_at = acquire.wakes_at();
         self.timers.set(&mut acquire.timer, owner, wakes_at);
@@ -282,7 +305,7 @@ impl Acquires {
     }
 
     /// Nothing more comes of a request.
-    fn fail(&mut self, owner: Owner, error: AcquireError) {
+    pub(super) fn fail(&mut self, owner: Owner, error: AcquireError) {
         self.move_on(owner, State::Failed(error));
     }
 
@@ -429,7 +452,7 @@ impl Acquires {
                 State::On { link, .. } if !links.sender(link).withdraw(Item::Acquire(owner)) => {
                     self.give_up(owner);
                 }
-                State::Failed(_) => {}
+                State::Resumable | State::Failed(_) => {}
                 _ => self.fail(owner, AcquireError::Closed),
             }
         }
@@ -448,7 +471,7 @@ impl Acquires {
             let acquire = self.requests.get_mut(&owner).filter(|_| leader_is_coming);
             if let Some(until) = acquire.and_then(|acquire| acquire.begin_to_wait_for_leader(now)) {
                 self.enter(owner, State::AwaitingLeader { until });
-            } else {
+            } else if !(links.allows_extension && self.hand_off(owner, link, links)) {
                 self.enter(owner, State::On { link, caller: Caller::Waiting });
                 links.sender(link).enqueue(Item::Acquire(owner));
             }

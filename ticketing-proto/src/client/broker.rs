@@ -11,6 +11,8 @@ use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::time::Instant;
 
+mod extended;
+
 /// A sans-IO client that manages all connections and pending requests.
 ///
 /// The caller supplies time, socket input and requests, and polls for events and output. See the [module
@@ -24,7 +26,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Creates a client and queues its first [`Event::Connect`] events.
+    /// Creates a client and queues its first [`Event::Connect`] events. The client only uses the base protocol;
+    /// see [`with_extension`](Self::with_extension).
     ///
     /// # Errors
     /// Returns [`ConfigError`] if the configuration is invalid.
@@ -79,20 +82,28 @@ impl Broker {
     #[must_use]
     pub const fn stats(&self) -> Stats {
         let Machines { acquires, releases, links, .. } = &self.machines;
-        Stats {
+        let mut stats = Stats {
             sessions: links.sessions,
             failed_sessions: links.failed_sessions,
             compensations_overflowed: releases.overflowed,
             compensations_expired: releases.expired,
             compensated_grants: acquires.unwanted_count,
+            renewals: 0,
+            resumes: 0,
+            lost_tickets: 0,
+        };
+        if let Some(extension) = &self.machines.extension {
+            extension.add_stats(&mut stats);
         }
+        stats
     }
 
     /// Returns the number of pending or unclaimed requests, including abandoned in-flight acquires. A
     /// completed release is not counted, even if duplicate replies may still arrive.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        self.machines.acquires.len() + self.machines.releases.len()
+        let calls = self.machines.extension.as_ref().map_or(0, |extension| extension.outstanding());
+        self.machines.acquires.len() + self.machines.releases.len() + calls
     }
 
     /// Starts an acquire. The caller must later [`claim`](Self::claim) or [`cancel`](Self::cancel) it.
@@ -148,6 +159,11 @@ impl Broker {
     ) -> Result<AcquireId, AcquireError> {
         let now = self.advance(now);
         let terms = Terms::new(key, options, self.response_grace)?;
+        self.admit(now, terms, is_impatient)
+    }
+
+    #[inline]
+    fn admit(&mut self, now: Instant, terms: Terms, is_impatient: bool) -> Result<AcquireId, AcquireError> {
         if self.machines.is_closed() {
             return Err(AcquireError::Closed);
         }
@@ -183,10 +199,14 @@ impl Broker {
     /// [`claim_release`](Self::claim_release) or [`forget_release`](Self::forget_release).
     ///
     /// The client prefers the connection that granted the lock, and also tries another after 1 s without a
-    /// reply (`CR-2`).
+    /// reply (`CR-2`). Renewal stops immediately. The release of an extended ticket continues in the background
+    /// for up to 30 s if it is unconfirmed.
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
-        if self.machines.acquires.is_of_another(key, token) {
+        if !self.machines.release_extended(now, key, token)
+            && self.machines.acquires.is_of_another(key, token)
+        {
+            self.machines.dispatch(now);
             return self.machines.releases.refuse(token);
         }
         let from = self.machines.acquires.end_ticket(key, token);
@@ -210,7 +230,9 @@ impl Broker {
     pub fn discard(&mut self, now: Instant, key: Key, token: Token) {
         let now = self.advance(now);
         let from = self.machines.acquires.end_ticket(&key, token);
-        self.machines.releases.compensate(now, key, token, from);
+        if !self.machines.release_extended(now, &key, token) {
+            self.machines.releases.compensate(now, key, token, from);
+        }
         self.machines.dispatch(now);
     }
 
@@ -227,8 +249,12 @@ impl Broker {
     /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
-        let Machines { acquires, releases, links, .. } = &mut self.machines;
-        acquires.poll_event().or_else(|| releases.poll_event()).or_else(|| links.poll_event())
+        let Machines { acquires, releases, links, extension, .. } = &mut self.machines;
+        acquires
+            .poll_event()
+            .or_else(|| releases.poll_event())
+            .or_else(|| extension.as_mut()?.poll_event())
+            .or_else(|| links.poll_event())
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
@@ -245,6 +271,7 @@ impl Broker {
             Timer::Release(_) => "a release's deadline or retry",
             Timer::Link(_) => "a connection's backoff, handshake or drain",
             Timer::Probe(_) => "a connection's liveness probe",
+            Timer::Extension => "a renewal, or an extended request's deadline or retry",
             Timer::Close => "the client's close timeout",
         })
     }
@@ -334,7 +361,7 @@ impl Broker {
             self.machines.end_session(now, link, failure);
             self.machines.dispatch(now);
         } else if !taken_back.is_empty() {
-            self.machines.drop_unwanted(link, taken_back);
+            self.machines.drop_unwanted(now, link, taken_back);
             self.machines.dispatch(now);
         }
     }

@@ -1,17 +1,26 @@
 //! Bytes and messages: how what a server sends is cut and understood, the handshake, and how requests are written.
-//!
-//! Nothing else of the client knows bytes, so another wire with its own handshake would stand beside this one. What
-//! they share are the messages, [`Request`] and [`Reply`].
 
 use alloc::vec::Vec;
 
 use super::error::ProtocolError;
+use super::extension::FrameId;
 use crate::id::{Owner, Token};
 use crate::wire::auth::{BadChallenge, LineDecoder, Secret, parse_challenge, respond};
+use crate::wire::extended::{self, Features};
 use crate::wire::{Decoder, FromServer, Reply, Request};
 
 /// A release with token 0. It matches no hold, so a leader replies `N` and changes nothing (`OP-5`).
-pub(super) const PROBE: &[u8] = b"R\0\0\0\0\0\0\0\0probe\n";
+const PROBE: &[u8] = b"R\0\0\0\0\0\0\0\0probe\n";
+
+/// Returns the request that checks whether a connection is alive.
+pub(super) fn probe(is_extended: bool) -> Vec<u8> {
+    if !is_extended {
+        return PROBE.to_vec();
+    }
+    let mut frame = Vec::new();
+    extended::Request::Ping { id: FrameId::Probe.encode() }.encode(&mut frame);
+    frame
+}
 
 /// What a server sent.
 #[derive(Debug)]
@@ -19,8 +28,10 @@ pub(super) enum Incoming<'a> {
     /// The first thing that comes, and only that. This is what goes out before any request.
     Greeting {
         response: Vec<u8>,
+        is_extended: bool,
     },
     Reply(Reply<'a>),
+    Extended(extended::Reply<'a>),
     /// An `A` whose key is none, with what is known of it nevertheless (`CA-13`).
     MalformedGrant {
         token: Token,
@@ -35,9 +46,16 @@ pub(super) struct Reader {
     is_greeted: bool,
     challenge: LineDecoder,
     frames: Decoder<FromServer>,
+    allows_extension: bool,
+    /// Replaces `frames` once the extension is selected.
+    extended: Option<extended::Decoder<FromServer>>,
 }
 
 impl Reader {
+    pub(super) fn new(allows_extension: bool) -> Self {
+        Self { allows_extension, ..Self::default() }
+    }
+
     /// Takes bytes from the front of `input`; `None` when all are taken.
     pub(super) fn next<'a, 'input: 'a>(
         &'a mut self,
@@ -49,9 +67,18 @@ impl Reader {
                 return Ok(None);
             };
             self.is_greeted = true;
-            let mut response = respond(secret, parse_challenge(line)?).to_vec();
+            let nonce = parse_challenge(line)?;
+            let mut response = respond(secret, nonce).to_vec();
+            let is_extended = self.allows_extension && extended::offered(nonce).contains(Features::EXTENDED);
+            if is_extended {
+                extended::encode_selection(Features::EXTENDED, &mut response);
+                self.extended = Some(extended::Decoder::new());
+            }
             response.push(b'\n');
-            return Ok(Some(Incoming::Greeting { response }));
+            return Ok(Some(Incoming::Greeting { response, is_extended }));
+        }
+        if let Some(frames) = &mut self.extended {
+            return Ok(frames.next(input)?.map(extended::Reply::parse).transpose()?.map(Incoming::Extended));
         }
         let Some(frame) = self.frames.next(input)? else { return Ok(None) };
         match Reply::parse(frame) {

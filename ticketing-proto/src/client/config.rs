@@ -162,7 +162,9 @@ impl AcquireOptions {
 
     /// Sets the lease duration: 1 to 250 s, rounded up to whole seconds (`CD-1`).
     ///
-    /// The protocol does not report when a waiter was granted. The client therefore counts the lease from
+    /// With the extended protocol, waiting does not use up the lease (`XA-6`).
+    ///
+    /// The base protocol does not report when a waiter was granted. The client then counts the lease from
     /// when it sent the request, minus 0.1% (1000 ppm) for clock drift, and waiting reduces the usable lease.
     /// **To use the full wait, set `lease > wait + min_work_budget`** (`CD-3`).
     #[must_use]
@@ -176,9 +178,9 @@ impl AcquireOptions {
     /// [`Broker`](super::Broker).
     ///
     /// The wait is rounded up on the wire, so the server's timeout reply usually arrives just after the
-    /// deadline. With no grace period, an ordinary timeout becomes `Indeterminate` and closes the connection,
-    /// which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A grant is
-    /// never returned after the deadline, whatever the grace period.
+    /// deadline. With no grace period, an ordinary timeout becomes `Indeterminate`. It also closes a base
+    /// connection, which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A
+    /// grant is never returned after the deadline, whatever the grace period.
     #[must_use]
     pub const fn response_grace(self, response_grace: Duration) -> Self {
         Self { response_grace: Some(response_grace), ..self }

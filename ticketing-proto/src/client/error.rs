@@ -7,7 +7,7 @@ use crate::key::InvalidKey;
 use crate::limits::UnsupportedDuration;
 use crate::tls::TlsError;
 use crate::wire::auth::BadChallenge;
-use crate::wire::{DecodeError, MalformedReply, Reason};
+use crate::wire::{DecodeError, MalformedReply, Reason, extended};
 
 /// The reason an acquire failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -61,15 +61,55 @@ pub enum AcquireError {
     /// The lock may have been granted. If so, it is freed when the lease expires.
     #[error("unknown whether the lock was acquired; it may stay held until its lease expires")]
     Indeterminate,
+    /// The acquire requires the extended protocol, which is not available (`XN-3`). Nothing is held.
+    #[error(
+        "renewal, labels and key sets require the extended protocol; upgrade the server, and check that neither side forces the base protocol"
+    )]
+    Unsupported,
+    /// The client's credential does not cover every key (`XF-2`).
+    #[error("the credential does not allow this key; nothing is held")]
+    Forbidden,
+    /// The label is too long. Nothing was sent.
+    #[error("the label has {len} bytes; use at most 128")]
+    InvalidLabel {
+        /// The length in bytes.
+        len: usize,
+    },
+    /// The key set is empty or too large. Nothing was sent.
+    #[error("the acquire has {count} distinct keys; use 1 to 16")]
+    InvalidKeyCount {
+        /// The number of distinct keys.
+        count: usize,
+    },
+    /// The maximum hold time is zero or shorter than `min_work_budget`. Nothing was sent.
+    #[error("`max_hold` is {max_hold:?}; it must be above 0 and at least `min_work_budget` ({needed:?})")]
+    InvalidMaxHold {
+        /// The rejected value.
+        max_hold: Duration,
+        /// The `min_work_budget`.
+        needed: Duration,
+    },
+    /// The caller's request ID belongs to a waiter or hold with other keys (`XF-2`).
+    #[error("the request ID is in use with other keys; use a new request ID")]
+    RequestMismatch,
+    /// The server rejected an extended request for another reason.
+    #[error("the server refused the request; check the server's log")]
+    Refused,
+    /// Another acquire with the caller's request ID replaced this one, and may get the lock (`XA-2`).
+    #[error("another acquire with the same request ID replaced this one")]
+    Superseded,
+    /// The caller's request ID has timed out, was cancelled, or its hold has ended (`XA-4`).
+    #[error("the request ID is finished, so nothing is held; use a new request ID")]
+    Finished,
 }
 
 impl AcquireError {
     /// Returns whether the lock is known not to be held, or is already being released
     /// ([`InsufficientLease`](Self::InsufficientLease)). This is `false` only for
-    /// [`Indeterminate`](Self::Indeterminate).
+    /// [`Indeterminate`](Self::Indeterminate) and [`Superseded`](Self::Superseded).
     #[must_use]
     pub const fn is_certain(&self) -> bool {
-        !matches!(self, Self::Indeterminate)
+        !matches!(self, Self::Indeterminate | Self::Superseded)
     }
 
     /// Returns the cause of a timeout during which no server was available. Returns `None` for other errors,
@@ -154,6 +194,12 @@ pub enum ReleaseError {
     /// No server replied within 5 s (`CR-1`). The lock may stay held until its lease expires.
     #[error("the release was not confirmed within 5 s; the lock may stay held until its lease expires")]
     Unconfirmed,
+    /// The client's credential does not cover every key of the hold (`XF-2`).
+    #[error("the credential does not allow this key; the lock was not released")]
+    Forbidden,
+    /// The server rejected the release for another reason.
+    #[error("the server refused the release; check the server's log")]
+    Refused,
 }
 
 impl ReleaseError {
@@ -161,9 +207,59 @@ impl ReleaseError {
     #[must_use]
     pub const fn is_certain(&self) -> bool {
         match self {
-            Self::Unconfirmed => false,
+            Self::Unconfirmed | Self::Forbidden | Self::Refused => false,
         }
     }
+}
+
+/// The reason a renewal, cancel or ping failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CallError {
+    /// The hold has ended, the token or request ID does not match it, or the ticket was lost (`XR-1`).
+    #[error("the lock is not held; stop the work that it protects")]
+    NotHeld,
+    /// No server confirmed the request within 5 s. A ticket keeps its previous validity (`XR-4`).
+    #[error("the request was not confirmed within 5 s; it is safe to retry")]
+    Unconfirmed,
+    /// The server could not persist the renewal. A ticket keeps its previous validity.
+    #[error("the server could not persist the renewal; retry before the lease expires")]
+    Busy,
+    /// The extended protocol is not available, or the ticket was granted without it (`XN-3`).
+    #[error(
+        "the request requires the extended protocol; upgrade the server, and check that neither side forces the base protocol"
+    )]
+    Unsupported,
+    /// The client's credential does not cover every key involved (`XF-2`).
+    #[error("the credential does not allow this key")]
+    Forbidden,
+    /// The server rejected the request for another reason.
+    #[error("the server refused the request; check the server's log")]
+    Refused,
+    /// Authentication failed on every connection (`CC-3`).
+    #[error("the server refused the secret; check that both use the same secret")]
+    Auth,
+    /// The client was closed (`CC-6`).
+    #[error("the client is closed")]
+    Closed,
+    /// The lease is outside the protocol's range. Nothing was sent.
+    #[error(transparent)]
+    UnsupportedDuration(#[from] UnsupportedDuration),
+}
+
+/// The reason a ticket is no longer valid (`XR-4`).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Loss {
+    /// The last confirmed lease expired.
+    #[error("the lease expired")]
+    Expired,
+    /// The hold was broken, cancelled or released elsewhere, or the server lost it.
+    #[error("the server no longer has the hold")]
+    NotHeld,
+    /// The ticket reached its [maximum hold time](super::LockOptions::max_hold).
+    #[error("the maximum hold time was reached")]
+    MaxHold,
 }
 
 /// A protocol violation by the server. The client closes the connection (`FR-10`).
@@ -191,6 +287,12 @@ pub enum ProtocolError {
     /// TLS failed (`TR-2`).
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// An extended frame is malformed (`XF-1`).
+    #[error(transparent)]
+    Extended(#[from] extended::Malformed),
+    /// The server rejected a well-formed extended frame and closed the connection (`XF-3`).
+    #[error("received a connection error: {0}")]
+    ConnectionError(extended::Reason),
 }
 
 /// The reason a connection closed.
@@ -226,4 +328,10 @@ pub enum Failure {
     /// Another node was announced as the leader, and this node did not reply to a probe within 2 s (`CC-7`).
     #[error("the node stopped responding after a leader change")]
     Unresponsive,
+    /// The node did not reply to a ping within 3 s (`XF-4`).
+    #[error("the node did not reply to a ping")]
+    PingTimeout,
+    /// The client closed an idle connection to negotiate the extended protocol on a new one (`XN-3`).
+    #[error("the connection was replaced to renegotiate the protocol")]
+    Replaced,
 }

@@ -1,7 +1,8 @@
 //! What a broker asks of its adapter, and the ids of the requests that it was given.
 
-use super::error::Failure;
-use crate::id::{ConnectionId, Owner};
+use super::error::{Failure, Loss};
+use crate::id::{ConnectionId, Owner, Token};
+use crate::time::Instant;
 
 /// Identifies an acquire until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -18,6 +19,10 @@ impl AcquireId {
 /// Identifies a release until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReleaseId(pub(super) u64);
+
+/// Identifies a renewal, cancel or ping until its result is claimed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct CallId(pub(super) u64);
 
 /// An I/O action or notification for the adapter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +63,32 @@ pub enum Event {
     ReleaseEnded(ReleaseId),
     /// The shutdown started by [`Broker::close`](super::Broker::close) is complete.
     Closed,
+    /// A manual renewal completed. Take its result with [`Broker::claim_renew`](super::Broker::claim_renew).
+    RenewEnded(CallId),
+    /// A cancel completed. Take its result with [`Broker::claim_cancel`](super::Broker::claim_cancel).
+    CancelEnded(CallId),
+    /// A ping completed. Take its result with [`Broker::claim_ping`](super::Broker::claim_ping).
+    PingEnded(CallId),
+    /// A confirmed renewal extended a ticket's validity (`XR-4`).
+    Renewed {
+        /// The acquire that produced the ticket.
+        ticket: AcquireId,
+        /// The ticket's token.
+        token: Token,
+        /// The new end of validity, on the broker's clock.
+        valid_until: Instant,
+    },
+    /// An extended or [watched](super::Broker::watch) ticket is no longer valid. This is final (`XR-4`).
+    ///
+    /// The server may still have the hold, so release the ticket once the protected work has stopped.
+    Lost {
+        /// The acquire that produced the ticket.
+        ticket: AcquireId,
+        /// The ticket's token.
+        token: Token,
+        /// The cause.
+        reason: Loss,
+    },
 }
 
 /// Cumulative client counters.
@@ -68,10 +99,16 @@ pub struct Stats {
     pub sessions: u64,
     /// Failed connections and connection attempts (`CC-3`).
     pub failed_sessions: u64,
-    /// Background releases dropped because 512 were already pending (`CR-3`).
+    /// Background releases dropped because too many were already pending (`CR-3`).
     pub compensations_overflowed: u64,
-    /// Background releases that timed out after 5 s (`CR-3`) or started after the client closed (`CC-6`).
+    /// Background releases and cancels that timed out (`CR-3`) or started after the client closed (`CC-6`).
     pub compensations_expired: u64,
     /// Grants queued for release because they were late, cancelled or had too little lease left.
     pub compensated_grants: u64,
+    /// Confirmed renewals, automatic and manual.
+    pub renewals: u64,
+    /// Copies of acquires that were queued or had an unknown outcome, and were sent again (`XA-2`).
+    pub resumes: u64,
+    /// Tickets reported by [`Event::Lost`].
+    pub lost_tickets: u64,
 }

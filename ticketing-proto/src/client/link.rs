@@ -13,6 +13,8 @@ use crate::tls::Channel;
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest pause (`CC-3`), before jitter.
 const LONGEST_BACKOFF: Duration = Duration::from_millis(3200);
+/// The pause before a reconnect that extended requests are waiting for, before jitter.
+const URGENT_BACKOFF: Duration = Duration::from_millis(200);
 /// A session that lived less counts as failed (`CC-3`).
 pub(super) const PROVEN_AFTER: Duration = Duration::from_secs(1);
 /// The pause before a request's first retry after a redirect (`CC-2`).
@@ -44,6 +46,24 @@ pub(super) struct Link {
     /// Whether the node's latest redirect named a leader.
     pub(super) was_moved: bool,
     pub(super) probe: Probe,
+    /// Index of the next session's address.
+    pub(super) next_address: usize,
+    /// Whether this session negotiated the extension.
+    pub(super) is_extended: bool,
+    pub(super) stamp: u32,
+    pub(super) role: Role,
+    /// When the client decided to replace this session as soon as it is idle.
+    pub(super) retired_at: Option<Instant>,
+    /// When to reconnect if extended requests are waiting. `None` if an early retry would not help.
+    pub(super) urgent_retry_at: Option<Instant>,
+}
+
+/// What a node's extended replies have shown since the leader last changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Unknown,
+    Serving,
+    NotServing,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,7 +123,36 @@ impl Link {
             is_contradicted: false,
             was_moved: false,
             probe: Probe::default(),
+            next_address: address,
+            is_extended: false,
+            stamp: 0,
+            role: Role::Unknown,
+            retired_at: None,
+            urgent_retry_at: None,
         }
+    }
+
+    /// Clears the state of the previous session.
+    pub(super) fn reset(&mut self, now: Instant) {
+        let Self { timer, failures, failure, was_moved, .. } = *self;
+        *self = Self { timer, failures, failure, was_moved, ..Self::new(self.next_address, now) };
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_ready() && !self.sender.has_requests()
+    }
+
+    /// Returns the time since the handshake, if this is a usable base connection.
+    pub(super) const fn base_age(&self, now: Instant) -> Option<Duration> {
+        match self.phase {
+            Phase::Ready { since, .. } if !self.is_extended => Some(now.saturating_since(since)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether neither its own replies nor another node's hint rule the node out as the leader.
+    pub(super) fn may_serve(&self) -> bool {
+        self.role != Role::NotServing && !self.is_contradicted
     }
 
     pub(super) const fn is_ready(&self) -> bool {
@@ -127,7 +176,7 @@ impl Link {
     /// Whether the session that ends now counts as failed (`CC-3`).
     pub(super) fn counts_as_failed(&self, now: Instant, failure: Failure) -> bool {
         match (failure, self.phase) {
-            (Failure::Redirected | Failure::Overdue, _) => false,
+            (Failure::Redirected | Failure::Overdue | Failure::Replaced, _) => false,
             (Failure::Auth, _) => true,
             (_, Phase::Ready { since, .. }) => now.saturating_since(since) < PROVEN_AFTER,
             (_, Phase::Draining { is_failed, .. } | Phase::Flushing { is_failed, .. }) => is_failed,
@@ -146,6 +195,12 @@ impl Link {
         };
         pause + pause.saturating_mul(jitter) / 2048
     }
+}
+
+/// Returns the shortened backoff for urgent reconnects, unless the failure points to a configuration error.
+pub(super) fn urgent_backoff(failure: Failure, jitter: u32) -> Option<Duration> {
+    let is_permanent = matches!(failure, Failure::Auth | Failure::Tls(_) | Failure::Protocol(_));
+    (!is_permanent).then(|| URGENT_BACKOFF + URGENT_BACKOFF.saturating_mul(jitter) / 2048)
 }
 
 /// The pause before a request is tried again that was redirected so often before: 10 ms, doubling to 100 ms (`CC-2`).

@@ -8,11 +8,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::codec::{PROBE, Reader};
+use super::codec::{self, Reader};
 use super::config::BrokerConfig;
 use super::error::Failure;
 use super::event::Event;
-use super::link::{Jitter, Link, PROVEN_AFTER, Phase};
+use super::link::{Jitter, Link, PROVEN_AFTER, Phase, Role, urgent_backoff};
 use super::probe::Probe;
 use super::sender::{Item, Sender};
 use super::timers::Timers;
@@ -20,6 +20,10 @@ use crate::id::ConnectionId;
 use crate::time::Instant;
 use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
+
+mod extended;
+
+pub(super) use extended::Route;
 
 /// Connecting, TLS and authentication together (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +56,10 @@ pub(super) struct Links {
     pub(super) failed_sessions: u64,
     /// No session follows one that ends.
     is_stopping: bool,
+    /// Whether connections select the extension when it is offered.
+    pub(super) allows_extension: bool,
+    was_extension_offered: bool,
+    have_routes_changed: bool,
 }
 
 /// What a connection carried when it ended.
@@ -82,6 +90,9 @@ impl Links {
             sessions: 0,
             failed_sessions: 0,
             is_stopping: false,
+            allows_extension: false,
+            was_extension_offered: false,
+            have_routes_changed: false,
         };
         (0..links.links.len()).for_each(|link| links.connect(now, link));
         links
@@ -140,9 +151,7 @@ impl Links {
     fn connect(&mut self, now: Instant, link: usize) {
         let connection = ConnectionId::new(self.next_connection);
         self.next_connection += 1;
-        self.links[link].sender = Sender::new(now);
-        self.links[link].probe = Probe::default();
-        self.links[link].announced = None;
+        self.links[link].reset(now);
         self.compare_with_hint();
         self.set_phase(link, Phase::Connecting { id: connection, until: now + CONNECT_TIMEOUT });
         self.events.push_back(Event::Connect { connection, address: self.links[link].address });
@@ -165,7 +174,7 @@ impl Links {
         let Phase::Connecting { id, until } = self.links[link].phase else { return Ok(()) };
         self.links[link].channel =
             Channel::client(self.tls.as_ref(), &self.addresses[self.links[link].address])?;
-        self.links[link].reader = Some(Box::default());
+        self.links[link].reader = Some(Box::new(Reader::new(self.allows_extension)));
         self.set_phase(link, Phase::Greeting { id, until });
         Ok(())
     }
@@ -228,10 +237,10 @@ impl Links {
         out: &mut Vec<u8>,
     ) -> Result<(), TlsError> {
         let wants_probe = self.links[link].wants_probe();
-        let Link { sender, channel, probe, .. } = &mut self.links[link];
+        let Link { sender, channel, probe, is_extended, .. } = &mut self.links[link];
         // The head may only grow immediately before a new offer.
         if wants_probe && channel.accepts_frames() {
-            sender.push_head(PROBE);
+            sender.push_head(&codec::probe(*is_extended));
             probe.handle_sent(now);
         }
         if !(channel.accepts_frames() && sender.wants_transmit()) {
@@ -280,6 +289,7 @@ impl Links {
         // it could not send an alert if what is read is broken.
         self.links[link].channel.abandon_output();
         self.events.push_back(Event::ShutdownWrite { connection: id });
+        self.have_routes_changed = true;
         self.set_phase(link, Phase::Draining { id, until: now + DRAIN_TIMEOUT, failure, is_failed });
         self.links[link].sender.shut().collect()
     }
@@ -324,17 +334,23 @@ impl Links {
         let state = &mut self.links[link];
         state.reader = None;
         state.channel = Channel::PLAIN;
-        state.failure = Some(failure);
+        state.failure = Some(failure).filter(|&failure| failure != Failure::Replaced);
         state.failures = if is_failed { state.failures.saturating_add(1) } else { 0 };
         self.failed_sessions += u64::from(is_failed);
-        let pause = state.backoff(failure, self.jitter.next());
-        let was_useful = !is_failed && !matches!(failure, Failure::Redirected | Failure::Unresponsive);
+        let jitter = self.jitter.next();
+        let pause = state.backoff(failure, jitter);
+        state.urgent_retry_at = urgent_backoff(failure, jitter).map(|pause| now + pause);
+        let was_useful = !is_failed
+            && !matches!(failure, Failure::Redirected | Failure::Unresponsive | Failure::PingTimeout);
         // A release frees its lock however late it is read, if a reset does not take it away before.
         let has_release = carried.sent.iter().any(|item| matches!(item, Item::Release(_)));
         let wants_reset = !carried.sent.is_empty() && !has_release;
         self.events.push_back(Event::Disconnect { connection, failure, was_useful, wants_reset });
         let next = if self.is_stopping { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
         self.set_phase(link, next);
+        if failure == Failure::Replaced {
+            self.due(now, link);
+        }
         self.look_for_end();
         Some(carried)
     }
@@ -374,12 +390,19 @@ impl Links {
     /// `CC-2`: only a configured address can be gone to; any other clears what was known.
     pub(super) fn set_leader(&mut self, from: usize, leader: Option<&str>) {
         if let Some(leader) = leader {
+            if !self.is_hint(leader) {
+                self.links.iter_mut().for_each(|link| link.role = Role::Unknown);
+                self.have_routes_changed = true;
+            }
+            self.have_routes_changed |= self.links[from].announced.as_deref() != Some(leader);
             self.hint = Some(leader.into());
             self.links[from].announced = Some(leader.into());
             self.compare_with_hint();
         }
-        self.leader = leader
+        let index = leader
             .and_then(|leader| self.addresses.iter().position(|known| known.eq_ignore_ascii_case(leader)));
+        self.have_routes_changed |= index.is_some() && index != self.leader;
+        self.leader = index;
     }
 
     fn compare_with_hint(&mut self) {
@@ -409,8 +432,12 @@ impl Links {
     /// Starts or cancels the liveness check of each connection (`CC-7`).
     pub(super) fn update_probes(&mut self, now: Instant) {
         for link in &mut self.links {
-            let is_suspect = link.is_contradicted && link.is_ready() && link.sender.has_acquires();
-            link.probe.set_suspect(now, is_suspect);
+            if !link.is_extended {
+                let is_suspect = link.is_contradicted && link.is_ready() && link.sender.has_acquires();
+                link.probe.set_suspect(now, is_suspect);
+            } else if link.is_ready() && link.sender.has_requests() {
+                link.probe.expect_reply(now);
+            }
         }
     }
 
@@ -438,6 +465,9 @@ impl Links {
 
     /// The same, but not over connections that are to be avoided.
     pub(super) fn route_around(&mut self, avoids: impl Fn(usize) -> bool) -> Option<usize> {
+        if self.was_extension_offered {
+            return self.route_by_rank(avoids, false);
+        }
         let can_carry = |link: usize| self.links[link].is_ready() && !avoids(link);
         let count = self.links.len();
         let leader = (0..count).find(|&link| self.is_to_leader(link) && can_carry(link));
@@ -449,8 +479,10 @@ impl Links {
         Some(next)
     }
 
-    /// The usable connection with this id.
+    /// Returns the connection with this ID, if it is usable and still a good route to the leader.
     pub(super) fn find_ready(&self, connection: ConnectionId) -> Option<usize> {
-        self.find(connection).filter(|&link| self.links[link].is_ready())
+        self.find(connection).filter(|&link| {
+            self.links[link].is_ready() && self.links[link].retired_at.is_none() && !self.is_displaced(link)
+        })
     }
 }

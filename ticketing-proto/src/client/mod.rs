@@ -57,14 +57,36 @@
 //! reply is pending, since another attempt may have succeeded. A connection is closed only if a release stays
 //! unanswered for 5 s after it was sent there.
 //!
+//! # The extended protocol
+//!
+//! The sections above describe base connections. A client from [`Broker::with_extension`] negotiates the
+//! extended protocol when it is offered, with the same event loop and these differences:
+//!
+//! | Situation | Behavior |
+//! | --- | --- |
+//! | Lost connection or new leader | The acquire resumes with its request ID and queue position (`XA-2`) |
+//! | Grant after a wait | Validity counts from the start of the lease (`XA-6`) |
+//! | Deadline | The client withdraws the waiter, or cancels the request ID if a copy's outcome is unknown. A reply within the grace period makes the result `Timeout`. The connection stays open. |
+//! | Silent connection | Pinged after 2 s with unanswered requests, and closed after 3 s more (`XF-4`) |
+//! | Leader unreachable | Reconnects take at most 300 ms of backoff while extended requests are pending |
+//! | Redirect to an address that is not configured | The client reconnects, since a DNS name or load balancer may lead to another node |
+//! | Cancel or release | Retried in the background for 30 s, or until the client has closed |
+//!
+//! An acquire changes protocol only if no server can have executed it. Base connections are replaced when they
+//! are idle, once another connection is offered the extension or a call requires it (`XN-3`).
+//!
+//! An extended ticket can be renewed [manually](Broker::renew) or [automatically](LockOptions::auto_renew).
+//! [`Event::Renewed`] reports its new validity, and [`Event::Lost`] its loss. Renewal stops when the ticket is
+//! released, discarded, detached or lost, or the client starts closing.
+//!
 //! # Design
 //!
 //! There is no per-connection API, because the guarantees span connections: late grants are released
 //! elsewhere, unsent requests move, and owner IDs are unique across the client.
 //!
 //! Internally, `Acquires`, `Releases` and `Links` each own their state and timers. The first two submit
-//! requests to `Links`, and `Machines` passes results between them. Only `codec` handles encoding, and only
-//! `Acquire::time_left` decides whether an acquire has expired.
+//! requests to `Links`, and `Machines` passes results between them. `Extension` adds resumable acquires and
+//! renewal.
 mod acquire;
 mod acquires;
 mod broker;
@@ -72,9 +94,11 @@ mod codec;
 mod config;
 mod error;
 mod event;
+mod extension;
 mod link;
 mod links;
 mod machines;
+mod options;
 mod probe;
 mod releases;
 mod sender;
@@ -83,6 +107,9 @@ mod timers;
 pub use acquire::Grant;
 pub use broker::Broker;
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
-pub use error::{AcquireError, Failure, ProtocolError, ReleaseError, Released, Unreached};
-pub use event::{AcquireId, Event, ReleaseId, Stats};
+pub use error::{AcquireError, CallError, Failure, Loss, ProtocolError, ReleaseError, Released, Unreached};
+pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
+pub use options::LockOptions;
 pub use releases::MAX_COMPENSATIONS;
+
+pub use crate::wire::extended::Cancelled;

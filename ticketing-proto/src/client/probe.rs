@@ -2,6 +2,8 @@
 //!
 //! Leader hints carry no Raft term and may be stale, and a healthy leader is silent while its waiters wait. The client
 //! therefore requests a reply before it gives up on the connection.
+//!
+//! An extended connection is checked whenever it has unanswered requests (`XF-4`).
 
 use core::time::Duration;
 
@@ -13,11 +15,16 @@ const DELAY: Duration = Duration::from_millis(500);
 /// How long the node has to reply to a probe.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The same two durations for the ping of an extended connection.
+const PING_DELAY: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The liveness check of one connection.
 #[derive(Default, Debug)]
 pub(super) struct Probe {
     stage: Stage,
     frame: Frame,
+    is_extended: bool,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -42,6 +49,22 @@ enum Frame {
 }
 
 impl Probe {
+    pub(super) const fn set_extended(&mut self) {
+        self.is_extended = true;
+    }
+
+    const fn timeout(&self) -> Duration {
+        if self.is_extended { PING_TIMEOUT } else { TIMEOUT }
+    }
+
+    /// Starts the check of an extended connection. Only a reply cancels it, because a request that succeeds
+    /// elsewhere says nothing about this connection.
+    pub(super) fn expect_reply(&mut self, now: Instant) {
+        if let Stage::Idle = self.stage {
+            self.stage = Stage::Suspect { probe_at: now + PING_DELAY };
+        }
+    }
+
     /// Starts or cancels the check. A running check keeps its deadline.
     pub(super) fn set_suspect(&mut self, now: Instant, is_suspect: bool) {
         match (is_suspect, self.stage) {
@@ -67,7 +90,7 @@ impl Probe {
         if let Stage::Probing { .. } = self.stage {
             return true;
         }
-        self.stage = Stage::Probing { fail_at: now + TIMEOUT };
+        self.stage = Stage::Probing { fail_at: now + self.timeout() };
         if self.frame == Frame::None {
             self.frame = Frame::Queued;
         }
@@ -81,8 +104,8 @@ impl Probe {
     /// Restarts the timeout, so that a pause of this process before the send does not count against the node.
     pub(super) fn handle_sent(&mut self, now: Instant) {
         self.frame = Frame::Sent;
-        if let Stage::Probing { fail_at } = &mut self.stage {
-            *fail_at = now + TIMEOUT;
+        if let Stage::Probing { .. } = self.stage {
+            self.stage = Stage::Probing { fail_at: now + self.timeout() };
         }
     }
 

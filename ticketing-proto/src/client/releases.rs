@@ -15,6 +15,8 @@ use crate::key::{Key, KeyRef};
 use crate::time::Instant;
 use crate::wire::{self, Request};
 
+mod extended;
+
 /// What a release has, from the call or the enqueue, reconnects and retries included (`CR-1`, `CR-3`).
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one connection is waited for before the release goes over another one, too (`CR-2`).
@@ -34,6 +36,10 @@ pub(super) struct Releases {
     /// Those that want a connection to go over, in the order of their enqueue.
     pending: BTreeMap<u64, Token>,
     compensations: usize,
+    /// The number of pending releases of extended holds, which do not count as compensations.
+    extended: usize,
+    /// The token of each release that was given to an extended connection, by its number.
+    numbers: BTreeMap<u64, Token>,
     latest_number: u64,
     pub(super) timers: Timers<Timer>,
     events: VecDeque<Event>,
@@ -57,6 +63,10 @@ struct Release {
     key: Key,
     /// Its place in the order of enqueue.
     order: u64,
+    /// The frame number on extended connections.
+    number: u64,
+    /// Whether it is pending and for an extended hold.
+    is_extended: bool,
     /// The connection that granted, which is the first choice (`CR-2`).
     from: Option<ConnectionId>,
     state: State,
@@ -130,9 +140,10 @@ impl Release {
     /// The connection that granted, if it is usable, else any usable one that it was not given to.
     fn route(&self, links: &mut Links) -> Option<usize> {
         let granted = self.from.and_then(|from| links.find_ready(from));
-        granted
-            .filter(|&link| !self.was_given_to(link))
-            .or_else(|| links.route_around(|link| self.was_given_to(link)))
+        let avoids = |link| self.was_given_to(link);
+        granted.filter(|&link| !avoids(link)).or_else(|| {
+            if self.is_extended { links.route_extended_around(avoids) } else { links.route_around(avoids) }
+        })
     }
 
     /// Takes it back from the connections that have not sent it.
@@ -145,6 +156,10 @@ impl Releases {
     /// How many have no outcome yet.
     pub(super) fn len(&self) -> usize {
         self.requests.values().filter(|release| !release.is_over()).count()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.extended == 0 && self.requests.values().all(Release::is_over)
     }
 
     /// Whether it has no outcome yet.
@@ -187,7 +202,7 @@ impl Releases {
         let deadline = now + RELEASE_TIMEOUT;
         match self.requests.get_mut(&token) {
             Some(release) if !release.is_over() => {
-                release.deadline = deadline;
+                release.deadline = release.deadline.max(deadline);
                 release.claims.push(id);
                 self.set_compensation(token, false);
             }
@@ -232,7 +247,7 @@ impl Releases {
         let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
         release.claims.remove(at);
         // Without a place it keeps the time that it has, which bounds it as well.
-        if release.claims.is_empty() && self.has_place() {
+        if release.claims.is_empty() && !release.is_extended && self.has_place() {
             self.set_compensation(claim.token, true);
         }
     }
@@ -267,13 +282,15 @@ impl Releases {
     ) {
         let order = self.number();
         // An earlier release of the token may be over, and still be owed answers: they count for this one, too.
-        let (attempts, timer) = match self.requests.remove(&token) {
-            Some(over) => (over.attempts, over.timer),
-            None => (Vec::new(), None),
+        let (attempts, timer, number) = match self.requests.remove(&token) {
+            Some(over) => (over.attempts, over.timer, over.number),
+            None => (Vec::new(), None, order),
         };
         let release = Release {
             key,
             order,
+            number,
+            is_extended: false,
             from,
             state: State::Pending,
             attempts,
@@ -320,6 +337,7 @@ impl Releases {
         let wakes_at = release.wakes_at();
         self.timers.set(&mut release.timer, Timer::Release(token), wakes_at);
         if wakes_at.is_none() {
+            self.numbers.remove(&release.number);
             self.requests.remove(&token);
         }
     }
@@ -360,10 +378,13 @@ impl Releases {
         while let Some((_, &token)) = self.pending.first_key_value() {
             let Some(release) = self.requests.get_mut(&token) else { return };
             if let Some(link) = release.route(links) {
+                if links.is_extended(link) {
+                    self.numbers.insert(release.number, token);
+                }
                 release.attempts.push(Attempt { link, judged_at: now + ANSWER_TIMEOUT });
                 self.enter(token, State::PendingFrom(now + SECOND_TRY_AFTER));
                 links.sender(link).enqueue(Item::Release(token));
-            } else if release.attempts.is_empty() {
+            } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
                 return;
             } else {
@@ -435,22 +456,25 @@ impl Releases {
         if !is_ours || links.sender(link).answered(Item::Release(token)).is_none() {
             return Err(ProtocolError::UnknownAnswer.into());
         }
+        self.conclude(link, token, Ok(outcome), links);
+        Ok(())
+    }
+
+    /// Applies a final reply from `link`.
+    fn conclude(&mut self, link: usize, token: Token, mut outcome: Outcome, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
             release.attempts.retain(|attempt| attempt.link != link);
-            let mut outcome = outcome;
-            if outcome == Released::NotHeld && !release.is_over() {
+            if outcome == Ok(Released::NotHeld) && !release.is_over() {
                 release.withdraw(token, links);
                 if !release.attempts.is_empty() {
-                    self.enter(token, State::Doubted);
-                    return Ok(());
+                    return self.enter(token, State::Doubted);
                 }
                 if release.may_be_done {
-                    outcome = Released::Over;
+                    outcome = Ok(Released::Over);
                 }
             }
-            self.end(token, Ok(outcome), links);
+            self.end(token, outcome, links);
         }
-        Ok(())
     }
 
     /// The close's time is over (`CC-6`): nothing more is sent.
@@ -464,7 +488,7 @@ impl Releases {
     fn end_unanswered(&mut self, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get(&token) else { return };
         let outcome = release.outcome();
-        self.expired += u64::from(release.is_compensation && outcome.is_err());
+        self.expired += u64::from((release.is_compensation || release.is_extended) && outcome.is_err());
         self.end(token, outcome, links);
     }
 
@@ -472,6 +496,7 @@ impl Releases {
     fn end(&mut self, token: Token, outcome: Outcome, links: &mut Links) {
         self.set_compensation(token, false);
         let Some(release) = self.requests.get_mut(&token) else { return };
+        self.extended -= usize::from(core::mem::take(&mut release.is_extended));
         if !release.is_over() {
             release.withdraw(token, links);
             let claims = core::mem::take(&mut release.claims);

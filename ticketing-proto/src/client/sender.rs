@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::fmt;
 
 use crate::id::{Owner, Token};
 use crate::limits::MAX_BATCH;
@@ -12,6 +13,16 @@ use crate::time::Instant;
 pub(super) enum Item {
     Release(Token),
     Acquire(Owner),
+    /// An extended renew, cancel, withdraw or ping, by frame number.
+    Call(u64),
+    /// A copy of a resumable acquire, by frame number.
+    Copy(u64),
+}
+
+impl Item {
+    const fn is_acquire(self) -> bool {
+        matches!(self, Self::Acquire(_) | Self::Copy(_))
+    }
 }
 
 /// A request in the bytes of the latest poll.
@@ -23,16 +34,15 @@ struct Offered {
     end: usize,
 }
 
-/// What goes out over one connection, in its order: releases first (`CR-4`), then acquires.
+/// What goes out over one connection, in its order: releases and calls first (`CR-4`), then acquires.
 ///
 /// A request is *unsent* in a queue, *offered* between a poll and the word of how much was taken, and *sent* from
 /// its first byte on. An offered request counts as possibly sent.
-#[derive(Debug)]
 pub(super) struct Sender {
     /// Bytes that go before everything else: what the handshake asks for, or the rest of a frame that was begun.
     head: Vec<u8>,
-    releases: VecDeque<Token>,
-    acquires: VecDeque<Owner>,
+    urgent: VecDeque<Item>,
+    acquires: VecDeque<Item>,
     offered_bytes: Vec<u8>,
     offered: VecDeque<Offered>,
     offered_at: Instant,
@@ -41,11 +51,23 @@ pub(super) struct Sender {
     is_shut: bool,
 }
 
+// The buffered frames contain request IDs, which are secret.
+impl fmt::Debug for Sender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sender")
+            .field("urgent", &self.urgent)
+            .field("acquires", &self.acquires)
+            .field("offered", &self.offered)
+            .field("sent", &self.sent)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Sender {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             head: Vec::new(),
-            releases: VecDeque::new(),
+            urgent: VecDeque::new(),
             acquires: VecDeque::new(),
             offered_bytes: Vec::new(),
             offered: VecDeque::new(),
@@ -60,22 +82,32 @@ impl Sender {
     }
 
     pub(super) fn enqueue(&mut self, item: Item) {
-        match item {
-            Item::Release(token) => self.releases.push_back(token),
-            Item::Acquire(owner) => self.acquires.push_back(owner),
-        }
+        self.queue(item).push_back(item);
+    }
+
+    const fn queue(&mut self, item: Item) -> &mut VecDeque<Item> {
+        if item.is_acquire() { &mut self.acquires } else { &mut self.urgent }
     }
 
     /// Takes an unsent request back; `false` if it may have been sent.
     pub(super) fn withdraw(&mut self, item: Item) -> bool {
-        match item {
-            Item::Release(token) => withdraw_from(&mut self.releases, &token),
-            Item::Acquire(owner) => withdraw_from(&mut self.acquires, &owner),
+        !self.sent.contains_key(&item) && withdraw_from(self.queue(item), &item)
+    }
+
+    /// Stops tracking a request, whether or not it was sent.
+    pub(super) fn forget(&mut self, item: Item) {
+        if self.answered(item).is_none() {
+            self.withdraw(item);
         }
     }
 
+    /// Returns whether any request is queued or unanswered.
+    pub(super) fn has_requests(&self) -> bool {
+        self.has_unanswered() || !(self.urgent.is_empty() && self.acquires.is_empty())
+    }
+
     pub(super) fn wants_transmit(&self) -> bool {
-        let has_queued = !(self.releases.is_empty() && self.acquires.is_empty() && self.offered.is_empty());
+        let has_queued = !(self.urgent.is_empty() && self.acquires.is_empty() && self.offered.is_empty());
         !self.is_shut && (has_queued || !self.head.is_empty())
     }
 
@@ -98,7 +130,7 @@ impl Sender {
             let Some(item) = self.next_unsent() else { break };
             if encode(item, &mut self.offered_bytes) {
                 self.offered.push_back(Offered { item: Some(item), end: self.offered_bytes.len() });
-            } else if matches!(item, Item::Acquire(_)) {
+            } else if item.is_acquire() {
                 stopped.push(item);
             }
         }
@@ -146,9 +178,7 @@ impl Sender {
         }
         self.head = Vec::new();
         self.offered_bytes = Vec::new();
-        let releases = core::mem::take(&mut self.releases);
-        let acquires = core::mem::take(&mut self.acquires);
-        releases.into_iter().map(Item::Release).chain(acquires.into_iter().map(Item::Acquire))
+        core::mem::take(&mut self.urgent).into_iter().chain(core::mem::take(&mut self.acquires))
     }
 
     /// What may have been sent and is unanswered; nothing is left of it here. After [`shut`](Self::shut).
@@ -193,10 +223,7 @@ impl Sender {
     }
 
     fn next_unsent(&mut self) -> Option<Item> {
-        match self.releases.pop_front() {
-            Some(token) => Some(Item::Release(token)),
-            None => self.acquires.pop_front().map(Item::Acquire),
-        }
+        self.urgent.pop_front().or_else(|| self.acquires.pop_front())
     }
 
     fn take_offer_back(&mut self) {
@@ -209,10 +236,7 @@ impl Sender {
     }
 
     fn enqueue_first(&mut self, item: Item) {
-        match item {
-            Item::Release(token) => self.releases.push_front(token),
-            Item::Acquire(owner) => self.acquires.push_front(owner),
-        }
+        self.queue(item).push_front(item);
     }
 }
 
@@ -244,6 +268,7 @@ mod tests {
         match item {
             Item::Release(token) => out.extend_from_slice(&[b'R', token.value() as u8, b'.', b'\n']),
             Item::Acquire(owner) => out.extend_from_slice(&[b'A', owner.value() as u8, b'.', b'\n']),
+            Item::Call(_) | Item::Copy(_) => return false,
         }
         true
     }

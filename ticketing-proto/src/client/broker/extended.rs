@@ -1,0 +1,222 @@
+//! The part of the [`Broker`] API that uses the extended protocol.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use super::Broker;
+use crate::client::extension::{Answer, Extension, Op};
+use crate::client::links::Links;
+use crate::client::machines::Machines;
+use crate::client::{
+    AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
+};
+use crate::id::{RequestId, Token};
+use crate::key::Key;
+use crate::limits::Lease;
+use crate::time::Instant;
+
+impl Broker {
+    /// Creates a client that uses the [extended protocol](crate::client#the-extended-protocol) when a server
+    /// offers it.
+    ///
+    /// Request IDs derive from `seed` and authorize renewal and cancellation. Take it from a cryptographic
+    /// random source, and never reuse it: two clients with one seed would share their holds.
+    ///
+    /// # Errors
+    /// Returns [`ConfigError`] if the configuration is invalid.
+    pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
+        let mut broker = Self::new(now, config)?;
+        broker.machines.links.allows_extension = true;
+        broker.machines.extension = Some(Box::new(Extension::new(seed)));
+        Ok(broker)
+    }
+
+    /// Returns whether a usable connection has negotiated the extension.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        self.machines.links.is_any_extended()
+    }
+
+    /// Returns the leader address that nodes redirect to, if it is not one of the configured addresses.
+    #[must_use]
+    pub fn unknown_leader(&self) -> Option<Arc<str>> {
+        self.machines.links.unknown_leader()
+    }
+
+    /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
+    ///
+    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the first
+    /// key in that order. Other calls accept any of the keys.
+    ///
+    /// # Errors
+    /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `Unsupported`, `ClientCapacity` or any
+    /// error of [`acquire`](Self::acquire) without sending anything.
+    pub fn acquire_with(
+        &mut self,
+        now: Instant,
+        keys: &[impl AsRef<str>],
+        options: &LockOptions,
+    ) -> Result<AcquireId, AcquireError> {
+        let now = self.advance(now);
+        let terms = options.terms(keys, self.response_grace)?;
+        if terms.requires_extension() && !self.machines.links.allows_extension {
+            return Err(AcquireError::Unsupported);
+        }
+        self.admit(now, terms, options.fails_if_full)
+    }
+
+    /// Returns the secret request ID of a ticket, or `None` if the ticket is a base ticket or has ended.
+    #[must_use]
+    pub fn request_id(&self, key: &Key, token: Token) -> Option<RequestId> {
+        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.renewal?.request)
+    }
+
+    /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has ended.
+    #[must_use]
+    pub fn valid_until(&self, key: &Key, token: Token) -> Option<Instant> {
+        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.valid_until)
+    }
+
+    /// Requests [`Event::Lost`] for a base ticket. Extended tickets are always watched.
+    ///
+    /// Returns `false` if the ticket is unknown or its loss was already reported.
+    pub fn watch(&mut self, now: Instant, key: &Key, token: Token) -> bool {
+        let now = self.advance(now);
+        if let Some((owner, grant)) = self.machines.acquires.watch(key, token) {
+            self.machines.extension.get_or_insert_default().holds.insert(now, owner, grant, None, None);
+        }
+        self.valid_until(key, token).is_some()
+    }
+
+    /// Forgets a ticket without releasing it, and returns its request ID if it has one.
+    ///
+    /// The client no longer renews the hold, reports its loss or waits for it when closing.
+    pub fn detach(&mut self, now: Instant, key: &Key, token: Token) -> Option<RequestId> {
+        let now = self.advance(now);
+        let Machines { extension, acquires, links, .. } = &mut self.machines;
+        acquires.end_ticket(key, token);
+        let renewal = extension.as_mut().and_then(|extension| extension.end_ticket(key, token, links));
+        self.machines.dispatch(now);
+        renewal.map(|renewal| renewal.request)
+    }
+
+    /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.
+    ///
+    /// The server keeps the hold if another request has found or renewed it (`XA-5`).
+    pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
+        let now = self.advance(now);
+        if let Some(extension) =
+            self.machines.extension.as_mut().filter(|_| self.machines.links.allows_extension)
+        {
+            extension.withdraw_grant(now, request, token);
+            self.machines.dispatch(now);
+        }
+    }
+
+    /// Starts to extend a ticket to at least `lease` from now (`XR-1`). `None` uses the acquire's lease.
+    ///
+    /// [`Event::RenewEnded`] follows within 5 s. The caller must later call [`claim_renew`](Self::claim_renew)
+    /// or [`forget_call`](Self::forget_call).
+    pub fn renew(&mut self, now: Instant, key: &Key, token: Token, lease: Option<Duration>) -> CallId {
+        let is_base = self.machines.acquires.has_base_ticket(key, token);
+        self.call(now, Event::RenewEnded, |now, extension, links| {
+            let lease = lease.map(Lease::new).transpose()?;
+            let missing = if is_base { CallError::Unsupported } else { CallError::NotHeld };
+            let (hold, _) = extension.holds.find(key, token).ok_or(missing)?;
+            extension.renew(now, hold, lease, links)
+        })
+    }
+
+    /// Like [`renew`](Self::renew), for a hold that need not be a ticket of this client.
+    pub fn renew_by_id(
+        &mut self,
+        now: Instant,
+        key: &Key,
+        token: Token,
+        request: RequestId,
+        lease: Duration,
+    ) -> CallId {
+        if self.request_id(key, token) == Some(request) {
+            return self.renew(now, key, token, Some(lease));
+        }
+        self.call(now, Event::RenewEnded, |now, extension, _| {
+            Ok(extension.call(now, Op::Renew { request, token, lease: Lease::new(lease)?, key: key.clone() }))
+        })
+    }
+
+    /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was claimed.
+    pub fn claim_renew(&mut self, id: CallId) -> Option<Result<Instant, CallError>> {
+        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+            Answer::ValidUntil(valid_until) => Some(valid_until),
+            _ => None,
+        })
+    }
+
+    /// Starts to remove the waiter, or release the hold, that has this request ID (`XA-3`). A ticket of this
+    /// client with that ID is lost immediately.
+    ///
+    /// [`Event::CancelEnded`] follows within 5 s. The caller must later call
+    /// [`claim_cancel`](Self::claim_cancel) or [`forget_call`](Self::forget_call).
+    pub fn cancel_by_id(&mut self, now: Instant, request: RequestId) -> CallId {
+        self.call(now, Event::CancelEnded, |now, extension, links| Ok(extension.cancel(now, request, links)))
+    }
+
+    /// Takes the result of a cancel. Returns `None` if it is pending or was claimed.
+    ///
+    /// After a retry, [`Cancelled::Nothing`] may mean that an earlier attempt succeeded.
+    pub fn claim_cancel(&mut self, id: CallId) -> Option<Result<Cancelled, CallError>> {
+        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+            Answer::Cancelled(effect) => Some(effect),
+            _ => None,
+        })
+    }
+
+    /// Starts a ping (`XF-4`), which checks a connection and the secret. Any node may answer it.
+    ///
+    /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping) or
+    /// [`forget_call`](Self::forget_call).
+    pub fn ping(&mut self, now: Instant) -> CallId {
+        self.call(now, Event::PingEnded, |now, extension, _| Ok(extension.call(now, Op::Ping)))
+    }
+
+    /// Takes the result of a ping: the round-trip time. Returns `None` if it is pending or was claimed.
+    pub fn claim_ping(&mut self, id: CallId) -> Option<Result<Duration, CallError>> {
+        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+            Answer::RoundTrip(round_trip) => Some(round_trip),
+            _ => None,
+        })
+    }
+
+    /// Discards the result of a renewal, cancel or ping, which continues in the background.
+    pub fn forget_call(&mut self, now: Instant, id: CallId) {
+        self.advance(now);
+        if let Some(extension) = &mut self.machines.extension {
+            extension.forget(id);
+        }
+    }
+
+    fn call(
+        &mut self,
+        now: Instant,
+        event: fn(CallId) -> Event,
+        start: impl FnOnce(Instant, &mut Extension, &mut Links) -> Result<CallId, CallError>,
+    ) -> CallId {
+        let now = self.advance(now);
+        let is_closed = self.machines.is_closed();
+        let Machines { extension, links, .. } = &mut self.machines;
+        let extension = extension.get_or_insert_default();
+        let started = if is_closed {
+            Err(CallError::Closed)
+        } else if !links.allows_extension {
+            Err(CallError::Unsupported)
+        } else if links.are_refused() {
+            Err(CallError::Auth)
+        } else {
+            start(now, extension, links)
+        };
+        let id = extension.await_call(started, event);
+        self.machines.dispatch(now);
+        id
+    }
+}

@@ -1,0 +1,335 @@
+//! Sends and retries the idempotent requests: renew, cancel, withdraw and ping.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::holds::HoldId;
+use super::{BACKGROUND_TIMEOUT, Fate, FrameId, RECHECK, less_drift};
+use crate::client::error::{CallError, ProtocolError};
+use crate::client::event::CallId;
+use crate::client::link::retry_pause;
+use crate::client::links::{Links, Route};
+use crate::client::sender::Item;
+use crate::client::timers::Timers;
+use crate::id::{Owner, RequestId, Token};
+use crate::key::Key;
+use crate::limits::Lease;
+use crate::time::Instant;
+use crate::wire::extended::{Cancelled, Reason, Reply, Request};
+
+/// The timeout of a call that the application waits for.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a call waits for a reply before it is sent again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The maximum number of unanswered frames that are tracked per call.
+const MAX_ATTEMPTS: usize = 4;
+
+#[derive(Debug)]
+pub(in crate::client) enum Op {
+    Renew {
+        request: RequestId,
+        token: Token,
+        lease: Lease,
+        key: Key,
+    },
+    Cancel(RequestId),
+    /// Removes the waiter of one copy. This only has meaning on that copy's connection, so it is not retried.
+    WithdrawCopy {
+        request: RequestId,
+        copy: u64,
+    },
+    WithdrawGrant {
+        request: RequestId,
+        token: Token,
+    },
+    Ping,
+}
+
+/// The recipient of a call's result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Origin {
+    Application,
+    ManualRenewal(HoldId),
+    AutoRenewal(HoldId),
+    Acquire(Owner),
+    Background,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::client) enum Answer {
+    ValidUntil(Instant),
+    Cancelled(Cancelled),
+    RoundTrip(Duration),
+}
+
+pub(in crate::client) type Outcome = Result<Answer, CallError>;
+
+#[derive(Debug)]
+struct Call {
+    op: Op,
+    origin: Origin,
+    deadline: Instant,
+    /// The numbers of its unanswered frames, oldest first.
+    attempts: Vec<u64>,
+    pauses: u32,
+    /// Whether a frame that is no longer tracked may have been executed.
+    may_be_done: bool,
+    timer: Option<Instant>,
+}
+
+impl Call {
+    fn retry_after(&self) -> Duration {
+        match self.op {
+            Op::Renew { lease, .. } => RETRY_AFTER.min(lease.duration() / 6),
+            Op::WithdrawCopy { .. } => CALL_TIMEOUT,
+            _ => RETRY_AFTER,
+        }
+    }
+
+    const fn is_retried(&self) -> bool {
+        !matches!(self.op, Op::WithdrawCopy { .. })
+    }
+
+    /// Returns whether the application waits for the call, and no server can have executed it.
+    const fn can_fail_early(&self) -> bool {
+        matches!(self.origin, Origin::Application | Origin::ManualRenewal(_))
+            && self.attempts.is_empty()
+            && !self.may_be_done
+    }
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Calls {
+    calls: BTreeMap<CallId, Call>,
+    /// The call and the link of each unanswered frame.
+    frames: BTreeMap<u64, (CallId, usize)>,
+    /// Calls to send as soon as a connection is available.
+    pending: BTreeSet<CallId>,
+    ended: VecDeque<(CallId, Origin, Outcome)>,
+    last_number: u64,
+    pub(super) timers: Timers<CallId>,
+}
+
+impl Calls {
+    pub(super) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// Returns whether a closing client has no call to wait for.
+    pub(super) fn are_settled(&self) -> bool {
+        !self.calls.values().any(Call::is_retried)
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    pub(super) fn poll_ended(&mut self) -> Option<(CallId, Origin, Outcome)> {
+        self.ended.pop_front()
+    }
+
+    pub(super) const fn next_id(&mut self) -> CallId {
+        self.last_number += 1;
+        CallId(self.last_number)
+    }
+
+    pub(super) fn begin(&mut self, op: Op, origin: Origin, deadline: Instant) -> CallId {
+        let id = self.next_id();
+        let call =
+            Call { op, origin, deadline, attempts: Vec::new(), pauses: 0, may_be_done: false, timer: None };
+        self.calls.insert(id, call);
+        self.schedule(id, None);
+        id
+    }
+
+    pub(super) fn withdraw_copy(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        copy: u64,
+        link: usize,
+        links: &mut Links,
+    ) {
+        if links.is_extended_ready(link) {
+            let id = self.begin(Op::WithdrawCopy { request, copy }, Origin::Background, now + CALL_TIMEOUT);
+            self.send(now, id, link, links);
+        }
+    }
+
+    pub(super) fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
+        self.begin(Op::WithdrawGrant { request, token }, Origin::Background, now + BACKGROUND_TIMEOUT);
+    }
+
+    /// Schedules the next attempt for `at`, or for the next dispatch.
+    fn schedule(&mut self, id: CallId, at: Option<Instant>) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        match at {
+            Some(_) => self.pending.remove(&id),
+            None => self.pending.insert(id),
+        };
+        self.timers.set(&mut call.timer, id, Some(at.map_or(call.deadline, |at| at.min(call.deadline))));
+    }
+
+    /// Ends a call. Its unsent frames are dropped, and replies to the others are ignored.
+    pub(super) fn end(&mut self, id: CallId, outcome: Outcome, links: &mut Links) {
+        let Some(mut call) = self.calls.remove(&id) else { return };
+        self.pending.remove(&id);
+        self.timers.set(&mut call.timer, id, None);
+        call.attempts.iter().for_each(|&number| self.forget_frame(number, links));
+        self.ended.push_back((id, call.origin, outcome));
+    }
+
+    fn forget_frame(&mut self, number: u64, links: &mut Links) {
+        if let Some((_, link)) = self.frames.remove(&number) {
+            links.sender(link).forget(Item::Call(number));
+        }
+    }
+
+    fn select(&self, filter: impl Fn(&Call) -> bool) -> Vec<CallId> {
+        self.calls.iter().filter(|(_, call)| filter(call)).map(|(&id, _)| id).collect()
+    }
+
+    fn fail_where(&mut self, error: CallError, links: &mut Links, filter: impl Fn(&Call) -> bool) {
+        self.select(filter).into_iter().for_each(|id| self.end(id, Err(error), links));
+    }
+
+    pub(super) fn fail_unauthenticated(&mut self, links: &mut Links) {
+        self.fail_where(CallError::Auth, links, Call::can_fail_early);
+    }
+
+    /// Ends the calls that free no lock.
+    pub(super) fn close(&mut self, links: &mut Links) {
+        self.fail_where(CallError::Closed, links, |call| matches!(call.op, Op::Renew { .. } | Op::Ping));
+    }
+
+    pub(super) fn stop(&mut self, links: &mut Links) {
+        self.fail_where(CallError::Unconfirmed, links, |_| true);
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
+        if self.calls.get(&id).is_some_and(|call| now < call.deadline) {
+            self.schedule(id, None);
+        } else {
+            self.end(id, Err(CallError::Unconfirmed), links);
+        }
+    }
+
+    fn last_link(&self, call: &Call) -> Option<usize> {
+        self.frames.get(call.attempts.last()?).map(|&(_, link)| link)
+    }
+
+    /// Resends the calls that wait at a node other than the leader.
+    pub(super) fn reroute(&mut self, links: &Links) {
+        let displaced = self.select(|call| {
+            call.is_retried() && self.last_link(call).is_some_and(|link| links.is_displaced(link))
+        });
+        displaced.into_iter().for_each(|id| self.schedule(id, None));
+    }
+
+    pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
+        while let Some((&id, call)) = self.pending.first().and_then(|id| self.calls.get_key_value(id)) {
+            // After a redirect, return to the leader even if it has not answered an earlier attempt.
+            let silent = self.last_link(call).filter(|_| call.pauses == 0);
+            match links.route_extended(now, silent) {
+                Route::Link(link) => self.send(now, id, link, links),
+                Route::Wait => return,
+                Route::Unsupported if call.can_fail_early() => {
+                    self.end(id, Err(CallError::Unsupported), links)
+                }
+                Route::Unsupported => self.schedule(id, Some(now + RECHECK)),
+            }
+        }
+    }
+
+    fn send(&mut self, now: Instant, id: CallId, link: usize, links: &mut Links) {
+        let CallId(number) = self.next_id();
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        // Keep the oldest attempts: a slow server answers those first.
+        let evicted = if call.attempts.len() == MAX_ATTEMPTS { call.attempts.pop() } else { None };
+        call.may_be_done |= evicted.is_some();
+        call.attempts.push(number);
+        let retry_at = now + call.retry_after();
+        evicted.into_iter().for_each(|number| self.forget_frame(number, links));
+        self.frames.insert(number, (id, link));
+        links.sender(link).enqueue(Item::Call(number));
+        self.schedule(id, Some(retry_at));
+    }
+
+    /// Returns the frame to send and its origin, unless the call has expired.
+    pub(super) fn request(&self, now: Instant, number: u64) -> Option<(Request<'_>, Origin)> {
+        let call = self.calls.get(&self.frames.get(&number)?.0).filter(|call| now < call.deadline)?;
+        let id = FrameId::Call(number).encode();
+        let request = match call.op {
+            Op::Renew { request, token, lease, ref key } => {
+                Request::Renew { id, request, token: token.value(), lease, key: key.as_key_ref() }
+            }
+            Op::Cancel(request) => Request::Cancel { id, request },
+            Op::WithdrawCopy { request, copy } => {
+                Request::Withdraw { id, request, acquire: FrameId::Copy(copy).encode(), token: None }
+            }
+            // The frame's own ID names no acquire, so no waiter is removed.
+            Op::WithdrawGrant { request, token } => {
+                Request::Withdraw { id, request, acquire: id, token: Some(token) }
+            }
+            Op::Ping => Request::Ping { id },
+        };
+        Some((request, call.origin))
+    }
+
+    pub(super) fn handle_reply(
+        &mut self,
+        now: Instant,
+        link: usize,
+        number: u64,
+        reply: Reply<'_>,
+        links: &mut Links,
+    ) -> Result<(), ProtocolError> {
+        let Some((&id, call)) = self.frames.get(&number).and_then(|(id, _)| self.calls.get_key_value(id))
+        else {
+            return if number <= self.last_number { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
+        };
+        let sent_at = links.sender(link).sent_at(Item::Call(number)).ok_or(ProtocolError::UnknownAnswer)?;
+        if let Some(fate) = Fate::of(reply) {
+            self.handle_fate(now, number, fate, links);
+            return Ok(());
+        }
+        let outcome = match (&call.op, reply) {
+            (Op::Renew { lease, .. }, Reply::Renewed { .. }) => {
+                Ok(Answer::ValidUntil(sent_at + less_drift(lease.duration())))
+            }
+            (Op::Renew { .. }, Reply::NotHeld { .. }) => Err(CallError::NotHeld),
+            (Op::Renew { .. }, Reply::Busy { .. }) => Err(CallError::Busy),
+            (
+                Op::Cancel(_) | Op::WithdrawCopy { .. } | Op::WithdrawGrant { .. },
+                Reply::Cancelled { effect, .. },
+            ) => Ok(Answer::Cancelled(effect)),
+            (Op::Ping, Reply::Pong { .. }) => Ok(Answer::RoundTrip(now.saturating_since(sent_at))),
+            (_, Reply::Error { reason: Reason::Forbidden, .. }) => Err(CallError::Forbidden),
+            (_, Reply::Error { .. }) => Err(CallError::Refused),
+            _ => return Err(ProtocolError::UnknownAnswer),
+        };
+        self.end(id, outcome, links);
+        Ok(())
+    }
+
+    pub(super) fn handle_fate(&mut self, now: Instant, number: u64, fate: Fate, links: &mut Links) {
+        let Some(&(id, _)) = self.frames.get(&number) else { return };
+        self.forget_frame(number, links);
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        let was_latest = call.attempts.last() == Some(&number);
+        call.attempts.retain(|&attempt| attempt != number);
+        call.may_be_done |= fate.may_be_executed();
+        if !call.is_retried() {
+            self.end(id, Err(CallError::Unconfirmed), links);
+        } else if was_latest {
+            let retry_at = fate.needs_pause().then(|| now + retry_pause(call.pauses));
+            call.pauses = call.pauses.saturating_add(u32::from(fate.needs_pause()));
+            self.schedule(id, retry_at);
+        }
+    }
+}

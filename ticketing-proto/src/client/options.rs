@@ -1,0 +1,190 @@
+//! Options for acquires that use the extended protocol.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::acquire::Terms;
+use super::config::AcquireOptions;
+use super::error::AcquireError;
+use crate::id::RequestId;
+use crate::key::{Key, KeyRef, MAX_KEYS};
+use crate::label::Label;
+use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
+
+/// [`AcquireOptions`] plus the options of the extended protocol.
+///
+/// An acquire that requires the extension fails with [`AcquireError::Unsupported`] against a base server,
+/// before it takes a lock (`XN-3`).
+///
+/// ```
+/// use core::time::Duration;
+/// use ticketing_proto::client::LockOptions;
+///
+/// let options = LockOptions::new(Duration::from_secs(5))
+///     .wait(Duration::from_secs(600))
+///     .label("schema migration")
+///     .auto_renew()
+///     .max_hold(Duration::from_secs(3600));
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[must_use]
+pub struct LockOptions {
+    base: AcquireOptions,
+    /// The label, or the length of one that is too long.
+    label: Result<Label, usize>,
+    requires_label: bool,
+    requires_extension: bool,
+    is_auto_renewed: bool,
+    allows_long_wait: bool,
+    pub(super) fails_if_full: bool,
+    max_hold: Option<Duration>,
+    request: Option<RequestId>,
+}
+
+/// The validated terms that only the extended protocol can express.
+#[derive(Debug)]
+pub(super) struct Extras {
+    /// The keys after the first, in ascending order.
+    pub(super) more_keys: Vec<Key>,
+    pub(super) label: Label,
+    /// The wait in whole seconds, which may exceed the base protocol's limit.
+    pub(super) wait: Duration,
+    pub(super) is_auto_renewed: bool,
+    pub(super) max_hold: Option<Duration>,
+    /// The request ID that a gateway's caller chose.
+    pub(super) request: Option<RequestId>,
+    pub(super) requires_extension: bool,
+}
+
+impl From<AcquireOptions> for LockOptions {
+    fn from(base: AcquireOptions) -> Self {
+        Self { base, ..Self::new(base.min_work_budget) }
+    }
+}
+
+impl LockOptions {
+    /// Creates options with the defaults of [`AcquireOptions::new`].
+    pub const fn new(min_work_budget: Duration) -> Self {
+        Self {
+            base: AcquireOptions::new(min_work_budget),
+            label: Ok(Label::EMPTY),
+            requires_label: false,
+            requires_extension: false,
+            is_auto_renewed: false,
+            allows_long_wait: false,
+            fails_if_full: false,
+            max_hold: None,
+            request: None,
+        }
+    }
+
+    /// Sets the [timeout for the whole acquire](AcquireOptions::wait). The limit is 255 s, or 65,535 s with
+    /// [`auto_renew`](Self::auto_renew) or [`long_wait`](Self::long_wait) (`XA-9`).
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { base: self.base.wait(wait), ..self }
+    }
+
+    /// Sets the [lease](AcquireOptions::lease) of the grant and of each automatic renewal.
+    pub fn lease(self, lease: Duration) -> Self {
+        Self { base: self.base.lease(lease), ..self }
+    }
+
+    /// Sets the [response grace period](AcquireOptions::response_grace).
+    pub fn response_grace(self, response_grace: Duration) -> Self {
+        Self { base: self.base.response_grace(response_grace), ..self }
+    }
+
+    /// Sets the holder label that operators see: up to 128 bytes (`XA-8`). Requires the extension unless the
+    /// label is empty.
+    pub fn label(self, label: impl Into<String>) -> Self {
+        let text = label.into();
+        Self { label: Label::new(&text).map_err(|_| text.len()), requires_label: !text.is_empty(), ..self }
+    }
+
+    /// Sets a label that never fails the acquire. It is truncated to 128 bytes, and omitted on a base server.
+    pub fn label_if_supported(self, label: impl Into<String>) -> Self {
+        Self { label: Ok(Label::truncated(&label.into())), requires_label: false, ..self }
+    }
+
+    /// Renews the hold after each third of its lease, until the ticket is released or lost (`XR-5`). Requires
+    /// the extension.
+    pub fn auto_renew(self) -> Self {
+        Self { is_auto_renewed: true, ..self.long_wait() }
+    }
+
+    /// Limits the ticket's total validity, counted from when the caller receives it. The ticket is then lost
+    /// with [`Loss::MaxHold`](super::Loss::MaxHold). Requires the extension.
+    pub fn max_hold(self, max_hold: Duration) -> Self {
+        Self { max_hold: Some(max_hold), ..self.renewable() }
+    }
+
+    /// Requires the extension, so that the caller can rely on manual renewal.
+    pub fn renewable(self) -> Self {
+        Self { requires_extension: true, ..self }
+    }
+
+    /// Allows a wait of up to 65,535 s without automatic renewal. Requires the extension.
+    pub fn long_wait(self) -> Self {
+        Self { allows_long_wait: true, ..self.renewable() }
+    }
+
+    /// Fails with [`AcquireError::ClientCapacity`] instead of queueing at the in-flight limit (`CC-5`).
+    pub fn unless_full(self) -> Self {
+        Self { fails_if_full: true, ..self }
+    }
+
+    /// Uses a request ID that a gateway's caller chose (`XA-2`). Requires the extension.
+    ///
+    /// Other acquires, in this client or another, may use the same ID. This acquire therefore gives up by
+    /// withdrawing its own copies (`XA-5`) and never cancels the ID. It can fail with
+    /// [`AcquireError::Superseded`] or [`AcquireError::Finished`].
+    pub fn request_id(self, request: RequestId) -> Self {
+        Self { request: Some(request), ..self.renewable() }
+    }
+
+    /// Returns the options that the base protocol shares.
+    #[must_use]
+    pub const fn acquire_options(&self) -> AcquireOptions {
+        self.base
+    }
+
+    /// Returns whether [`auto_renew`](Self::auto_renew) is set.
+    #[must_use]
+    pub const fn is_auto_renewed(&self) -> bool {
+        self.is_auto_renewed
+    }
+
+    /// Validates the options for `keys`, which may be unsorted and contain duplicates.
+    pub(super) fn terms(&self, keys: &[impl AsRef<str>], grace: Duration) -> Result<Terms, AcquireError> {
+        let mut keys =
+            keys.iter().map(|key| KeyRef::for_client(key.as_ref())).collect::<Result<Vec<_>, _>>()?;
+        keys.sort_unstable();
+        keys.dedup();
+        let Some((first, rest)) = keys.split_first().filter(|_| keys.len() <= MAX_KEYS) else {
+            return Err(AcquireError::InvalidKeyCount { count: keys.len() });
+        };
+        let mut base = self.base;
+        if self.allows_long_wait {
+            if base.wait > MAX_LONG_WAIT {
+                return Err(UnsupportedDuration { field: DurationField::LongWait, given: base.wait }.into());
+            }
+            base.wait = base.wait.min(MAX_WAIT);
+        }
+        let mut terms = Terms::new(first.as_str(), base, grace)?;
+        if let Some(max_hold) = self.max_hold.filter(|&max| max < terms.budget || max.is_zero()) {
+            return Err(AcquireError::InvalidMaxHold { max_hold, needed: terms.budget });
+        }
+        let extras = Extras {
+            more_keys: rest.iter().map(|key| key.to_key()).collect(),
+            label: self.label.clone().map_err(|len| AcquireError::InvalidLabel { len })?,
+            wait: Duration::from_secs(whole_secs_up(self.base.wait)),
+            is_auto_renewed: self.is_auto_renewed,
+            max_hold: self.max_hold,
+            request: self.request,
+            requires_extension: self.requires_extension || self.requires_label || !rest.is_empty(),
+        };
+        terms.extras = Some(extras.into());
+        Ok(terms)
+    }
+}

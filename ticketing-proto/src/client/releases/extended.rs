@@ -1,0 +1,99 @@
+//! Releases on extended connections, and releases of extended holds.
+
+use alloc::vec::Vec;
+
+use super::{Release, Releases, State};
+use crate::client::error::{Failure, ProtocolError, ReleaseError, Released};
+use crate::client::extension::{BACKGROUND_TIMEOUT, Fate, FrameId, MAX_BACKGROUND};
+use crate::client::links::Links;
+use crate::client::sender::Item;
+use crate::id::{ConnectionId, Token};
+use crate::key::Key;
+use crate::time::Instant;
+use crate::wire::extended::{Reason, Reply, Request};
+
+impl Releases {
+    /// Starts to release an extended hold in the background. A caller can then wait for the result with
+    /// [`begin`](Self::begin). Returns `false` if the release has to take the base path.
+    pub(in crate::client) fn begin_extended(
+        &mut self,
+        now: Instant,
+        key: &Key,
+        token: Token,
+        from: ConnectionId,
+    ) -> bool {
+        if self.is_closed || self.extended >= MAX_BACKGROUND || self.requests.contains_key(&token) {
+            return false;
+        }
+        self.enqueue(key.clone(), token, Some(from), now + BACKGROUND_TIMEOUT, None);
+        self.set_compensation(token, false);
+        self.requests.entry(token).and_modify(|release| release.is_extended = true);
+        self.extended += 1;
+        true
+    }
+
+    pub(in crate::client) const fn has_extended(&self) -> bool {
+        self.extended > 0
+    }
+
+    pub(in crate::client) fn extended_request(&self, token: Token) -> Option<Request<'_>> {
+        let release = self.requests.get(&token).filter(|release| !release.is_over())?;
+        let id = FrameId::Release(release.number).encode();
+        Some(Request::Release { id, token: token.value(), key: release.key.as_key_ref() })
+    }
+
+    /// Resends the releases that only wait at nodes other than the leader.
+    pub(in crate::client) fn reroute(&mut self, links: &Links) {
+        let is_displaced = |release: &Release| match release.state {
+            State::PendingFrom(_) => {
+                !release.attempts.is_empty() && release.attempts.iter().all(|it| links.is_displaced(it.link))
+            }
+            State::Exhausted => true,
+            State::Pending | State::Doubted | State::Over => false,
+        };
+        let displaced = self.requests.iter().filter(|(_, release)| is_displaced(release));
+        let tokens: Vec<_> = displaced.map(|(&token, _)| token).collect();
+        tokens.into_iter().for_each(|token| self.enter(token, State::Pending));
+    }
+
+    pub(in crate::client) fn handle_extended_reply(
+        &mut self,
+        now: Instant,
+        link: usize,
+        number: u64,
+        reply: Reply<'_>,
+        links: &mut Links,
+    ) -> Result<(), Failure> {
+        let token = self.numbers.get(&number).copied();
+        let Some((token, release)) = token.and_then(|token| Some((token, self.requests.get_mut(&token)?)))
+        else {
+            return if number <= self.latest_number {
+                Ok(())
+            } else {
+                Err(ProtocolError::UnknownAnswer.into())
+            };
+        };
+        let fate = Fate::of(reply);
+        let outcome = match reply {
+            _ if fate.is_some() => None,
+            Reply::Released { .. } => Some(Ok(Released::Released)),
+            Reply::NotHeld { .. } => Some(Ok(Released::NotHeld)),
+            Reply::Error { reason: Reason::Forbidden, .. } => Some(Err(ReleaseError::Forbidden)),
+            Reply::Error { .. } => Some(Err(ReleaseError::Refused)),
+            _ => return Err(ProtocolError::UnknownAnswer.into()),
+        };
+        links.sender(link).answered(Item::Release(token)).ok_or(ProtocolError::UnknownAnswer)?;
+        if let Some(outcome) = outcome {
+            self.conclude(link, token, outcome, links);
+            return Ok(());
+        }
+        release.may_be_done |= fate.is_some_and(Fate::may_be_executed);
+        // Unlike a base connection, this one stays open: it must lose its preference, and can be tried again.
+        release.from = None;
+        if release.state == State::Exhausted {
+            release.state = State::PendingFrom(now + super::SECOND_TRY_AFTER);
+        }
+        self.redirected(now, link, token, links);
+        Ok(())
+    }
+}
