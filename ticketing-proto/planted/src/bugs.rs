@@ -349,8 +349,8 @@ pub const BUGS: &[Bug] = &[
         20,
         &[edit(
             "lock/table.rs",
-            "            if !self.leases.queue(slot).is_empty() {",
-            "            if !self.leases.queue(slot).is_empty() {
+            "            if self.leases.is_used(slot) {",
+            "            if self.leases.is_used(slot) {
                 if PLANTED && let Some(grant) = self.leases.grant_ended(now, slot, acquire.lease) {
                     return self.granted_at_once(now, acquire, key, false, grant);
                 }",

@@ -31,7 +31,7 @@ pub enum Command<K> {
         /// The hold's token.
         token: Token,
     },
-    /// Like `Release`, for an expired lease. Leases are never renewed, so applying it late is safe.
+    /// Like `Release`, for an expired lease. It has no effect on a hold that has been renewed (`XR-3`).
     Expire {
         /// The keys to release.
         keys: K,

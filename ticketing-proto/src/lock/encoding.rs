@@ -2,21 +2,25 @@
 //! number (u8), then each one's length (u8) and bytes.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::keys::{InvalidKeys, Keys, MAX_KEYS};
-use crate::id::Token;
+use crate::id::{RequestId, Token};
 use crate::key::KeyRef;
+use crate::label::Label;
 use crate::limits::LeaseSecs;
 
 /// The version of both forms.
 pub(super) const VERSION: u8 = 1;
+/// The version of both encodings where they involve extended holds.
+pub(super) const EXTENDED_VERSION: u8 = 2;
 
 /// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Malformed {
     /// The format version is not supported.
-    #[error("unsupported format version {found}; this build reads version {VERSION}")]
+    #[error("unsupported format version {found}; this build reads versions {VERSION} and {EXTENDED_VERSION}")]
     Version {
         /// The version found.
         found: u8,
@@ -59,6 +63,44 @@ pub enum Malformed {
         /// The token read last.
         second: Token,
     },
+    /// A request id is 0 or belongs to two holds.
+    #[error("invalid or duplicate request id")]
+    RequestId,
+    /// A label is too long or is not UTF-8.
+    #[error("invalid label")]
+    Label,
+    /// A hold has an unknown kind, or version 2 is used without any extended hold.
+    #[error("the kinds of holds do not match the format version")]
+    HoldKind,
+}
+
+/// A duration as 48 big-endian bits of milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Millis(pub(super) [u8; 6]);
+
+impl Millis {
+    /// Rounds down, and saturates after 8900 years.
+    #[inline]
+    pub(super) fn new(duration: Duration) -> Self {
+        let [_, _, bytes @ ..] = (duration.as_millis().min((1 << 48) - 1) as u64).to_be_bytes();
+        Self(bytes)
+    }
+
+    pub(super) fn duration(self) -> Duration {
+        Duration::from_millis(self.count())
+    }
+
+    #[inline]
+    pub(super) fn nanos(self) -> u64 {
+        self.count().saturating_mul(1_000_000)
+    }
+
+    #[inline]
+    fn count(self) -> u64 {
+        let mut bytes = [0; 8];
+        bytes[2..].copy_from_slice(&self.0);
+        u64::from_be_bytes(bytes)
+    }
 }
 
 /// What has not been read yet.
@@ -80,6 +122,24 @@ impl<'a> Input<'a> {
             [VERSION] => Ok(()),
             [found] => Err(Malformed::Version { found }),
         }
+    }
+
+    /// Reads either version, and returns whether it is the extended one.
+    pub(super) fn is_extended(&mut self) -> Result<bool, Malformed> {
+        match self.array()? {
+            [VERSION] => Ok(false),
+            [EXTENDED_VERSION] => Ok(true),
+            [found] => Err(Malformed::Version { found }),
+        }
+    }
+
+    pub(super) fn request(&mut self) -> Result<RequestId, Malformed> {
+        RequestId::from_bytes(self.array()?).ok_or(Malformed::RequestId)
+    }
+
+    pub(super) fn label(&mut self) -> Result<Option<Label>, Malformed> {
+        let label = Label::from_bytes(self.bytes()?).map_err(|_| Malformed::Label)?;
+        Ok(Some(label).filter(|label| !label.is_empty()))
     }
 
     pub(super) fn token(&mut self) -> Result<Token, Malformed> {
@@ -111,18 +171,36 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn key(&mut self) -> Result<KeyRef<'a>, Malformed> {
+        KeyRef::new(self.bytes()?).map_err(|reason| InvalidKeys::Key(reason).into())
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let [len] = self.array()?;
-        let (key, rest) = self.0.split_at_checked(usize::from(len)).ok_or(Malformed::Truncated)?;
+        let (bytes, rest) = self.0.split_at_checked(usize::from(len)).ok_or(Malformed::Truncated)?;
         self.0 = rest;
-        KeyRef::new(key).map_err(|reason| InvalidKeys::Key(reason).into())
+        Ok(bytes)
     }
 }
 
 /// Writes the keys of one token: 1 to 16.
 pub(super) fn write_keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     out.push(keys.len() as u8);
-    for key in keys {
-        out.push(key.len() as u8);
-        out.extend_from_slice(key);
-    }
+    keys.for_each(|key| write_bytes(key, out));
+}
+
+pub(super) fn write_label(label: Option<&Label>, out: &mut Vec<u8>) {
+    write_bytes(label.map_or("", Label::as_str).as_bytes(), out);
+}
+
+/// Writes a length (u8) and `bytes`.
+#[inline]
+pub(super) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.push(bytes.len() as u8);
+    out.extend_from_slice(bytes);
+}
+
+/// Returns the shortest lease that covers `duration`, or `None` if that is zero.
+pub(super) fn rounded_up(duration: Duration) -> Option<LeaseSecs> {
+    let secs = duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0));
+    LeaseSecs::new(u16::try_from(secs).unwrap_or(u16::MAX))
 }

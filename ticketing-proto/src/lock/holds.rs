@@ -1,5 +1,7 @@
 //! Who holds what, and the token counter: what a cluster replicates.
 
+mod extended;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -8,11 +10,15 @@ use core::slice;
 use super::command::{Command, Effect};
 use super::index::{Found, Index};
 use super::keys::Keys;
+use super::registry::Registry;
 use super::siphash::siphash_1_3;
 use super::slab::{NONE, Slab};
 use crate::id::Token;
 use crate::key::{Key, KeyRef};
+use crate::label::Label;
 use crate::limits::LeaseSecs;
+
+pub(super) use extended::{Extension, Holder};
 
 /// A lock that is held.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +31,7 @@ pub struct Hold {
 
 /// The replicated state machine: each held key's token and lease, and the token counter.
 ///
-/// Only a [`Command`] changes the holds. The same commands produce the same effects and
+/// Only a [`Change`](super::Change) modifies the holds. The same commands produce the same effects and
 /// [encoding](Self::write), regardless of the hash seed. There is no clock, and no limit except token
 /// overflow. Only encoding and decoding visit every hold.
 ///
@@ -37,6 +43,8 @@ pub struct Holds<X = ()> {
     index: Index,
     /// What tokens hold that hold several keys: their slots, in the order of the keys.
     sets: BTreeMap<Token, Box<[u32]>>,
+    extensions: Registry<Extension>,
+    labels: Slab<Label>,
     held_len: usize,
     /// The last token given, or the one before the first.
     given: u64,
@@ -62,6 +70,15 @@ pub(super) enum Site<'a> {
     New { hash: u32, key: KeyRef<'a> },
 }
 
+impl Site<'_> {
+    pub(super) const fn slot(self) -> Option<u32> {
+        match self {
+            Self::Slot(slot) => Some(slot),
+            Self::New { .. } => None,
+        }
+    }
+}
+
 /// What a command on one key has done, and the slot of a key that has one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Done {
@@ -72,22 +89,34 @@ pub(super) struct Done {
 impl Holds {
     /// Applies a command atomically and returns its effect.
     pub fn apply(&mut self, command: &Command<Keys<'_>>) -> Effect {
+        if let Command::Expire { keys, .. } = command
+            && self.has_extended()
+            && self.last_renewal(keys.as_slice()[0]).is_some()
+        {
+            return Effect::NotCurrent;
+        }
+        self.apply_unchecked(command).effect
+    }
+
+    /// Applies a command regardless of renewals.
+    #[inline(always)]
+    fn apply_unchecked(&mut self, command: &Command<Keys<'_>>) -> Done {
         if let &[key] = command.keys().as_slice() {
             let Done { effect, slot } = self.execute(command.with_keys(self.site(key)), |()| ());
             if effect == Effect::Ended {
                 self.remove_slot(slot);
             }
-            return effect;
+            return Done { effect, slot };
         }
         let keys = command.keys().as_slice().iter();
         let slots: Vec<u32> = keys.map(|&key| self.slot_for(self.site(key))).collect();
         let effect = self.execute_all(command.with_keys(&slots), |()| ());
-        for slot in slots {
+        for &slot in &slots {
             if self.slots[slot].token.is_none() {
                 self.remove_slot(slot);
             }
         }
-        effect
+        Done { effect, slot: slots[0] }
     }
 
     /// Returns the hold on `key`, if any.
@@ -108,7 +137,8 @@ impl<X: Default> Holds<X> {
 
     pub(super) fn counting_from(given: u64, hash_seed: [u64; 2]) -> Self {
         let (slots, index, sets) = (Slab::new(), Index::new(), BTreeMap::new());
-        Self { hash_seed, slots, index, sets, held_len: 0, given }
+        let (extensions, labels) = (Registry::new(hash_seed), Slab::new());
+        Self { hash_seed, slots, index, sets, extensions, labels, held_len: 0, given }
     }
 
     /// The tokens that hold something, in their order, each with the slot of its first key. Looks at all holds.
@@ -196,6 +226,9 @@ impl<X: Default> Holds<X> {
                 }
                 self.held_len -= slots.len();
                 self.sets.remove(&token);
+                if self.has_extended() {
+                    self.remove_extension(slots);
+                }
                 Effect::Ended
             }
         }
@@ -275,12 +308,12 @@ impl<X: Default> Holds<X> {
 
     /// Gives back what one shard of the index has too much of. Whether there was anything.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
-        self.index.shrink(shard)
+        self.index.shrink(shard) | self.extensions.shrink(shard, self.slots.chunks())
     }
 
     /// Whether there are no slots, and little memory is kept.
     pub(super) fn is_small(&self) -> bool {
-        self.slots.is_empty() && self.index.is_small()
+        self.slots.is_empty() && self.index.is_small() && self.extensions.is_small()
     }
 
     #[inline(always)]
@@ -306,6 +339,9 @@ impl<X: Default> Holds<X> {
         held.token = None;
         attached(&mut held.attached);
         self.held_len -= 1;
+        if self.has_extended() {
+            self.remove_extension(&[slot]);
+        }
         Done { effect: Effect::Ended, slot }
     }
 

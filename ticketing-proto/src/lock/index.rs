@@ -67,6 +67,14 @@ impl Index {
         }
     }
 
+    /// Removes `slot` if it is indexed under `hash`.
+    #[inline]
+    pub(super) fn remove_slot(&mut self, hash: u32, slot: u32) {
+        if let Ok(entry) = self.shards[shard_of(hash)].find_entry(spread(hash), |entry| entry.slot == slot) {
+            entry.remove();
+        }
+    }
+
     /// Gives back what one shard has too much of. Whether there was anything.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
         let shard = &mut self.shards[shard];

@@ -3,7 +3,7 @@ use core::fmt::Debug;
 
 /// Receives each change to a table's holds just before it is applied.
 pub trait Journal: Debug {
-    /// Records one change. Call `write` to append the encoded [`Command`](super::Command), or ignore it to
+    /// Records one change. Call `write` to append the encoded [`Change`](super::Change), or ignore it to
     /// skip the encoding.
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>));
 }

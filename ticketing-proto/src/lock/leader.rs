@@ -1,21 +1,32 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::fmt;
 use core::time::Duration;
 
+use super::finished::Horizon;
 use super::journal::Journal;
 use super::leases::Inheritance;
-use super::locks::Locks;
+use super::locks::{Locks, unavailable};
+use super::operation::{Caller, Cancelled, Completion, Operation, OperationKind, Pending, Status};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, Notice, Outcome, Oversight, Release, WaiterView,
 };
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
+use crate::label::Label;
 use crate::time::Instant;
 
 /// The commands of the entry that is being written.
-#[derive(Default, Debug)]
+#[derive(Default)]
 struct Entry(Vec<u8>);
+
+/// Omits the bytes, which contain request ids.
+impl fmt::Debug for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entry").field("len", &self.0.len()).finish()
+    }
+}
 
 impl Journal for Entry {
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
@@ -26,7 +37,7 @@ impl Journal for Entry {
 /// The lock table of a cluster node. On the leader, it runs ahead of the Raft log.
 ///
 /// Each request is applied to a [`Table`] immediately, so later requests see its effect (`CL-5`). The
-/// resulting [`Command`](super::Command)s are batched into log entries, and replies that depend on them are
+/// resulting [`Change`](super::Change)s are batched into log entries, and replies that depend on them are
 /// withheld until the entry commits (`CL-4`). Replicas that apply the entries in order reach the same holds.
 /// Waiters and their deadlines exist only on the leader (`CL-3`, `CL-6`).
 ///
@@ -49,6 +60,10 @@ pub struct Leader {
     answers: VecDeque<Answer>,
     /// Grants that did not reach who asked, and came back while this node did not lead.
     returned: Vec<Grant>,
+    /// Extended results, in order, with the entries that must commit first.
+    uncommitted: VecDeque<(u64, Pending)>,
+    /// Extended results that are ready.
+    completions: VecDeque<Completion>,
 }
 
 impl Leader {
@@ -65,7 +80,15 @@ impl Leader {
             kept_back: VecDeque::new(),
             answers: VecDeque::new(),
             returned: Vec::new(),
+            uncommitted: VecDeque::new(),
+            completions: VecDeque::new(),
         }
+    }
+
+    /// Enables or disables the extended protocol, which is off by default. Enable it only if every replica can
+    /// decode a [`Change`](super::Change) (`XN-4`).
+    pub const fn enable_extension(&mut self, is_enabled: bool) {
+        self.table.enable_extension(is_enabled);
     }
 
     /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the
@@ -91,6 +114,10 @@ impl Leader {
             false => Answer { outcome: Outcome::Unknown, ..answer },
         });
         self.answers.extend(told);
+        self.collect_completions();
+        let unknown =
+            self.uncommitted.drain(..).map(|(_, pending)| pending.failed(Status::Unknown).completion);
+        self.completions.extend(unknown);
         self.committed = self.entry;
         self.entry += 1;
         self.is_needed = false;
@@ -101,6 +128,7 @@ impl Leader {
     #[must_use]
     pub fn take_entry(&mut self) -> Option<Vec<u8>> {
         self.collect_answers();
+        self.collect_completions();
         if !self.has_entry() {
             return None;
         }
@@ -120,6 +148,31 @@ impl Leader {
         self.table.advance_clock(now);
         if self.entries_under_way() > 0 {
             self.committed += 1;
+        }
+        while let Some(&(_, pending)) =
+            self.uncommitted.front().filter(|&&(entry, _)| entry <= self.committed)
+        {
+            self.uncommitted.pop_front();
+            match self.table.failure_of(pending) {
+                // The end of the hold must commit before it is reported.
+                Some(failure) => self.route(failure),
+                None => self.completions.push_back(pending.completion),
+            }
+        }
+    }
+
+    fn collect_completions(&mut self) {
+        while let Some(pending) = self.table.poll_pending() {
+            self.route(pending);
+        }
+    }
+
+    fn route(&mut self, pending: Pending) {
+        if needs_commit(pending.completion.kind, pending.completion.status) {
+            self.is_needed = true;
+            self.uncommitted.push_back((self.entry, pending));
+        } else {
+            self.completions.push_back(pending.completion);
         }
     }
 
@@ -168,6 +221,29 @@ impl Leader {
     }
 }
 
+/// Returns whether `status` states that a hold does or does not exist, which only a current leader can know.
+const fn needs_commit(kind: OperationKind, status: Status) -> bool {
+    match status {
+        // A withdrawal concerns only one copy, and waiting writes nothing to the log (`XA-7`).
+        Status::Cancelled(Cancelled::Nothing | Cancelled::Waiter) => !matches!(kind, OperationKind::Withdraw),
+        Status::Granted { .. }
+        | Status::Found(_)
+        | Status::Renewed
+        | Status::Released
+        | Status::NotHeld
+        | Status::Finished
+        | Status::Cancelled(Cancelled::Hold) => true,
+        Status::Queued(_)
+        | Status::TimedOut
+        | Status::Busy
+        | Status::Superseded
+        | Status::Mismatch
+        | Status::Forbidden
+        | Status::Unavailable
+        | Status::Unknown => false,
+    }
+}
+
 impl Locks for Leader {
     /// Tries to acquire `key`. `TimedOut` and `Busy` do not depend on the log, so they are returned
     /// immediately (`OP-4`).
@@ -195,6 +271,32 @@ impl Locks for Leader {
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.acquire_once(now, acquire, key)?;
         self.answer_acquire(acquire, key, false, outcome)
+    }
+
+    fn supports_extension(&self) -> bool {
+        self.table.supports_extension()
+    }
+
+    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        if !self.is_leading {
+            return Some(unavailable(self, operation));
+        }
+        let status = self.table.execute(now, caller, operation)?;
+        if !needs_commit(operation.kind(), status) {
+            return Some(status);
+        }
+        self.collect_completions();
+        self.route(Pending::new(caller, operation, status));
+        None
+    }
+
+    fn poll_completion(&mut self) -> Option<Completion> {
+        self.collect_completions();
+        self.completions.pop_front()
+    }
+
+    fn horizon(&self) -> Horizon {
+        self.table.horizon()
     }
 
     fn take_back(&mut self, now: Instant, grant: Grant) {
@@ -283,6 +385,14 @@ impl Oversight for Leader {
 
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
         if self.is_leading { self.table.inspect(now, key, at_most) } else { None }
+    }
+
+    fn hold_label(&self, hold: &HoldView) -> Option<Label> {
+        if self.is_leading { self.table.hold_label(hold) } else { None }
+    }
+
+    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
+        if self.is_leading { self.table.waiter_labels(key, at_most) } else { Vec::new() }
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

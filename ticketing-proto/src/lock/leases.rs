@@ -1,23 +1,30 @@
 //! The holds of one node: what is replicated, and until when each hold lasts by this node's clock.
 
-use alloc::collections::BTreeMap;
+mod extended;
+mod inheritance;
+
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem::swap;
-use core::time::Duration;
 
 use super::Grant;
 use super::command::{Command, Effect};
+use super::encoding::Millis;
 use super::expiry::{Deadlines, ListId, Timed};
-use super::holds::{Done, Holds, Site, Slot};
+use super::holds::{Done, Holder, Holds, Site, Slot};
 use super::index::Found;
 use super::journal::Journal;
 use super::keys::Keys;
 use super::list::{Links, List};
+use super::slab::NONE;
 use super::waiting::Queue;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
+
+use extended::change_for;
+pub use inheritance::Inheritance;
 
 /// Holds and their deadlines. What it does to holds is a [`Command`], which the journal is told and which is carried out
 /// at once.
@@ -33,60 +40,12 @@ pub(super) struct Leases<J> {
     inherited: Vec<Token>,
     /// Of holds whose clients may [ask again](super::Locks::acquire_once): by which id they have asked, and over which connection.
     asked: Askers,
+    /// Free slots that must not be granted yet (`XA-7`).
+    reserved: BTreeSet<u32>,
     journal: J,
 }
 
 type Askers = BTreeMap<Token, (u64, ConnectionId)>;
-
-/// The committed holds that a new leader starts with, with deadlines on its own clock.
-///
-/// Building this value visits every hold, but [installing it](super::Leader::lead) does not. Build it off the
-/// request path.
-#[derive(Debug)]
-pub struct Inheritance {
-    holds: Holds<Attached>,
-    deadlines: Deadlines,
-    tokens: Vec<Token>,
-    /// None: over which connections they were asked for nobody knows any more.
-    asked: Askers,
-}
-
-impl Inheritance {
-    /// Computes deadlines for `holds`.
-    ///
-    /// `age` returns a lower bound on the time from a token's grant, when its lease starts, to `now`
-    /// (`CL-7`). A higher token must not be older than a lower one. `hash_seed` must be random and secret.
-    #[must_use]
-    pub fn new(now: Instant, holds: &Holds, age: impl Fn(Token) -> Duration, hash_seed: [u64; 2]) -> Self {
-        let mut new = Self {
-            holds: Holds::counting_from(holds.last_given(), hash_seed),
-            deadlines: Deadlines::new(hash_seed[0]),
-            tokens: Vec::with_capacity(holds.len()),
-            asked: Askers::new(),
-        };
-        let (mut youngest, mut slots) = (Duration::MAX, Vec::new());
-        for (token, first) in holds.in_order() {
-            // The lists of deadlines rest on their order.
-            youngest = youngest.min(age(token));
-            slots.clear();
-            for &held in holds.slots_of(token, &first) {
-                let slot = new.holds.slot_for(new.holds.site(holds.slots()[held].key.as_key_ref()));
-                debug_assert_eq!(slot as usize, new.tokens.len(), "slots are taken in their order");
-                slots.push(slot);
-                new.tokens.push(token);
-            }
-            let lease = holds.slots()[first].lease;
-            // Subtract the age last: a hold can be older than the origin of a restarted server's clock.
-            let (full, list) = deadline_in(&mut new.deadlines, now, lease);
-            let deadline = Instant::from_origin(full.since_origin().saturating_sub(youngest));
-            new.holds.hold_all(&slots, token, lease, |attached| {
-                (attached.deadline, attached.list) = (deadline, list);
-            });
-            set_deadlines(&mut new.deadlines, &mut new.holds, &slots, list);
-        }
-        new
-    }
-}
 
 /// What this node knows of a key beside the replicated state. Packed, so that both fill a cache line.
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +84,7 @@ impl<J: Journal> Leases<J> {
             idle_len: 0,
             inherited: Vec::new(),
             asked: Askers::new(),
+            reserved: BTreeSet::new(),
             journal,
         }
     }
@@ -136,6 +96,7 @@ impl<J: Journal> Leases<J> {
         swap(&mut self.inherited, &mut with.tokens);
         (self.idle, self.idle_len) = (List::EMPTY, 0);
         swap(&mut self.asked, &mut with.asked);
+        self.reserved.clear();
     }
 
     /// The latest time seen: `now`, unless that goes back.
@@ -174,13 +135,8 @@ impl<J: Journal> Leases<J> {
 
     /// All holds that last in their written form, each with what its lease has left, in whole seconds and no less.
     pub(super) fn written(&self, now: Instant) -> Vec<u8> {
-        let left = |slot: &Slot<Attached>| {
-            let deadline = slot.attached.deadline;
-            let left = deadline.saturating_since(now).as_nanos().div_ceil(1_000_000_000);
-            u16::try_from(left).map_or(Some(slot.lease), LeaseSecs::new)
-        };
         let mut written = Vec::new();
-        self.holds.write_with(left, &mut written);
+        self.holds.write_with(|slot| slot.attached.deadline.saturating_since(now), &mut written);
         written
     }
 
@@ -230,10 +186,10 @@ impl<J: Journal> Leases<J> {
         self.holds.slots_of(grant.token, &grant.place)
     }
 
-    /// Whether a slot's key is held or waited for.
+    /// Whether a slot's key is held, waited for or reserved.
     #[inline]
     pub(super) fn is_used(&self, slot: u32) -> bool {
-        self.slot(slot).token.is_some() || !self.queue(slot).is_empty()
+        self.slot(slot).token.is_some() || !self.queue(slot).is_empty() || self.is_reserved(slot)
     }
 
     /// Whether there is a slot here that nobody holds.
@@ -280,23 +236,33 @@ impl<J: Journal> Leases<J> {
         key: KeyRef<'_>,
         lease: LeaseSecs,
     ) -> Option<Grant> {
-        self.grant(now, Site::New { hash, key }, lease)
+        self.grant(now, Site::New { hash, key }, lease, None)
     }
 
     /// Grants the key of a slot whose hold has just ended. `None`: nothing has changed.
     pub(super) fn grant_ended(&mut self, now: Instant, slot: u32, lease: LeaseSecs) -> Option<Grant> {
-        self.grant(now, Site::Slot(slot), lease)
+        self.grant(now, Site::Slot(slot), lease, None)
     }
 
+    /// Grants one key that is not idle. `holder` makes the hold extended.
     #[inline(always)]
-    fn grant(&mut self, now: Instant, site: Site<'_>, lease: LeaseSecs) -> Option<Grant> {
+    pub(super) fn grant(
+        &mut self,
+        now: Instant,
+        site: Site<'_>,
+        lease: LeaseSecs,
+        holder: Option<Holder<'_>>,
+    ) -> Option<Grant> {
         let list = self.deadlines.list_for(lease.duration()).expect("there are no more leases than lists");
-        let done = self.commit(Command::Grant { keys: site, lease }, |attached| {
+        let done = self.commit(Command::Grant { keys: site, lease }, holder, |attached| {
             attached.deadline = now + lease.duration();
             attached.list = list;
         });
         let Done { effect: Effect::Granted(token), slot } = done else { return None };
         self.deadlines.set(self.holds.slots_mut(), slot, list);
+        if let Some(holder) = holder {
+            self.holds.extend(token, slot, holder, None, Millis::new(lease.duration()));
+        }
         Some(Grant { token, place: slot })
     }
 
@@ -310,19 +276,33 @@ impl<J: Journal> Leases<J> {
 
     /// Grants slots that are not idle to one token. `None`: nothing has changed.
     pub(super) fn grant_all(&mut self, now: Instant, slots: &[u32], lease: LeaseSecs) -> Option<Grant> {
+        self.grant_all_to(now, slots, lease, None)
+    }
+
+    /// Like [`grant_all`](Self::grant_all). `holder` makes the hold extended.
+    pub(super) fn grant_all_to(
+        &mut self,
+        now: Instant,
+        slots: &[u32],
+        lease: LeaseSecs,
+        holder: Option<Holder<'_>>,
+    ) -> Option<Grant> {
         let (deadline, list) = deadline_in(&mut self.deadlines, now, lease);
-        let effect = self.commit_all(Command::Grant { keys: slots, lease }, |attached| {
+        let effect = self.commit_all(Command::Grant { keys: slots, lease }, holder, |attached| {
             (attached.deadline, attached.list) = (deadline, list);
         });
         let Effect::Granted(token) = effect else { return None };
         set_deadlines(&mut self.deadlines, &mut self.holds, slots, list);
+        if let Some(holder) = holder {
+            self.holds.extend(token, slots[0], holder, None, Millis::new(lease.duration()));
+        }
         Some(Grant { token, place: slots[0] })
     }
 
     /// Ends the hold of all these slots, which one token has. Each is then as [after a single hold](Self::end_hold).
     pub(super) fn end_all(&mut self, command: Command<&[u32]>) {
         let slots = *command.keys();
-        if self.commit_all(command, |_| ()) == Effect::Ended {
+        if self.commit_all(command, None, |_| ()) == Effect::Ended {
             self.forget_asker(&command);
             for &slot in slots {
                 let Attached { list, links, .. } = self.slot(slot).attached;
@@ -357,10 +337,11 @@ impl<J: Journal> Leases<J> {
     }
 
     /// For how long a key is held at `now`, which is not behind its deadline, in nanoseconds.
-    #[inline]
+    #[inline(always)]
     pub(super) fn held_for(&self, now: Instant, slot: u32) -> u64 {
         let Slot { lease, attached, .. } = self.slot(slot);
-        lease.nanos().saturating_sub(attached.deadline.nanos_since(now))
+        let total = self.holds.extension(slot).map_or(lease.nanos(), |extension| extension.total.nanos());
+        total.saturating_sub(attached.deadline.nanos_since(now))
     }
 
     /// Ends a hold. Its slot is then to be granted again, kept for its waiters, or made idle.
@@ -368,7 +349,7 @@ impl<J: Journal> Leases<J> {
     pub(super) fn end_hold(&mut self, command: Command<Site<'_>>) {
         self.forget_asker(&command);
         let mut timer = None;
-        self.commit(command, |attached| timer = Some((attached.list, attached.links)));
+        self.commit(command, None, |attached| timer = Some((attached.list, attached.links)));
         if let Some((list, links)) = timer {
             self.deadlines.cancel(self.holds.slots_mut(), list, links);
         }
@@ -417,25 +398,36 @@ impl<J: Journal> Leases<J> {
 
     /// The one way in which holds change.
     #[inline(always)]
-    fn commit(&mut self, command: Command<Site<'_>>, attached: impl FnOnce(&mut Attached)) -> Done {
+    fn commit(
+        &mut self,
+        command: Command<Site<'_>>,
+        holder: Option<Holder<'_>>,
+        attached: impl FnOnce(&mut Attached),
+    ) -> Done {
         let Self { holds, journal, .. } = self;
         journal.append(|entry| {
             let key = match *command.keys() {
                 Site::Slot(slot) => holds.slots()[slot].key.as_key_ref(),
                 Site::New { key, .. } => key,
             };
-            command.with_keys(Keys::one(key)).write(entry);
+            let slot = command.keys().slot().unwrap_or(NONE);
+            change_for(holds, command.with_keys(Keys::one(key)), slot, holder).write(entry);
         });
         holds.execute(command, attached)
     }
 
     /// The same for several keys.
-    fn commit_all(&mut self, command: Command<&[u32]>, attached: impl FnMut(&mut Attached)) -> Effect {
+    fn commit_all(
+        &mut self,
+        command: Command<&[u32]>,
+        holder: Option<Holder<'_>>,
+        attached: impl FnMut(&mut Attached),
+    ) -> Effect {
         let Self { holds, journal, .. } = self;
         journal.append(|entry| {
             let keys = command.keys().iter().map(|&slot| holds.slots()[slot].key.as_key_ref());
             let keys = Keys::set(keys.collect()).expect("slots are in the order of their keys");
-            command.with_keys(keys).write(entry);
+            change_for(holds, command.with_keys(keys), command.keys()[0], holder).write(entry);
         });
         holds.execute_all(command, attached)
     }
@@ -463,6 +455,7 @@ fn set_deadlines(deadlines: &mut Deadlines, holds: &mut Holds<Attached>, slots: 
 mod tests {
     use super::*;
     use crate::lock::slab::Slab;
+    use core::time::Duration;
 
     #[test]
     fn a_slot_has_64_bytes_in_its_slab() {

@@ -19,6 +19,11 @@ impl Links {
         if self.next == NONE { None } else { Some(self.next) }
     }
 
+    /// Returns the preceding value in the list.
+    pub(super) const fn prev(self) -> Option<u32> {
+        if self.prev == NONE { None } else { Some(self.prev) }
+    }
+
     /// Whether these are the links of a list's first value.
     pub(super) const fn is_first(self) -> bool {
         self.prev == NONE
@@ -58,6 +63,26 @@ impl List {
             None => self.head = index,
         }
         self.tail = index;
+    }
+
+    /// Inserts `index` after `previous`, or at the front if that is `None`.
+    pub(super) fn insert_after<T>(
+        &mut self,
+        slab: &mut Slab<T>,
+        previous: Option<u32>,
+        index: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        let next = previous.map_or(self.head, |previous| links(&mut slab[previous]).next);
+        *links(&mut slab[index]) = Links { prev: previous.unwrap_or(NONE), next };
+        match previous {
+            Some(previous) => links(&mut slab[previous]).next = index,
+            None => self.head = index,
+        }
+        match next {
+            NONE => self.tail = index,
+            next => links(&mut slab[next]).prev = index,
+        }
     }
 
     /// Takes out the value that has these links in this list.

@@ -1,20 +1,32 @@
 use alloc::vec::Vec;
-use core::fmt::Debug;
+use core::fmt::{self, Debug};
 use core::time::Duration;
 
-use super::{Acquire, Answer, Grant, Keys, LockStatistics, Notice, Outcome, Release, Usage};
+use super::{
+    Acquire, Answer, Caller, Completion, Grant, Horizon, Keys, LockStatistics, Notice, Operation, Outcome,
+    Release, Status, Usage,
+};
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::time::Instant;
 
 /// The lock state to persist when a server stops (`FI-8`).
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Left {
     /// The longest remaining lease.
     pub longest: Duration,
     /// The [encoded](super::Holds::write) holds, with their remaining leases rounded up to whole seconds.
     /// `None` if unknown holds from before the last restart may still be live.
+    ///
+    /// The bytes contain request ids, which are secrets (`XA-1`).
     pub holds: Option<Vec<u8>>,
+}
+
+impl Debug for Left {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let holds_len = self.holds.as_ref().map(Vec::len);
+        f.debug_struct("Left").field("longest", &self.longest).field("holds_len", &holds_len).finish()
+    }
 }
 
 /// A server's lock backend: a [`Table`](super::Table) when standalone, or a [`Leader`](super::Leader) in a
@@ -54,7 +66,36 @@ pub trait Locks: Debug {
     /// expires. After a leader change or restart, a retry is an ordinary acquire.
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome>;
 
-    /// Revokes a grant that was not delivered to its client (`OP-7`).
+    /// Returns whether the server may offer the extended protocol. The default is `false`.
+    #[must_use]
+    fn supports_extension(&self) -> bool {
+        false
+    }
+
+    /// Executes a request of the extended protocol. Returns `None` if its [`Completion`] is deferred.
+    ///
+    /// Every acquire counts as in flight until its final result is [`answered`](Self::answered). The default
+    /// implementation returns [`Status::Unavailable`].
+    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        let _ = (now, caller);
+        Some(unavailable(self, operation))
+    }
+
+    /// Returns the next deferred result of [`execute`](Self::execute). Drain it together with
+    /// [`poll_answer`](Self::poll_answer).
+    #[must_use]
+    fn poll_completion(&mut self) -> Option<Completion> {
+        None
+    }
+
+    /// Returns the period for which all finished request ids are remembered (`XA-4`).
+    #[must_use]
+    fn horizon(&self) -> Horizon {
+        Horizon::default()
+    }
+
+    /// Revokes a grant that was not delivered to its client (`OP-7`). An extended hold stays if it has since been
+    /// found, renewed or inherited (`XA-5`).
     fn take_back(&mut self, now: Instant, grant: Grant);
 
     /// Removes the connection's waiters from the queues and the in-flight count, and passes their request IDs
@@ -132,4 +173,13 @@ pub trait Locks: Debug {
     /// Returns the cumulative statistics.
     #[must_use]
     fn statistics(&self) -> &LockStatistics;
+}
+
+/// Rejects `operation` without executing it.
+#[cold]
+pub(super) fn unavailable(locks: &mut (impl Locks + ?Sized), operation: &Operation<'_>) -> Status {
+    if operation.kind().is_acquire() {
+        locks.refuse();
+    }
+    Status::Unavailable
 }

@@ -7,7 +7,7 @@
 //!
 //! | Layer | Adds | In a cluster |
 //! | --- | --- | --- |
-//! | [`Holds`] | Tokens, keys and lease durations, changed by [`Command`]s | The replicated state machine |
+//! | [`Holds`] | Tokens, keys and lease durations, modified by [`Change`]s | The replicated state machine |
 //! | `Leases` (private) | Deadlines on the local clock | Never replicated |
 //! | [`Table`] | Wait queues, admission limits and the token range | Leader only, because waiters belong to its connections |
 //! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table`, so clusters need no separate lock logic |
@@ -50,14 +50,28 @@
 //! the next call, since more connections may be closing. While any set is waiting, each request first
 //! processes up to 1024 due deadlines, because its result can depend on other keys. A waiter for 16 keys uses
 //! 1012 bytes, plus 64 per otherwise unused key. Single-key waiters pay one extra comparison.
+//!
+//! # The extended protocol
+//!
+//! [`Locks::execute`] runs the [`Operation`]s of the extension (`XA`, `XR`) on the same slots and queues.
+//! Request ids, labels and positions are stored beside the slabs, so they cost nothing until they are used.
+//!
+//! - **Renewals** take a number from the token counter. A new leader derives the start of a lease from that
+//!   number, and an expiry names it, so neither can overlook a renewal (`XR-3`).
+//! - **Positions** sort all queues, including base-protocol waiters. A set that rejoins has the same position
+//!   in each of its queues, so resuming cannot cause a deadlock.
+//! - **Finished request ids** are kept in a ring of [`MAX_FINISHED`] entries. [`Horizon`] tells the server which
+//!   requests may refer to an evicted id.
 
 mod admission;
 mod answer;
+mod change;
+mod column;
 mod command;
 mod compat;
 mod encoding;
 mod expiry;
-mod holders;
+mod finished;
 mod holds;
 mod index;
 mod journal;
@@ -67,7 +81,9 @@ mod leases;
 mod list;
 mod locks;
 mod notice;
+mod operation;
 mod oversight;
+mod registry;
 mod siphash;
 mod slab;
 mod start;
@@ -79,10 +95,12 @@ mod written;
 
 pub use admission::GateUsage;
 pub use answer::{Acquire, Answer, Asked, Grant, Outcome, Release};
+pub use change::Change;
 pub use command::{Command, Effect};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use compat::{MalformedHolds, NotGranted, Verdict};
 pub use encoding::Malformed;
+pub use finished::{Horizon, MAX_FINISHED};
 pub use holds::{Hold, Holds};
 pub use journal::Journal;
 pub use keys::{InvalidKeys, Keys, MAX_KEYS};
@@ -90,6 +108,7 @@ pub use leader::Leader;
 pub use leases::Inheritance;
 pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
+pub use operation::{Caller, Cancelled, Completion, Operation, OperationKind, Resumable, Status};
 pub use oversight::{HoldView, Oversight, WaiterView};
 pub use start::TokenRange;
-pub use table::{LockStatistics, Table, TableConfig, Usage};
+pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};

@@ -66,4 +66,16 @@ pub enum Event {
         /// How long the lock was held.
         held: Duration,
     },
+    /// A hold was renewed, or found by a resumed acquire.
+    Renewed {
+        /// The hold's fencing token.
+        token: Token,
+        /// The requested lease.
+        lease: LeaseSecs,
+    },
+    /// A queued acquire was cancelled.
+    Cancelled {
+        /// The time spent waiting.
+        waited: Duration,
+    },
 }

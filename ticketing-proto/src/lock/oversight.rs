@@ -3,6 +3,7 @@ use core::time::Duration;
 
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
+use crate::label::Label;
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
 
@@ -17,7 +18,7 @@ pub struct HoldView {
     pub token: Token,
     /// The other keys held by this token, which are released together.
     pub others: Vec<Key>,
-    /// The time since the grant.
+    /// The time since the grant, across all renewals.
     pub held_for: Duration,
     /// The remaining lease.
     pub lease_left: Duration,
@@ -25,8 +26,8 @@ pub struct HoldView {
     pub waiters: u32,
     /// How long the first waiter has waited.
     pub oldest_wait: Option<Duration>,
-    /// The connection that acquired the lock, if [tracked](Oversight::remember_holders). It may have closed
-    /// since.
+    /// The connection that acquired or last renewed the lock, if [tracked](Oversight::remember_holders). It
+    /// may have closed since.
     pub connection: Option<ConnectionId>,
 }
 
@@ -60,6 +61,21 @@ pub trait Oversight {
     #[must_use]
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
+    /// Returns the label of `hold` (`XA-8`), or `None` if it has none or has ended.
+    #[must_use]
+    fn hold_label(&self, hold: &HoldView) -> Option<Label> {
+        let _ = hold;
+        None
+    }
+
+    /// Returns the labels of the first `at_most` waiters for `key`, in the order of [`inspect`](Self::inspect).
+    /// The default implementation returns an empty list.
+    #[must_use]
+    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
+        let _ = (key, at_most);
+        Vec::new()
+    }
+
     /// Returns the number of waiters for a free key that is reserved for a multi-key acquire.
     #[must_use]
     fn kept_for(&self, key: KeyRef<'_>) -> u32;
@@ -67,7 +83,7 @@ pub trait Oversight {
     /// Forcibly releases all keys of `token` if it holds `key`, and grants each to its next waiter. Returns
     /// whether it did. The token check protects newer holds.
     ///
-    /// The holder is not notified, and finds out when it releases.
+    /// The holder is not notified, and finds out when it renews or releases.
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool;
 
     /// Returns the last token issued, or one less than the first if none was.

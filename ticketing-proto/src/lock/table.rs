@@ -1,8 +1,11 @@
 mod due;
+mod lifecycle;
 mod notices;
 mod once;
 mod oversight;
 mod record;
+mod reservation;
+mod resume;
 mod sets;
 mod sweep;
 mod turns;
@@ -13,12 +16,14 @@ use core::time::Duration;
 
 use super::TokenRange;
 use super::admission::{Gate, GateUsage};
+use super::column::Column;
 use super::command::Command;
-use super::holders::Holders;
+use super::finished::{Finished, Horizon};
 use super::holds::Site;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
-use super::locks::{Left, Locks};
+use super::locks::{Left, Locks, unavailable};
+use super::operation::{Caller, Completion, Operation, Pending, Status};
 use super::waiting::{Kind, Waiting};
 use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
 use crate::histogram::Histogram;
@@ -29,6 +34,7 @@ use crate::time::Instant;
 
 use notices::Notices;
 use record::Record;
+pub use reservation::RESUME_PERIOD;
 use sweep::Sweep;
 
 /// How many due deadlines, and how many other pieces of work of their size, one call does.
@@ -88,10 +94,15 @@ pub struct Table<J = ()> {
     record: Record,
     notices: Notices,
     statistics: LockStatistics,
-    /// Only if an operator wants to know.
-    holders: Option<Holders>,
+    /// The connection of each slot's latest grant or renewal, if tracked.
+    holders: Option<Column<Option<ConnectionId>>>,
     /// The connections that are there still of those over which somebody has asked who [may ask again](Locks::acquire_once).
     askers: BTreeSet<ConnectionId>,
+    supports_extension: bool,
+    completions: VecDeque<Pending>,
+    finished: Finished,
+    /// The end of the [`RESUME_PERIOD`], until it has been processed.
+    reserved_until: Option<Instant>,
 }
 
 /// Cumulative lock table statistics.
@@ -106,25 +117,34 @@ pub struct LockStatistics {
     pub waits: Histogram,
     /// Durations of holds that were released, revoked or expired.
     pub holds: Histogram,
+    /// Renewal requests that were applied to a hold.
+    pub renewals: u64,
+    /// Renewal requests that matched no hold.
+    pub renewals_refused: u64,
+    /// Resumed acquires that found their hold.
+    pub resumed_holds: u64,
+    /// Resumed acquires that kept their queue position.
+    pub resumed_waiters: u64,
 }
 
 impl Table {
     /// Creates an empty table.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
-        Self::with_journal(now, config, ())
+        Self { supports_extension: true, ..Self::with_journal(now, config, ()) }
     }
 }
 
 impl<J: Journal> Table<J> {
-    /// Creates an empty table that reports changes to `journal`.
+    /// Creates an empty table that reports changes to `journal`. The extended protocol is off until it is
+    /// [enabled](Self::enable_extension).
     #[must_use]
     pub fn with_journal(now: Instant, config: TableConfig, journal: J) -> Self {
         let TableConfig { limits, tokens, hash_seed } = config;
         Self {
             leases: Leases::new(now, tokens.next, hash_seed, journal),
             last_token: tokens.last.value(),
-            waiting: Waiting::new(hash_seed[1]),
+            waiting: Waiting::new(tokens.next.value(), hash_seed),
             unblocked: VecDeque::new(),
             answers: VecDeque::new(),
             acquires: Gate::new(limits.acquires),
@@ -138,7 +158,26 @@ impl<J: Journal> Table<J> {
             statistics: LockStatistics::default(),
             holders: None,
             askers: BTreeSet::new(),
+            supports_extension: false,
+            completions: VecDeque::new(),
+            finished: Finished::new(hash_seed),
+            reserved_until: None,
         }
+    }
+
+    /// Enables or disables the extended protocol. Enable it only if every reader of the journal can decode a
+    /// [`Change`](super::Change).
+    pub const fn enable_extension(&mut self, is_enabled: bool) {
+        self.supports_extension = is_enabled;
+    }
+
+    #[inline]
+    pub(super) fn poll_pending(&mut self) -> Option<Pending> {
+        let pending = self.completions.pop_front()?;
+        if self.completions.is_empty() && self.completions.capacity() > MAX_IDLE_ANSWERS {
+            self.completions = VecDeque::new();
+        }
+        Some(pending)
     }
 
     /// Goes on with these holds, and leaves there what it had. Nobody may wait; what is in flight stays so.
@@ -146,12 +185,18 @@ impl<J: Journal> Table<J> {
         debug_assert_eq!(self.waiters.used(), 0, "waiters have left before");
         let now = self.leases.advance_clock(now);
         self.leases.restart(with);
+        self.finished.invalidate_marks();
+        self.waiting.set_epoch(with.epoch);
+        self.reserved_until = self.leases.holds().has_extended().then(|| now + RESUME_PERIOD);
+        if self.reserved_until.is_some() {
+            self.waiting.start_numbering();
+        }
         self.unblocked.clear();
         let held = self.leases.len();
         self.keys.lower(self.keys.used());
         self.keys.raise_by(held as u64);
         self.is_draining = false;
-        self.holders = self.holders.take().map(|_| Holders::default());
+        self.holders = self.holders.take().map(|_| Column::default());
         self.sweep = if held == 0 { Sweep::Off } else { Sweep::At(now) };
     }
 
@@ -191,7 +236,7 @@ impl<J: Journal> Table<J> {
             if self.token_of(now, slot).is_some() {
                 return self.queue(now, slot, acquire);
             }
-            if !self.leases.queue(slot).is_empty() {
+            if self.leases.is_used(slot) {
                 return self.queue_for_all(now, acquire, &[Site::Slot(slot)], Kind::One);
             }
         }
@@ -212,7 +257,7 @@ impl<J: Journal> Table<J> {
     #[inline(always)]
     fn begin(&mut self, now: Instant) -> Instant {
         let now = self.leases.advance_clock(now);
-        if self.waiting.has_seats() {
+        if self.waiting.has_seats() || self.reserved_until.is_some() {
             self.catch_up(now);
         }
         now
@@ -236,17 +281,23 @@ impl<J: Journal> Table<J> {
         is_set: bool,
         grant: Grant,
     ) -> Option<Outcome> {
+        self.track_grant(now, acquire.connection, grant);
+        if acquire.lease.secs() > self.record.longest {
+            return self.grant_longer(acquire, key, is_set, grant);
+        }
+        Some(Outcome::Granted(grant))
+    }
+
+    /// Updates the holder, the token supply and the sweep timer after a grant or renewal.
+    #[inline(always)]
+    fn track_grant(&mut self, now: Instant, connection: ConnectionId, grant: Grant) {
         if let Some(holders) = &mut self.holders {
-            holders.set_all(self.leases.slots_of(&grant), acquire.connection);
+            holders.set_all(self.leases.slots_of(&grant), Some(connection));
         }
         self.token_given();
         if let Sweep::Off = self.sweep {
             self.sweep = Sweep::At(now + EXPIRY_SWEEP);
         }
-        if acquire.lease.secs() > self.record.longest {
-            return self.grant_longer(acquire, key, is_set, grant);
-        }
-        Some(Outcome::Granted(grant))
     }
 
     /// The token of a slot, if it is this one and the hold lasts.
@@ -258,6 +309,10 @@ impl<J: Journal> Table<J> {
     /// Ends the hold of one key, and grants that to the first waiter. `remove` removes the slot if nobody needs it.
     #[inline(always)]
     fn end(&mut self, now: Instant, slot: u32, token: Token, remove: impl FnOnce(&mut Leases<J>)) {
+        // Only the general path retires resumed and inherited holds.
+        if self.leases.holds().extension(slot).is_some_and(|extension| extension.is_resumed) {
+            return self.end_set(now, slot, token);
+        }
         let (held_for, is_awaited) = (self.leases.held_for(now, slot), !self.leases.queue(slot).is_empty());
         if is_awaited {
             self.time_out_first(slot, |deadline| deadline <= now);
@@ -343,10 +398,47 @@ impl<J: Journal> Locks for Table<J> {
         outcome
     }
 
+    fn supports_extension(&self) -> bool {
+        self.supports_extension
+    }
+
+    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        if !self.supports_extension {
+            return Some(unavailable(self, operation));
+        }
+        let now = self.leases.advance_clock(now);
+        let (status, lease) = match *operation {
+            Operation::Acquire(ref copy) => (self.acquire_resumable(now, caller, copy), copy.lease),
+            Operation::Renew { request, token, lease, key } => {
+                (self.renew(now, caller, (request, token), lease, key), lease)
+            }
+            Operation::Release { token, key } => return Some(self.release_hold(now, caller, token, key)),
+            Operation::Cancel { request } => return Some(self.cancel(now, caller, request)),
+            Operation::Withdraw { request, acquire, token } => {
+                return Some(self.withdraw(now, caller, request, acquire, token));
+            }
+        };
+        let confirms_lease = matches!(status, Status::Granted { .. } | Status::Found(_) | Status::Renewed);
+        if confirms_lease && !self.record.covers(lease) {
+            self.record.withhold(lease, Pending::new(caller, operation, status));
+            return None;
+        }
+        Some(status)
+    }
+
+    #[inline]
+    fn poll_completion(&mut self) -> Option<Completion> {
+        self.poll_pending().map(|pending| pending.completion)
+    }
+
+    fn horizon(&self) -> Horizon {
+        self.finished.horizon()
+    }
+
     fn take_back(&mut self, now: Instant, grant: Grant) {
         let now = self.begin(now);
         if let Some(slot) = self.leases.held_by(grant) {
-            self.end_any(now, slot, grant.token.value());
+            self.revoke(now, slot, grant.token);
         }
     }
 
@@ -390,7 +482,7 @@ impl<J: Journal> Locks for Table<J> {
         };
         let watches_holds = self.waiters.used() > 0 || self.keys.is_closed();
         let expiry = self.leases.deadlines().earliest().filter(|_| watches_holds);
-        [expiry, self.waiting.timeouts().earliest(), sweep].into_iter().flatten().min()
+        [expiry, self.waiting.timeouts().earliest(), sweep, self.reserved_until].into_iter().flatten().min()
     }
 
     /// Processes up to about 1024 due deadlines in order (`OP-6`), and sweeps if a sweep is due.

@@ -1,5 +1,6 @@
 //! Who waits: a queue per key, first come, first served (`OP-9`).
 
+mod order;
 mod seats;
 
 use alloc::collections::BTreeMap;
@@ -13,6 +14,7 @@ use crate::id::ConnectionId;
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
 
+use order::Order;
 pub(super) use seats::{Kind, Seats};
 
 /// The waiters for one key. It lies with the key's slot; the waiters lie in the [`Waiting`].
@@ -59,6 +61,7 @@ pub(super) struct Waiting {
     once: BTreeMap<(u32, u64), u32>,
     connections: Slab<Connection>,
     by_id: Index,
+    order: Order,
 }
 
 /// Somebody who waits for a key, and stands in its queue; or for several, and has a seat in the queue of each. A seat is one
@@ -99,16 +102,17 @@ impl Timed for Waiter {
 }
 
 impl Waiting {
-    /// Nobody. `seed` is for the hashes of waits.
-    pub(super) fn new(seed: u64) -> Self {
+    /// Creates an empty set of waiters. `seed` is for hashing waits and request ids.
+    pub(super) fn new(epoch: u64, seed: [u64; 2]) -> Self {
         Self {
             waiters: Slab::new(),
-            timeouts: Deadlines::new(seed),
+            timeouts: Deadlines::new(seed[1]),
             endless: List::EMPTY,
             seated: BTreeMap::new(),
             once: BTreeMap::new(),
             connections: Slab::new(),
             by_id: Index::new(),
+            order: Order::new(epoch, seed),
         }
     }
 
@@ -195,19 +199,24 @@ impl Waiting {
         self.connections[self.find(connection)?.slot].waiters.first()
     }
 
-    /// A waiter joins the end of a slot's queue. Whether it did: there is a greatest number of different waits.
+    /// Appends a waiter to a slot's queue. Returns `None` if too many distinct waits are in use.
     #[must_use]
-    pub(super) fn join(&mut self, now: Instant, queue: &mut Queue, slot: u32, acquire: Acquire) -> bool {
-        let waiter = self.arrive(now, slot, acquire);
-        if let Some(waiter) = waiter {
-            self.line_up(queue, waiter);
-        }
-        waiter.is_some()
+    pub(super) fn join(
+        &mut self,
+        now: Instant,
+        queue: &mut Queue,
+        slot: u32,
+        acquire: Acquire,
+    ) -> Option<u32> {
+        let waiter = self.arrive(now, slot, acquire)?;
+        self.line_up(queue, waiter);
+        Some(waiter)
     }
 
     /// A waiter leaves its queue, from wherever it stands.
     #[inline]
     pub(super) fn leave(&mut self, queue: &mut Queue, waiter: u32) -> Left {
+        self.unregister(waiter, &[waiter]);
         let (left, place) = self.depart(waiter);
         self.step_out(queue, place);
         left
@@ -241,6 +250,7 @@ impl Waiting {
             list,
             lease,
         });
+        self.order.number(waiter);
         let connection = &mut self.connections[connection];
         connection.waiters.push(&mut self.waiters, waiter, |waiter| &mut waiter.in_connection);
         if list == ListId::NONE {
@@ -286,12 +296,12 @@ impl Waiting {
 
     /// Gives back what one shard of the index has too much of. Whether there was anything.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
-        self.by_id.shrink(shard)
+        self.by_id.shrink(shard) | self.order.shrink(shard, self.waiters.chunks())
     }
 
     /// Whether there is nobody, and little memory kept.
     pub(super) fn is_small(&self) -> bool {
-        self.waiters.is_empty() && self.by_id.is_small()
+        self.waiters.is_empty() && self.by_id.is_small() && self.order.is_small()
     }
 
     fn find(&self, id: ConnectionId) -> Option<Found> {

@@ -3,26 +3,37 @@
 //! The form's version (u8), the last token given (u64), how many tokens hold something (u64); then the holds in the
 //! order of their tokens, each with its token (u64), lease in seconds (u16) and keys; then the SHA-256 of all that.
 //! No deadlines: whoever reads it times each hold anew.
+//!
+//! Version 2 is used only while an extended hold exists, so that older releases can read every other state. It
+//! appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16 bytes), the number
+//! of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the lease (u48), and the label's
+//! length (u8) and bytes.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use super::encoding::{Input, Malformed, VERSION, write_keys};
-use super::holds::{Holds, Slot};
+use super::encoding::{
+    EXTENDED_VERSION, Input, Malformed, Millis, VERSION, rounded_up, write_keys, write_label,
+};
+use super::holds::{Holder, Holds, Slot};
 use crate::id::Token;
 use crate::limits::LeaseSecs;
 
 const CHECKSUM_LEN: usize = 32;
 
 impl<X: Default> Holds<X> {
-    /// Appends the [written form](Holds::write), with another lease for each hold, and without those that have none.
-    pub(super) fn write_with(&self, lease: impl Fn(&Slot<X>) -> Option<LeaseSecs>, out: &mut Vec<u8>) {
+    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds that
+    /// have no time left.
+    pub(super) fn write_with(&self, left: impl Fn(&Slot<X>) -> Duration, out: &mut Vec<u8>) {
         let start = out.len();
         let held = self.in_order().into_iter();
-        let held = held.filter_map(|(token, slot)| Some((token, slot, lease(&self.slots()[slot])?)));
+        let held =
+            held.filter_map(|(token, slot)| Some((token, slot, rounded_up(left(&self.slots()[slot]))?)));
         let held: Vec<(Token, u32, LeaseSecs)> = held.collect();
-        out.push(VERSION);
+        let is_extended = held.iter().any(|&(_, slot, _)| self.extension(slot).is_some());
+        out.push(if is_extended { EXTENDED_VERSION } else { VERSION });
         out.extend_from_slice(&self.last_given().to_be_bytes());
         out.extend_from_slice(&(held.len() as u64).to_be_bytes());
         for &(token, slot, lease) in &held {
@@ -30,16 +41,31 @@ impl<X: Default> Holds<X> {
             out.extend_from_slice(&lease.secs().to_be_bytes());
             let slots = self.slots_of(token, &slot);
             write_keys(slots.iter().map(|&slot| self.slots()[slot].key.as_bytes()), out);
+            if is_extended {
+                self.write_extension(slot, lease.duration().saturating_sub(left(&self.slots()[slot])), out);
+            }
         }
         let checksum = Sha256::digest(&out[start..]);
         out.extend_from_slice(&checksum);
+    }
+
+    /// Appends the version 2 fields of a hold whose lease was rounded up by `rounding`.
+    fn write_extension(&self, slot: u32, rounding: Duration, out: &mut Vec<u8>) {
+        let Some((holder, extension)) = self.holder(slot).zip(self.extension(slot)) else {
+            return out.push(0);
+        };
+        out.push(1);
+        out.extend_from_slice(&holder.request.expose());
+        out.extend_from_slice(&extension.renewal.map_or(0, Token::value).to_be_bytes());
+        out.extend_from_slice(&Millis::new(extension.total.duration() + rounding).0);
+        write_label(holder.label, out);
     }
 }
 
 impl Holds {
     /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
-        self.write_with(|slot| Some(slot.lease), out);
+        self.write_with(|slot| slot.lease.duration(), out);
     }
 
     /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
@@ -48,14 +74,14 @@ impl Holds {
     /// Returns [`Malformed`] for the first error found.
     pub fn read(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         // Another version may have another checksum.
-        Input(bytes).version()?;
+        Input(bytes).is_extended()?;
         let content = bytes.len().checked_sub(CHECKSUM_LEN).ok_or(Malformed::Truncated)?;
         let (content, checksum) = bytes.split_at(content);
         if Sha256::digest(content)[..] != *checksum {
             return Err(Malformed::Checksum);
         }
         let mut input = Input(content);
-        input.version()?;
+        let is_extended = input.is_extended()?;
         let (given, count) = (input.number()?, input.number()?);
         let mut holds = Self::counting_from(given, hash_seed);
         let (mut after, mut slots) = (0, Vec::new());
@@ -72,10 +98,35 @@ impl Holds {
             slots.clear();
             slots.extend(keys.as_slice().iter().map(|&key| holds.slot_for(holds.site(key))));
             holds.hold_all(&slots, token, lease, |()| ());
+            if is_extended {
+                holds.read_extension(&mut input, token, slots[0])?;
+            }
             after = token.value();
         }
         input.end()?;
+        if is_extended && !holds.has_extended() {
+            return Err(Malformed::HoldKind);
+        }
         Ok(holds)
+    }
+
+    fn read_extension(&mut self, input: &mut Input<'_>, token: Token, slot: u32) -> Result<(), Malformed> {
+        match input.array()? {
+            [0] => return Ok(()),
+            [1] => {}
+            _ => return Err(Malformed::HoldKind),
+        }
+        let (request, renewal) = (input.request()?, input.number()?);
+        if self.slot_of_request(request).is_some() {
+            return Err(Malformed::RequestId);
+        }
+        if renewal != 0 && (renewal <= token.value() || renewal > self.last_given()) {
+            return Err(Malformed::Token { token: renewal });
+        }
+        let (total, label) = (Millis(input.array()?), input.label()?);
+        let holder = Holder { request, label: label.as_ref(), is_resumed: false };
+        self.extend(token, slot, holder, Token::new(renewal), total);
+        Ok(())
     }
 }
 
@@ -231,7 +282,7 @@ mod tests {
         };
         // The first hold's token ends at 24, its lease and keys follow; the second one's token ends at 37.
         let cases = [
-            (fault(&|bytes| bytes[0] = 2), "unsupported format version 2; this build reads version 1"),
+            (fault(&|bytes| bytes[0] = 3), "unsupported format version 3; this build reads versions 1 and 2"),
             (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (fault(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
             (fault(&|bytes| bytes[37] = 2), "token 258 is out of order"),

@@ -187,7 +187,7 @@ impl Statistics {
 
     /// With what only the table knows.
     pub(super) fn with_locks(&self, locks: &LockStatistics) -> Self {
-        let LockStatistics { expired, broken, waits, holds } = locks;
+        let LockStatistics { expired, broken, waits, holds, .. } = locks;
         Self {
             expired: *expired,
             broken: *broken,

@@ -56,6 +56,11 @@ impl<J: Journal> Table<J> {
             self.serve_unblocked(now);
             return true;
         }
+        if let Some(until) = self.reserved_until
+            && self.process_reservation(now, until)
+        {
+            return true;
+        }
         let (expiries, timeouts) = (self.leases.deadlines(), self.waiting.timeouts());
         if expiries.is_first(timeouts) {
             let Some(slot) = expiries.first_due(now) else { return false };
@@ -79,7 +84,7 @@ impl<J: Journal> Table<J> {
     /// A lease has run out.
     fn expire(&mut self, now: Instant, slot: u32) {
         let Some(token) = self.leases.slot(slot).token else { return };
-        if self.leases.holds().is_set(token) {
+        if self.leases.holds().is_set(token) || self.leases.holds().extension(slot).is_some() {
             return self.expire_set(now, slot, token);
         }
         if self.notices.are_wanted() {

@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Table;
+use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
-use crate::lock::{Acquire, Event, Journal, Notice, Outcome, Release};
+use crate::lock::{Acquire, Event, Journal, Notice, Outcome, Release, Resumable, Status};
 
 /// What has happened since somebody has last asked. `None`: nobody does.
 #[derive(Default, Debug)]
@@ -49,15 +50,45 @@ impl<J: Journal> Table<J> {
     /// How a waiter is answered, who has not left its queues yet.
     #[cold]
     pub(super) fn note_waiter(&mut self, waiter: u32, outcome: Outcome) {
-        let waited = Duration::from_nanos(self.waiting.waited(self.leases.now(), waiter));
-        let event = match outcome {
-            Outcome::Granted(grant) => {
-                Event::Granted { token: grant.token, lease: self.waiting.lease_of(waiter), waited }
-            }
+        let lease = self.waiting.lease_of(waiter);
+        self.note_departure(waiter, |waited| match outcome {
+            Outcome::Granted(grant) => Event::Granted { token: grant.token, lease, waited },
             Outcome::TimedOut => Event::TimedOut { waited },
             Outcome::TakenOver => Event::TakenOver { waited },
             _ => Event::Busy,
+        });
+    }
+
+    /// Reports the immediate result of a resumable acquire.
+    #[cold]
+    pub(super) fn note_resumable(&mut self, connection: ConnectionId, copy: &Resumable<'_>, status: Status) {
+        let event = match status {
+            Status::Granted { grant, queued } => {
+                Event::Granted { token: grant.token, lease: copy.lease, waited: queued }
+            }
+            Status::Queued(_) => Event::Queued { wait: Some(copy.wait) },
+            Status::TimedOut => Event::TimedOut { waited: Duration::ZERO },
+            Status::Busy => Event::Busy,
+            _ => return,
         };
+        for key in copy.keys.as_slice() {
+            self.notices.add(Notice { key: key.to_key(), connection: Some(connection), event });
+        }
+    }
+
+    /// Reports `event` for every key of a hold.
+    #[cold]
+    pub(super) fn note_hold(&mut self, connection: ConnectionId, slot: u32, token: Token, event: Event) {
+        for &slot in self.leases.holds().slots_of(token, &slot) {
+            let key = self.leases.slot(slot).key.clone();
+            self.notices.add(Notice { key, connection: Some(connection), event });
+        }
+    }
+
+    /// Reports an event, built from the time waited, for every key of a waiter that is about to leave.
+    #[cold]
+    pub(super) fn note_departure(&mut self, waiter: u32, event: impl FnOnce(Duration) -> Event) {
+        let event = event(Duration::from_nanos(self.waiting.waited(self.leases.now(), waiter)));
         let connection = Some(self.waiting.connection_of(waiter));
         for slot in self.waiting.slots_of(waiter) {
             let key = self.leases.slot(slot).key.clone();
@@ -89,7 +120,8 @@ impl<J: Journal> Table<J> {
     pub(super) fn note_expiry(&mut self, slot: u32) {
         let held = self.leases.slot(slot);
         if let Some(token) = held.token {
-            let event = Event::Expired { token, held: held.lease.duration() };
+            let total = Duration::from_nanos(self.leases.held_for(held.attached.deadline, slot));
+            let event = Event::Expired { token, held: total };
             let key = held.key.clone();
             self.notices.add(Notice { key, connection: None, event });
         }

@@ -1,7 +1,5 @@
 //! Acquires whose clients may ask again, as they have lost the answer: whoever does has what the earlier request had.
 
-use core::time::Duration;
-
 use super::Table;
 use crate::id::Token;
 use crate::key::KeyRef;
@@ -68,7 +66,7 @@ impl<J: Journal> Table<J> {
 
     /// The same request waits: this one takes its place.
     fn take_over(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>, waiter: u32) -> Option<Outcome> {
-        if acquire.wait == Some(Duration::ZERO) {
+        if self.cannot_wait(acquire, &[Site::Slot(self.first_of(waiter).0)]) {
             self.answer(waiter, Outcome::TakenOver);
             return Some(Outcome::TimedOut);
         }

@@ -6,7 +6,8 @@ use core::time::Duration;
 use super::Table;
 use crate::id::Token;
 use crate::key::{Key, KeyRef};
-use crate::lock::{HoldView, Journal, Oversight, WaiterView};
+use crate::label::Label;
+use crate::lock::{Grant, HoldView, Journal, Oversight, WaiterView};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -24,7 +25,7 @@ impl<J: Journal> Table<J> {
             lease_left: deadline.saturating_since(now),
             waiters: queue.len(),
             oldest_wait: queue.first().map(|first| self.waited(now, first)),
-            connection: self.holders.as_ref().and_then(|holders| holders.of(slot)),
+            connection: self.holders.as_ref().and_then(|holders| holders.get(slot)),
         })
     }
 
@@ -41,10 +42,14 @@ impl<J: Journal> Table<J> {
 
     fn view_waiter(&self, now: Instant, place: u32) -> WaiterView {
         let waiter = self.waiting.who(place);
+        let deadline = match self.waiting.is_postponed(waiter) {
+            true => self.reserved_until,
+            false => self.waiting.deadline_of(waiter),
+        };
         WaiterView {
             connection: self.waiting.connection_of(waiter),
             waited: self.waited(now, place),
-            wait_left: self.waiting.deadline_of(waiter).map(|deadline| deadline.saturating_since(now)),
+            wait_left: deadline.map(|deadline| deadline.saturating_since(now)),
             lease: self.waiting.lease_of(waiter),
         }
     }
@@ -74,6 +79,17 @@ impl<J: Journal> Oversight for Table<J> {
         let first = self.leases.queue(slot).first();
         let waiters = core::iter::successors(first, |&waiter| self.waiting.behind(waiter));
         Some((hold, waiters.take(at_most).map(|waiter| self.view_waiter(now, waiter)).collect()))
+    }
+
+    fn hold_label(&self, hold: &HoldView) -> Option<Label> {
+        let slot = self.leases.held_by(Grant { token: hold.token, place: hold.place })?;
+        self.leases.holds().holder(slot)?.label.cloned()
+    }
+
+    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
+        let first = self.leases.site(key).slot().and_then(|slot| self.leases.queue(slot).first());
+        let places = core::iter::successors(first, |&place| self.waiting.behind(place)).take(at_most);
+        places.map(|place| self.waiting.request_of(self.waiting.who(place))?.1.label.clone()).collect()
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

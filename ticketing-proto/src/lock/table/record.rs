@@ -10,11 +10,20 @@ use super::{BUDGET, Table};
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::limits::{EXPIRY_SWEEP, LeaseSecs};
+use crate::lock::encoding::rounded_up;
+use crate::lock::operation::Pending;
 use crate::lock::{Acquire, Answer, Asked, Grant, Inheritance, Journal, Locks as _, Outcome};
 use crate::time::Instant;
 
 /// What is on record is lowered when no longer lease was granted for so long.
 const LOOK: Duration = Duration::from_secs(300);
+
+/// A result that waits for its lease to be persisted.
+#[derive(Debug)]
+enum Withheld {
+    Base(Answer),
+    Extended(Pending),
+}
 
 /// The longest lease that clients may hear of, and the grants that they may not hear of yet. In seconds.
 ///
@@ -28,7 +37,7 @@ pub(super) struct Record {
     limit: u16,
     /// What is on record: not less than the limit.
     recorded: u16,
-    kept_back: VecDeque<(LeaseSecs, Answer)>,
+    kept_back: VecDeque<(LeaseSecs, Withheld)>,
     /// The longest lease that was refused because it could not be put on record; 0 when that can be done. It is wanted until then,
     /// also where nobody asks any more: whoever looks at the server is to see when it is well again.
     refused: u16,
@@ -67,12 +76,27 @@ impl Record {
     /// yet.
     #[cold]
     pub(super) fn judge(&mut self, lease: LeaseSecs, answer: Answer) -> Option<Answer> {
-        if lease.secs() > self.limit {
-            self.kept_back.push_back((lease, answer));
+        if !self.covers(lease) {
+            self.kept_back.push_back((lease, Withheld::Base(answer)));
             return None;
         }
-        self.longest = lease.secs();
         Some(answer)
+    }
+
+    /// Returns whether `lease` may be confirmed now, and if so counts it as recently used.
+    #[inline(always)]
+    pub(super) fn covers(&mut self, lease: LeaseSecs) -> bool {
+        let is_covered = lease.secs() <= self.limit;
+        if is_covered {
+            self.longest = self.longest.max(lease.secs());
+        }
+        is_covered
+    }
+
+    /// Keeps a confirmation until `lease` is persisted (`XR-2`).
+    #[cold]
+    pub(super) fn withhold(&mut self, lease: LeaseSecs, pending: Pending) {
+        self.kept_back.push_back((lease, Withheld::Extended(pending)));
     }
 
     /// What is to be on record, if that is something else.
@@ -102,12 +126,12 @@ impl Record {
     }
 
     /// This is on record now: gives what may be heard of.
-    fn changed(&mut self, longest: Duration) -> impl Iterator<Item = Answer> + use<> {
+    fn changed(&mut self, longest: Duration) -> impl Iterator<Item = Withheld> + use<> {
         (self.limit, self.recorded) = (secs_of(longest), secs_of(longest));
         if self.refused <= self.recorded {
             self.refused = 0;
         }
-        let is_on_record = |(lease, _): &(LeaseSecs, Answer)| lease.secs() <= self.limit;
+        let is_on_record = |(lease, _): &(LeaseSecs, Withheld)| lease.secs() <= self.limit;
         let (told, kept_back): (VecDeque<_>, _) =
             take(&mut self.kept_back).into_iter().partition(is_on_record);
         self.kept_back = kept_back;
@@ -115,7 +139,7 @@ impl Record {
     }
 
     /// Something that was kept back, and can't be put on record.
-    fn give_up(&mut self) -> Option<Answer> {
+    fn give_up(&mut self) -> Option<Withheld> {
         let (lease, answer) = self.kept_back.pop_front()?;
         self.refused = self.refused.max(lease.secs());
         Some(answer)
@@ -123,7 +147,7 @@ impl Record {
 
     /// What the latest acquire is to hear later, if it is this one.
     pub(super) fn kept_back_for(&self, connection: ConnectionId, id: u64) -> Option<Outcome> {
-        let (_, latest) = self.kept_back.back()?;
+        let (_, Withheld::Base(latest)) = self.kept_back.back()? else { return None };
         ((latest.connection, latest.id) == (connection, id)).then_some(latest.outcome)
     }
 
@@ -173,9 +197,14 @@ impl<J: Journal> Table<J> {
     /// Reports that `longest` was durably persisted.
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {
         self.advance_clock(now);
-        for answer in self.record.changed(longest) {
-            let answer = self.as_it_is_now(answer);
-            self.answers.push_back(answer);
+        for withheld in self.record.changed(longest) {
+            match withheld {
+                Withheld::Base(answer) => self.answers.push_back(self.as_it_is_now(answer)),
+                Withheld::Extended(pending) => {
+                    let pending = self.failure_of(pending).unwrap_or(pending);
+                    self.completions.push_back(pending);
+                }
+            }
         }
     }
 
@@ -185,11 +214,19 @@ impl<J: Journal> Table<J> {
         self.handle_recorded(now, on_record);
         // Each key goes to its next waiter, who may want too much as well: some of them are refused with the next try.
         for _ in 0..self.record.kept_back.len() + BUDGET {
-            let Some(answer) = self.record.give_up() else { return };
-            if let Outcome::Granted(grant) = answer.outcome {
-                self.take_back(now, grant);
+            match self.record.give_up() {
+                Some(Withheld::Base(answer)) => {
+                    if let Outcome::Granted(grant) = answer.outcome {
+                        self.take_back(now, grant);
+                    }
+                    self.answers.push_back(Answer { outcome: Outcome::Busy, ..answer });
+                }
+                Some(Withheld::Extended(pending)) => {
+                    let failure = self.fail_unrecorded(now, pending);
+                    self.completions.push_back(failure);
+                }
+                None => return,
             }
-            self.answers.push_back(Answer { outcome: Outcome::Busy, ..answer });
         }
     }
 
@@ -222,6 +259,5 @@ impl<J: Journal> Table<J> {
 
 /// Rounded up.
 fn secs_of(span: Duration) -> u16 {
-    let secs = span.as_secs() + u64::from(span.subsec_nanos() > 0);
-    u16::try_from(secs).unwrap_or(u16::MAX)
+    rounded_up(span).map_or(0, LeaseSecs::secs)
 }

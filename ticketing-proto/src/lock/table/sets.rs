@@ -6,7 +6,6 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::{BUDGET, Table};
 use crate::id::Token;
@@ -44,24 +43,40 @@ impl<J: Journal> Table<J> {
         sites: &[Site<'_>],
         kind: Kind,
     ) -> Option<Outcome> {
-        if acquire.wait == Some(Duration::ZERO) {
+        if self.cannot_wait(acquire, sites) {
             return Some(Outcome::TimedOut);
         }
-        // What makes room may take the last token.
-        if self.is_draining || !self.has_room_for_all(now, sites) || self.tokens_left() == 0 {
+        if !self.admits_waiter(now, sites) {
             return Some(Outcome::Busy);
         }
-        let Some(waiter) = self.waiting.arrive_seated(now, acquire) else { return Some(Outcome::Busy) };
+        let Some(waiter) = self.seat(now, acquire, sites, kind) else { return Some(Outcome::Busy) };
+        self.waiters.raise();
+        // All may have become free while room was made.
+        self.promote_seated(now, waiter);
+        None
+    }
+
+    /// Appends a waiter to the queues of all `sites`. Returns `None` if too many distinct waits are in use.
+    pub(super) fn seat(
+        &mut self,
+        now: Instant,
+        acquire: Acquire,
+        sites: &[Site<'_>],
+        kind: Kind,
+    ) -> Option<u32> {
+        let waiter = self.waiting.arrive_seated(now, acquire)?;
         let take_seat = |&site: &Site<'_>| {
             let slot = self.use_slot(site);
             self.waiting.take_seat(self.leases.queue_mut(slot), slot, waiter)
         };
         let places = sites.iter().map(take_seat).collect();
         self.waiting.sit(waiter, Seats { kind, places });
-        self.waiters.raise();
-        // All may have become free while room was made.
-        self.promote_seated(now, waiter);
-        None
+        Some(waiter)
+    }
+
+    pub(super) fn admits_waiter(&mut self, now: Instant, sites: &[Site<'_>]) -> bool {
+        // What makes room may take the last token.
+        !self.is_draining && self.has_room_for_all(now, sites) && self.tokens_left() > 0
     }
 
     /// Judges the gate for waiters, the bound on each queue, and the gate for keys as to those that would be kept (`AD-1`,
@@ -86,7 +101,9 @@ impl<J: Journal> Table<J> {
         let Seats { kind, places } = self.waiting.seats_of(waiter);
         let is_its_turn = places.iter().all(|&place| {
             let slot = self.waiting.slot_of_seat(place);
-            self.leases.slot(slot).token.is_none() && self.leases.queue(slot).first() == Some(place)
+            self.leases.slot(slot).token.is_none()
+                && self.leases.queue(slot).first() == Some(place)
+                && !self.leases.is_reserved(slot)
         });
         if !is_its_turn || self.tokens_left() == 0 {
             return;
@@ -94,6 +111,9 @@ impl<J: Journal> Table<J> {
         let asker =
             (*kind == Kind::Once).then(|| (self.waiting.id_of(waiter), self.waiting.connection_of(waiter)));
         let slots: Vec<u32> = self.waiting.slots_of(waiter).collect();
+        if self.waiting.request_of(waiter).is_some() {
+            return self.promote_resumable(now, waiter, &slots);
+        }
         let lease = self.waiting.lease_of(waiter);
         let grant = self.leases.grant_all(now, &slots, lease).expect("there is a token");
         if let Some((id, connection)) = asker {
@@ -130,7 +150,7 @@ impl<J: Journal> Table<J> {
             self.unblocked = VecDeque::new();
         }
         // The slot may be gone since, or another key's.
-        let slot = slot.filter(|&slot| self.leases.is_free(slot));
+        let slot = slot.filter(|&slot| self.leases.is_free(slot) && !self.leases.is_reserved(slot));
         if let Some(slot) = slot
             && let Some(place) = self.leases.queue(slot).first()
         {
@@ -142,11 +162,7 @@ impl<J: Journal> Table<J> {
     pub(super) fn end_exactly(&mut self, now: Instant, release: Release, keys: &Keys<'_>) -> Outcome {
         let now = self.begin(now);
         let sites = self.look_up(now, keys.as_slice());
-        let slots = sites.iter().filter_map(|&site| match site {
-            Site::Slot(slot) => Some(slot),
-            Site::New { .. } => None,
-        });
-        let slots: Vec<u32> = slots.collect();
+        let slots: Vec<u32> = sites.iter().filter_map(|site| site.slot()).collect();
         let is_current =
             |slot: &&u32| self.leases.slot(**slot).token.is_some_and(|token| token.value() == release.token);
         let held = slots.iter().find(is_current).copied();
@@ -176,12 +192,11 @@ impl<J: Journal> Table<J> {
         self.hand_on(now, Command::Release { keys: &slots, token });
     }
 
-    /// The lease of a set has run out, of which this is one slot.
+    /// Expires the set or extended hold that has `slot`.
     #[inline(never)]
     pub(super) fn expire_set(&mut self, now: Instant, slot: u32, token: Token) {
         let slots = self.leases.holds().slots_of(token, &slot).to_vec();
-        let held = self.leases.slot(slot);
-        let (deadline, lease) = (held.attached.deadline, held.lease);
+        let deadline = self.leases.slot(slot).attached.deadline;
         for &slot in &slots {
             self.time_out_first(slot, |waiter| waiter < deadline);
             if self.notices.are_wanted() {
@@ -189,25 +204,30 @@ impl<J: Journal> Table<J> {
             }
         }
         self.statistics.expired += 1;
-        self.statistics.holds.record(lease.nanos());
+        self.statistics.holds.record(self.leases.held_for(deadline, slot));
         self.hand_on(now, Command::Expire { keys: &slots, token });
     }
 
     /// Ends the hold of several keys, and grants each to who is first in its queue.
     fn hand_on(&mut self, now: Instant, command: Command<&[u32]>) {
+        self.retire(now, command.keys());
         self.leases.end_all(command);
-        for &slot in *command.keys() {
-            match self.leases.queue(slot).first() {
-                // Somebody has it already, with one before it.
-                _ if !self.leases.is_free(slot) => {}
-                Some(place) => self.promote(now, slot, place),
-                None => self.free_if_unused(slot),
-            }
+        command.keys().iter().for_each(|&slot| self.pass_on(now, slot));
+    }
+
+    /// Offers a slot whose hold or reservation has ended to its first waiter, or makes it idle.
+    #[inline(always)]
+    pub(super) fn pass_on(&mut self, now: Instant, slot: u32) {
+        match self.leases.queue(slot).first() {
+            None => self.free_if_unused(slot),
+            // A set may already have taken it together with an earlier slot.
+            Some(_) if !self.leases.is_free(slot) || self.leases.is_reserved(slot) => {}
+            Some(place) => self.promote(now, slot, place),
         }
     }
 
     /// Looks keys up, and brings them up to date.
-    fn look_up<'a>(&mut self, now: Instant, keys: &[KeyRef<'a>]) -> Vec<Site<'a>> {
+    pub(super) fn look_up<'a>(&mut self, now: Instant, keys: &[KeyRef<'a>]) -> Vec<Site<'a>> {
         let sites: Vec<_> = keys.iter().map(|&key| self.leases.site(key)).collect();
         for &site in &sites {
             if let Site::Slot(slot) = site {
@@ -218,7 +238,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Whether a key is held or waited for.
-    fn is_used(&self, site: Site<'_>) -> bool {
+    pub(super) fn is_used(&self, site: Site<'_>) -> bool {
         matches!(site, Site::Slot(slot) if self.leases.is_used(slot))
     }
 

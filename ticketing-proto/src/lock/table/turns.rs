@@ -18,7 +18,7 @@ impl<J: Journal> Table<J> {
         if self.is_draining || !self.has_room_for_waiter(now, slot) || self.tokens_left() == 0 {
             return Some(Outcome::Busy);
         }
-        if !self.waiting.join(now, self.leases.queue_mut(slot), slot, acquire) {
+        if self.waiting.join(now, self.leases.queue_mut(slot), slot, acquire).is_none() {
             return Some(Outcome::Busy);
         }
         self.waiters.raise();
@@ -38,6 +38,9 @@ impl<J: Journal> Table<J> {
         let Some(lease) = self.waiting.lease_at(place) else {
             return self.promote_seated(now, self.waiting.who(place));
         };
+        if self.waiting.request_of(place).is_some() {
+            return self.promote_resumable(now, place, &[slot]);
+        }
         let has_token = self.tokens_left() > 0;
         // Without a token all who wait are being answered: the slot stays until they are.
         if let Some(grant) = has_token.then(|| self.leases.grant_ended(now, slot, lease)).flatten() {
@@ -50,9 +53,9 @@ impl<J: Journal> Table<J> {
     pub(super) fn promoted(&mut self, now: Instant, waiter: u32, lease: LeaseSecs, grant: Grant) {
         self.statistics.waits.record(self.waiting.waited(now, waiter));
         if let Some(holders) = &mut self.holders {
-            holders.set_all(self.leases.slots_of(&grant), self.waiting.connection_of(waiter));
+            holders.set_all(self.leases.slots_of(&grant), Some(self.waiting.connection_of(waiter)));
         }
-        self.answer(waiter, Outcome::Granted(grant));
+        self.answer_base(waiter, Outcome::Granted(grant));
         if lease.secs() > self.record.longest
             && let Some(answer) = self.answers.pop_back()
         {
@@ -61,8 +64,15 @@ impl<J: Journal> Table<J> {
         self.token_given();
     }
 
-    /// Answers a waiter, which so leaves its queue.
+    /// Removes a waiter that was not granted, and reports `outcome` to its connection.
     pub(super) fn answer(&mut self, waiter: u32, outcome: Outcome) {
+        match self.waiting.request_of(waiter) {
+            Some(&(request, _)) => self.fail_waiter(waiter, request, outcome),
+            None => self.answer_base(waiter, outcome),
+        }
+    }
+
+    fn answer_base(&mut self, waiter: u32, outcome: Outcome) {
         if self.notices.are_wanted() {
             self.note_waiter(waiter, outcome);
         }

@@ -75,6 +75,7 @@ impl Waiting {
         if seats.kind == Kind::Once {
             self.once.remove(&self.name_of(waiter, &seats));
         }
+        self.unregister(waiter, &seats.places);
         (self.depart(waiter).0, seats)
     }
 
@@ -91,6 +92,7 @@ impl Waiting {
 
     /// Somebody who has just come takes the seats of a waiter, which leaves.
     pub(in crate::lock) fn take_over(&mut self, waiter: u32, next: u32) -> Left {
+        self.order.transfer(waiter, next);
         let (left, seats) = self.rise(waiter);
         let Waiter { deadline, list, lease, .. } = self.waiters[next];
         for &place in &seats.places {

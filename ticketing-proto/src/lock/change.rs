@@ -1,0 +1,119 @@
+//! Log commands, including those of the extended protocol.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::command::Command;
+use super::encoding::{EXTENDED_VERSION, Input, Malformed, Millis, write_bytes, write_keys, write_label};
+use super::keys::Keys;
+use crate::id::{RequestId, Token};
+use crate::key::KeyRef;
+use crate::label::Label;
+use crate::limits::LeaseSecs;
+
+const GRANT: u8 = b'G';
+const RENEW: u8 = b'K';
+const EXPIRE: u8 = b'E';
+
+/// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
+///
+/// An extended command is encoded as format version 2 (u8), its kind (u8: `G`, `K` or `E`), and its fields in
+/// the order below.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Change<'a> {
+    /// A command that every release can decode.
+    Base(Command<Keys<'a>>),
+    /// Grants a renewable hold if all keys are free and the request has no other hold.
+    Grant {
+        /// The keys to acquire.
+        keys: Keys<'a>,
+        /// The first lease.
+        lease: LeaseSecs,
+        /// The id of the acquire.
+        request: RequestId,
+        /// The holder's label.
+        label: Option<Label>,
+    },
+    /// Starts a new lease for a renewable hold.
+    ///
+    /// The renewal is numbered with the next value of the token counter. A replica that knows when the counter
+    /// reached each value therefore knows when every current lease started (`XR-3`).
+    Renew {
+        /// Any key of the hold.
+        key: KeyRef<'a>,
+        /// The hold's token, which does not change.
+        token: Token,
+        /// The new lease. The leader makes it at least as long as the rest of the previous one.
+        lease: LeaseSecs,
+        /// The time from the grant to the new deadline, encoded as 48 bits of milliseconds.
+        total: Duration,
+    },
+    /// Ends a renewed hold, unless it has been renewed again.
+    Expire {
+        /// The keys to release.
+        keys: Keys<'a>,
+        /// The hold's token.
+        token: Token,
+        /// The number of the renewal whose lease expired.
+        renewal: Token,
+    },
+}
+
+impl<'a> Change<'a> {
+    /// Appends the encoded change to `out`.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Base(command) => command.write(out),
+            Self::Grant { keys, lease, request, label } => {
+                out.extend_from_slice(&[EXTENDED_VERSION, GRANT]);
+                write_keys(keys.as_slice().iter().map(|key| key.as_bytes()), out);
+                out.extend_from_slice(&lease.secs().to_be_bytes());
+                out.extend_from_slice(&request.expose());
+                write_label(label.as_ref(), out);
+            }
+            Self::Renew { key, token, lease, total } => {
+                out.extend_from_slice(&[EXTENDED_VERSION, RENEW]);
+                write_bytes(key.as_bytes(), out);
+                out.extend_from_slice(&token.value().to_be_bytes());
+                out.extend_from_slice(&lease.secs().to_be_bytes());
+                out.extend_from_slice(&Millis::new(*total).0);
+            }
+            Self::Expire { keys, token, renewal } => {
+                out.extend_from_slice(&[EXTENDED_VERSION, EXPIRE]);
+                write_keys(keys.as_slice().iter().map(|key| key.as_bytes()), out);
+                out.extend_from_slice(&token.value().to_be_bytes());
+                out.extend_from_slice(&renewal.value().to_be_bytes());
+            }
+        }
+    }
+
+    /// Decodes one change and advances `bytes` past it.
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] for the first invalid field.
+    pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let mut input = Input(bytes);
+        if !input.is_extended()? {
+            return Command::read(bytes).map(Self::Base);
+        }
+        let change = match input.array()? {
+            [GRANT] => Self::Grant {
+                keys: input.keys()?,
+                lease: input.lease()?,
+                request: input.request()?,
+                label: input.label()?,
+            },
+            [RENEW] => Self::Renew {
+                key: input.key()?,
+                token: input.token()?,
+                lease: input.lease()?,
+                total: Millis(input.array()?).duration(),
+            },
+            [EXPIRE] => Self::Expire { keys: input.keys()?, token: input.token()?, renewal: input.token()? },
+            [found] => return Err(Malformed::Op { found }),
+        };
+        *bytes = input.0;
+        Ok(change)
+    }
+}

@@ -1,0 +1,258 @@
+//! The requests and results of the extended protocol.
+
+use core::fmt;
+use core::time::Duration;
+
+use super::{Grant, Keys};
+use crate::id::{ConnectionId, Position, RequestId, Token};
+use crate::key::KeyRef;
+use crate::label::Label;
+use crate::limits::LeaseSecs;
+
+/// The origin of an [`Operation`].
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Caller<'a> {
+    /// The requesting connection.
+    pub connection: ConnectionId,
+    /// The ID that correlates the reply within its connection.
+    pub id: u64,
+    /// Returns whether the caller's credential covers a key. `None` covers all keys.
+    ///
+    /// It must cover every key of a hold or waiter that is released, renewed, cancelled or withdrawn. The
+    /// server itself checks the keys that a request names.
+    pub scope: Option<&'a dyn Fn(KeyRef<'_>) -> bool>,
+}
+
+impl<'a> Caller<'a> {
+    /// Creates a caller with access to all keys.
+    #[must_use]
+    pub const fn new(connection: ConnectionId, id: u64) -> Self {
+        Self { connection, id, scope: None }
+    }
+
+    /// Restricts the caller to the keys that `scope` accepts.
+    #[must_use]
+    pub const fn with_scope(self, scope: &'a dyn Fn(KeyRef<'_>) -> bool) -> Self {
+        Self { scope: Some(scope), ..self }
+    }
+}
+
+impl fmt::Debug for Caller<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { connection, id, .. } = self;
+        f.debug_struct("Caller").field("connection", connection).field("id", id).finish_non_exhaustive()
+    }
+}
+
+/// One copy of a resumable acquire (`XA-2`).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Resumable<'a> {
+    /// The id that all copies share.
+    pub request: RequestId,
+    /// The keys to acquire atomically.
+    pub keys: Keys<'a>,
+    /// The maximum time in the queue. Zero is one immediate attempt.
+    pub wait: Duration,
+    /// The requested lease.
+    pub lease: LeaseSecs,
+    /// 0 in the first copy, and higher in each later one.
+    pub attempt: u16,
+    /// The label that operators see. A copy that finds a hold does not change its label.
+    pub label: Option<Label>,
+    /// The queue position of an earlier copy (`XA-7`).
+    pub position: Option<Position>,
+    /// Whether the server has reached a limit of its own. The copy can then only resume an existing request.
+    pub is_over_limit: bool,
+}
+
+impl<'a> Resumable<'a> {
+    /// Creates a first copy without a label.
+    #[must_use]
+    pub const fn new(request: RequestId, keys: Keys<'a>, wait: Duration, lease: LeaseSecs) -> Self {
+        Self { request, keys, wait, lease, attempt: 0, label: None, position: None, is_over_limit: false }
+    }
+}
+
+/// A request of the extended protocol, for [`Locks::execute`](super::Locks::execute).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Operation<'a> {
+    /// Starts or resumes an acquire.
+    Acquire(Resumable<'a>),
+    /// Releases a whole hold (`XA-8`).
+    Release {
+        /// The hold's token.
+        token: u64,
+        /// Any key of the hold.
+        key: KeyRef<'a>,
+    },
+    /// Extends a hold (`XR-1`).
+    Renew {
+        /// The id of the request that acquired the hold.
+        request: RequestId,
+        /// The hold's token.
+        token: u64,
+        /// The minimum remaining lease after the renewal.
+        lease: LeaseSecs,
+        /// Any key of the hold.
+        key: KeyRef<'a>,
+    },
+    /// Finishes a request, and removes its waiter or releases its hold (`XA-3`).
+    Cancel {
+        /// The request to finish.
+        request: RequestId,
+    },
+    /// Gives up one copy of a request without finishing the request (`XA-5`).
+    Withdraw {
+        /// The copy's request id.
+        request: RequestId,
+        /// The [ID](Caller::id) of the copy on this connection.
+        acquire: u64,
+        /// The token that the copy was granted, or 0.
+        token: u64,
+    },
+}
+
+impl Operation<'_> {
+    /// Returns the kind of operation, which is never [`OperationKind::Waiter`].
+    #[must_use]
+    pub const fn kind(&self) -> OperationKind {
+        match self {
+            Self::Acquire(_) => OperationKind::Acquire,
+            Self::Release { .. } => OperationKind::Release,
+            Self::Renew { .. } => OperationKind::Renew,
+            Self::Cancel { .. } => OperationKind::Cancel,
+            Self::Withdraw { .. } => OperationKind::Withdraw,
+        }
+    }
+}
+
+/// The kind of operation that a [`Completion`] completes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum OperationKind {
+    /// An acquire that did not queue.
+    Acquire,
+    /// An acquire that was [queued](Status::Queued).
+    Waiter,
+    /// A release.
+    Release,
+    /// A renewal.
+    Renew,
+    /// A cancellation.
+    Cancel,
+    /// A withdrawal.
+    Withdraw,
+}
+
+impl OperationKind {
+    /// Returns whether the operation counts as an in-flight acquire.
+    #[must_use]
+    pub const fn is_acquire(self) -> bool {
+        matches!(self, Self::Acquire | Self::Waiter)
+    }
+}
+
+/// The result of an [`Operation`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Status {
+    /// The keys were granted to this copy.
+    Granted {
+        /// The hold, to be [revoked](super::Locks::take_back) if the reply is not delivered.
+        grant: Grant,
+        /// The time from the arrival of this copy to the start of the lease (`XA-6`).
+        queued: Duration,
+    },
+    /// The request already had a hold, which was renewed.
+    Found(Token),
+    /// The acquire is waiting. A [`Completion`] follows unless its connection closes.
+    Queued(Position),
+    /// The wait expired, or the waiter was withdrawn.
+    TimedOut,
+    /// A limit was reached, the tokens are exhausted, or the lease cannot be persisted.
+    Busy,
+    /// The request is finished and holds nothing (`XA-4`).
+    Finished,
+    /// Another copy of the request has replaced this one.
+    Superseded,
+    /// The hold was released.
+    Released,
+    /// The hold was renewed.
+    Renewed,
+    /// There is no such hold.
+    NotHeld,
+    /// A cancellation or withdrawal completed.
+    Cancelled(Cancelled),
+    /// The request id belongs to a waiter or hold with other keys.
+    Mismatch,
+    /// The caller's [scope](Caller::scope) does not cover every key involved.
+    Forbidden,
+    /// Nothing was executed, because the extension is disabled or the node is not the leader.
+    Unavailable,
+    /// The result is indeterminate: leadership was lost, or a found hold could not be renewed.
+    Unknown,
+}
+
+/// What a cancellation or withdrawal removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Cancelled {
+    /// No waiter or hold.
+    Nothing,
+    /// A waiter.
+    Waiter,
+    /// A hold.
+    Hold,
+}
+
+/// The deferred result of an [`Operation`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Completion {
+    /// The requesting connection.
+    pub connection: ConnectionId,
+    /// The ID that correlates the reply within its connection.
+    pub id: u64,
+    /// The kind of operation.
+    pub kind: OperationKind,
+    /// The final result.
+    pub status: Status,
+}
+
+impl Completion {
+    /// Creates the completion of one of `caller`'s operations.
+    #[must_use]
+    pub const fn new(caller: Caller<'_>, kind: OperationKind, status: Status) -> Self {
+        Self { connection: caller.connection, id: caller.id, kind, status }
+    }
+}
+
+/// A completion that may have to wait until its effect is durable.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pending {
+    pub(super) completion: Completion,
+    /// The request id and token of the hold that the completion confirms, if any.
+    pub(super) hold: Option<(RequestId, u64)>,
+}
+
+impl Pending {
+    pub(super) const fn new(caller: Caller<'_>, operation: &Operation<'_>, status: Status) -> Self {
+        let hold = match (operation, status) {
+            (
+                Operation::Acquire(copy),
+                Status::Granted { grant: Grant { token, .. }, .. } | Status::Found(token),
+            ) => Some((copy.request, token.value())),
+            (&Operation::Renew { request, token, .. }, Status::Renewed) => Some((request, token)),
+            _ => None,
+        };
+        Self { completion: Completion::new(caller, operation.kind(), status), hold }
+    }
+
+    /// Replaces the result with one that confirms no hold.
+    pub(super) const fn failed(self, status: Status) -> Self {
+        Self { completion: Completion { status, ..self.completion }, hold: None }
+    }
+}
