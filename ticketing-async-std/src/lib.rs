@@ -37,17 +37,17 @@ pub mod tls {
 }
 
 use runtime::AsyncIo;
-pub use ticketing_host::client::{Acquiring, Client, ClientClosed, Releasing, Ticket};
+pub use ticketing_host::client::{Acquiring, Call, Client, ClientClosed, LossWatch, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fresh_tokens};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::client::{
-    AcquireError, AcquireOptions, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure, ProtocolError, ReleaseError,
-    Released, Stats,
+    AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
+    LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
 };
 pub use ticketing_proto::histogram::Histogram;
-pub use ticketing_proto::id::{Owner, Token};
+pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::InvalidKey;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};

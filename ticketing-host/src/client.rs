@@ -8,10 +8,13 @@
 //! own driver and shares the rest.
 
 mod addresses;
+mod call;
 mod compat;
 mod connect;
 mod driver;
 mod handle;
+mod leases;
+mod loss;
 #[cfg(all(test, loom))]
 mod models;
 mod outgoing;
@@ -25,8 +28,10 @@ use std::time::Duration;
 
 use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 
+pub use call::Call;
 pub use compat::*;
 pub use handle::{Client, ClientBuilder};
+pub use loss::LossWatch;
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;
 
@@ -37,10 +42,10 @@ use crate::clock;
 pub mod internal {
     use std::sync::Arc;
 
-    pub use super::addresses::Addresses;
+    pub use super::addresses::{Addresses, split_addresses};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::shared::Shared;
-    pub use super::start;
+    pub use super::{start, start_extended};
 
     /// Creates the first handle of the client whose driver uses `shared`.
     #[must_use]
@@ -53,7 +58,7 @@ pub mod internal {
 /// ordinary timeout is so a certain one.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
-/// Creates the state that a client's handles share with its driver.
+/// Creates the state that a client's handles share with its driver, for the base protocol only.
 ///
 /// Overrides two fields of `config`: the jitter seed is random for each client (`CC-3`), and the default
 /// response grace is 1 s (`CA-12`).
@@ -61,7 +66,22 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// # Errors
 /// Returns [`ConfigError`] if the configuration is invalid.
 pub fn start(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
-    let jitter_seed = RandomState::new().hash_one(());
-    let config = BrokerConfig { jitter_seed, response_grace: RESPONSE_GRACE, ..config };
-    Ok(Arc::new(shared::Shared::new(Broker::new(clock::now(), config)?)))
+    Ok(Arc::new(shared::Shared::new(Broker::new(clock::now(), with_defaults(config))?)))
+}
+
+/// Like [`start`], but the client uses the extended protocol where it is offered (`XN-3`).
+///
+/// # Errors
+/// Returns [`ConfigError`] if the configuration is invalid.
+///
+/// # Panics
+/// Panics if the OS provides no randomness, as the standard library's hash maps do.
+pub fn start_extended(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the OS provides randomness");
+    Ok(Arc::new(shared::Shared::new(Broker::with_extension(clock::now(), with_defaults(config), seed)?)))
+}
+
+fn with_defaults(config: BrokerConfig) -> BrokerConfig {
+    BrokerConfig { jitter_seed: RandomState::new().hash_one(()), response_grace: RESPONSE_GRACE, ..config }
 }

@@ -9,7 +9,7 @@ use std::error::Error;
 use std::thread;
 use std::time::Duration;
 
-use ticketing_mio::{AcquireOptions, ClientBuilder, Secret};
+use ticketing_mio::{AcquireError, AcquireOptions, ClientBuilder, Secret};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let address = env::args().nth(1).unwrap_or_else(|| "127.0.0.1:5225".to_owned());
@@ -30,13 +30,18 @@ fn main() -> Result<(), Box<dyn Error>> {
                             println!("{name}: {error}");
                         }
                     }
-                    Err(error) => println!("{name}: {error}"),
+                    Err(AcquireError::Timeout { unreached: None }) => {
+                        println!("{name}: the lock is still held");
+                    }
+                    // This includes a timeout during which no server was available.
+                    Err(error) => return Err(error.to_string()),
                 }
             }
+            Ok(())
         })
     });
     for worker in workers {
-        worker.join().map_err(|_| "a worker panicked")?;
+        worker.join().map_err(|_| "a worker panicked")??;
     }
     client.close();
     Ok(())

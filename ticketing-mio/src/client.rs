@@ -12,12 +12,16 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use ticketing_host::client::{self as host, ClientClosed, internal};
-use ticketing_proto::client::{AcquireError, AcquireOptions, BrokerConfig, ConfigError, Failure, Stats};
-use ticketing_proto::id::{self, Owner};
+use ticketing_proto::client::{
+    AcquireError, AcquireOptions, BrokerConfig, Cancelled, ConfigError, Failure, LockOptions, Stats,
+};
+use ticketing_proto::id::{self, Owner, RequestId};
 use ticketing_proto::key::InvalidKey;
+use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
@@ -25,7 +29,7 @@ use block::block_on;
 use lookup::Resolver;
 
 pub use embedded::EmbeddedClient;
-pub use ticket::{Acquiring, Releasing, Ticket};
+pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 
 /// How many events one poll takes.
@@ -82,6 +86,63 @@ impl Client {
         self.0.release(key, token).map(Releasing)
     }
 
+    /// Acquires up to 16 keys, all or none, with options such as a label or automatic renewal.
+    ///
+    /// Automatic renewal runs on the client's background thread, so it continues while the caller works. An
+    /// embedded client renews only while your event loop drives it.
+    ///
+    /// # Errors
+    /// Fails like [`acquire`](Self::acquire). If the call needs the extended protocol and the server does not
+    /// offer it, fails with `Unsupported` before taking a lock (`XN-3`).
+    pub fn acquire_with(
+        &self,
+        keys: &[impl AsRef<str>],
+        options: &LockOptions,
+    ) -> Result<Ticket, AcquireError> {
+        self.begin_with(keys, options).wait()
+    }
+
+    /// Starts [`acquire_with`](Self::acquire_with) without blocking.
+    pub fn begin_with(&self, keys: &[impl AsRef<str>], options: &LockOptions) -> Acquiring {
+        Acquiring(self.0.acquire_with(keys, options))
+    }
+
+    /// Starts renewing a lock without its ticket (`XR-1`). The call returns the new expiry.
+    ///
+    /// # Errors
+    /// Returns [`InvalidKey`] if `key` is not a valid key.
+    pub fn begin_renew(
+        &self,
+        key: &str,
+        token: id::Token,
+        request_id: RequestId,
+        lease: Duration,
+    ) -> Result<Call<Instant>, InvalidKey> {
+        self.0.renew(key, token, request_id, lease).map(Call)
+    }
+
+    /// Starts cancelling a request, which removes its waiter or releases its hold (`XA-3`).
+    pub fn begin_cancel(&self, request_id: RequestId) -> Call<Cancelled> {
+        Call(self.0.cancel(request_id))
+    }
+
+    /// Starts measuring the round-trip time to a server. Requires the extended protocol.
+    pub fn begin_ping(&self) -> Call<Duration> {
+        Call(self.0.ping())
+    }
+
+    /// Returns whether a ready connection uses the extended protocol.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        self.0.is_extended()
+    }
+
+    /// Returns the leader that the client was redirected to, if it is not a configured address.
+    #[must_use]
+    pub fn unknown_leader(&self) -> Option<Arc<str>> {
+        self.0.unknown_leader()
+    }
+
     /// Waits until a connection is ready for requests.
     ///
     /// Calling this is optional: acquires wait for a connection within their own deadlines. There is no
@@ -130,6 +191,8 @@ impl Client {
 
     /// Starts closing the client and all its clones, without blocking (`CC-6`).
     ///
+    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire.
+    ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases.
     pub fn begin_close(&self) {
@@ -148,30 +211,38 @@ impl Client {
 pub struct ClientBuilder {
     config: BrokerConfig,
     resolver: Option<Resolver>,
+    base_protocol: bool,
 }
 
 impl ClientBuilder {
     /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
         let nowhere: [&str; 0] = [];
-        Self { config: BrokerConfig::new(nowhere, 0), resolver: None }
+        Self { config: BrokerConfig::new(nowhere, 0), resolver: None, base_protocol: false }
     }
 
-    /// Adds a server address as `host:port`.
+    /// Adds a server address as `host:port`, or several separated by commas.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one
     /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
     ///
-    /// A single DNS name can stand for all nodes, but failover is slower: the client only detects that a
-    /// connected node has frozen when a request misses its deadline.
+    /// A single DNS name can stand for all nodes, but failover is slower. On the base protocol, the client
+    /// only detects that a connected node has frozen when a request misses its deadline.
     pub fn address(mut self, address: impl Into<Box<str>>) -> Self {
-        self.config.addresses.push(address.into());
+        self.config.addresses.extend(internal::split_addresses(&address.into()));
         self
     }
 
     /// Adds several addresses.
-    pub fn addresses(mut self, addresses: impl IntoIterator<Item = impl Into<Box<str>>>) -> Self {
-        self.config.addresses.extend(addresses.into_iter().map(Into::into));
+    pub fn addresses(self, addresses: impl IntoIterator<Item = impl Into<Box<str>>>) -> Self {
+        addresses.into_iter().fold(self, Self::address)
+    }
+
+    /// Forces the base protocol, even if the server offers the extension (`XN-3`).
+    ///
+    /// Renewal, labels and key sets are then unavailable, and acquires do not resume after a failover.
+    pub const fn base_protocol(mut self, base_protocol: bool) -> Self {
+        self.base_protocol = base_protocol;
         self
     }
 
@@ -259,10 +330,11 @@ impl ClientBuilder {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<(Client, EmbeddedClient)> {
-        let Self { config, resolver } = self;
+        let Self { config, resolver, base_protocol } = self;
         let addresses = config.addresses.clone();
         let invalid = |error: ConfigError| io::Error::new(io::ErrorKind::InvalidInput, error);
-        let shared = internal::start(config).map_err(invalid)?;
+        let start = if base_protocol { internal::start } else { internal::start_extended };
+        let shared = start(config).map_err(invalid)?;
         let driver = EmbeddedClient::new(Arc::clone(&shared), addresses, resolver, registry, tokens, waker)?;
         Ok((Client(internal::client(shared)), driver))
     }

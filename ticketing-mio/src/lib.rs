@@ -37,16 +37,16 @@ mod server;
 #[cfg(feature = "tls")]
 pub mod tls;
 
-pub use client::{Acquiring, Client, ClientBuilder, EmbeddedClient, Releasing, Ticket, now};
+pub use client::{Acquiring, Call, Client, ClientBuilder, EmbeddedClient, Releasing, Ticket, now};
 pub use compat::*;
 pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
 pub use ticketing_host::client::ClientClosed;
 pub use ticketing_proto::client::{
-    AcquireError, AcquireOptions, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure, ProtocolError, ReleaseError,
-    Released, Stats,
+    AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
+    LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
 };
 pub use ticketing_proto::histogram::Histogram;
-pub use ticketing_proto::id::{Owner, Token};
+pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::InvalidKey;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};

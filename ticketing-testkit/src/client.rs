@@ -3,13 +3,16 @@
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 use ticketing_host::client::{self as host, ClientClosed};
-use ticketing_proto::client::{AcquireError, AcquireOptions, Failure, ReleaseError, Released, Stats};
+use ticketing_proto::client::{
+    AcquireError, AcquireOptions, Failure, LockOptions, ReleaseError, Released, Stats,
+};
 use ticketing_proto::id::{Owner, Token};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
@@ -54,6 +57,16 @@ impl Client {
             Self::AsyncStd(client) => granted(client.acquire(key, options)),
             Self::Mio(client) => {
                 let acquiring = client.begin(key, options);
+                Box::pin(async { acquiring.await.map(Ticket::Mio) })
+            }
+        }
+    }
+
+    pub fn acquire_with(&self, keys: &[&str], options: &LockOptions) -> Boxed<Result<Ticket, AcquireError>> {
+        match self {
+            Self::Tokio(client) | Self::AsyncStd(client) => granted(client.acquire_with(keys, options)),
+            Self::Mio(client) => {
+                let acquiring = client.begin_with(keys, options);
                 Box::pin(async { acquiring.await.map(Ticket::Mio) })
             }
         }
@@ -109,6 +122,14 @@ impl Client {
     }
 }
 
+impl Deref for Client {
+    type Target = host::Client;
+
+    fn deref(&self) -> &host::Client {
+        with_each!(self, client => client)
+    }
+}
+
 fn granted(acquiring: host::Acquiring) -> Boxed<Result<Ticket, AcquireError>> {
     Box::pin(async { acquiring.await.map(Ticket::Host) })
 }
@@ -137,7 +158,19 @@ macro_rules! look_at {
     };
 }
 
+impl Deref for Ticket {
+    type Target = host::Ticket;
+
+    fn deref(&self) -> &host::Ticket {
+        look_at!(self, ticket => ticket)
+    }
+}
+
 impl Ticket {
+    pub fn detach(self) {
+        look_at!(self, ticket => ticket.detach());
+    }
+
     pub fn key(&self) -> &str {
         look_at!(self, ticket => ticket.key())
     }
@@ -187,6 +220,10 @@ macro_rules! build_each {
 impl ClientBuilder {
     pub fn address(self, address: impl Into<Box<str>>) -> Self {
         build_each!(self, builder => builder.address(address))
+    }
+
+    pub fn base_protocol(self, base_protocol: bool) -> Self {
+        build_each!(self, builder => builder.base_protocol(base_protocol))
     }
 
     pub fn secret(self, secret: Secret) -> Self {

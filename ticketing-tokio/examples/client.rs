@@ -8,7 +8,7 @@ use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use ticketing_tokio::{AcquireOptions, ClientBuilder, Released, Secret};
+use ticketing_tokio::{AcquireError, AcquireOptions, ClientBuilder, Released, Secret};
 
 /// The remaining lease required to start a step.
 const STEP: Duration = Duration::from_secs(2);
@@ -22,17 +22,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
 
     let client = ClientBuilder::new().address(address).secret(secret).build()?;
-    // The client counts the lease from when it sends the request, so cover the wait, the work and a margin.
-    let (wait, work) = (Duration::from_secs(20), Duration::from_secs(10));
-    let options = AcquireOptions::new(work).wait(wait).lease(wait + work + Duration::from_secs(1));
+    // Wait up to 20 s for the lock, and require 10 s of remaining lease for the work.
+    let options = AcquireOptions::new(Duration::from_secs(10))
+        .wait(Duration::from_secs(20))
+        .lease(Duration::from_secs(60));
     let ticket = match client.acquire(&key, options).await {
         Ok(ticket) => ticket,
+        Err(AcquireError::Timeout { unreached: None }) => {
+            println!("`{key}` is held by another client");
+            return Ok(());
+        }
+        // This includes a timeout during which no server was available.
         Err(error) => {
-            let certainty = if error.is_certain() { "nothing is held" } else { "the lock may be held" };
-            if let Some(reason) = client.connect_error() {
-                eprintln!("{reason}");
-            }
-            return Err(format!("`{key}` was not acquired ({certainty}): {error}").into());
+            client.close().await;
+            return Err(format!("cannot acquire `{key}`: {error}").into());
         }
     };
     println!("`{key}` is held with token {} for {:?}", ticket.token(), ticket.remaining());

@@ -75,3 +75,8 @@ impl Addresses {
         shared.note_connect_error(Some(format!("{}: {error}", self.0[address].text).into()));
     }
 }
+
+/// Splits a comma-separated list of addresses, ignoring surrounding whitespace and empty entries.
+pub fn split_addresses(list: &str) -> impl Iterator<Item = Box<str>> {
+    list.split(',').map(str::trim).filter(|address| !address.is_empty() || list.is_empty()).map(Box::from)
+}

@@ -5,15 +5,20 @@ use std::io;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ticketing_proto::client::{
-    AcquireOptions, Broker, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure, Stats,
+    AcquireOptions, Broker, BrokerConfig, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
+    LockOptions, Stats,
 };
-use ticketing_proto::id::{Owner, Token};
+use ticketing_proto::id::{Owner, RequestId, Token};
 use ticketing_proto::key::{InvalidKey, KeyRef};
+use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
+use super::addresses::split_addresses;
+use super::call::Call;
 use super::connect::{Resolver, blocking_resolver};
 use super::driver::Driver;
 use super::shared::{Handle, Shared};
@@ -57,7 +62,7 @@ impl Client {
     /// The [`AcquireError`](ticketing_proto::client::AcquireError) reports whether the lock is certainly not
     /// held and whether any server was reached.
     pub fn acquire(&self, key: &str, options: AcquireOptions) -> Acquiring {
-        Acquiring::begin(&self.handle, key, options, Broker::acquire)
+        Acquiring::begin(&self.handle, None, |broker, now| broker.acquire(now, key, options))
     }
 
     /// Like [`acquire`](Self::acquire), but fails immediately if the client is at its in-flight limit
@@ -68,17 +73,72 @@ impl Client {
     /// # Errors
     /// Fails with `ClientCapacity` at the limit, and otherwise like `acquire`.
     pub fn acquire_unless_full(&self, key: &str, options: AcquireOptions) -> Acquiring {
-        Acquiring::begin(&self.handle, key, options, Broker::acquire_unless_full)
+        Acquiring::begin(&self.handle, None, |broker, now| broker.acquire_unless_full(now, key, options))
     }
 
     /// Releases a lock by key and fencing token, for example on behalf of a process that has exited.
     ///
-    /// The release starts with this call and completes like [`Ticket::release`](super::Ticket::release).
+    /// The release starts with this call and completes like [`Ticket::release`](super::Ticket::release). If
+    /// this client has a ticket for the lock, that ticket is lost immediately.
     ///
     /// # Errors
     /// Returns [`InvalidKey`] if `key` is not a valid key.
     pub fn release(&self, key: &str, token: Token) -> Result<Releasing, InvalidKey> {
         Ok(Releasing::begin(&self.handle, &KeyRef::for_client(key)?.to_key(), token))
+    }
+
+    /// Acquires up to 16 keys, all or none, with options such as a label or automatic renewal.
+    ///
+    /// Automatic renewal runs in the client's background task, so do not block the runtime that built the client.
+    ///
+    /// # Errors
+    /// Fails like [`acquire`](Self::acquire). If the call needs the extended protocol and the server does not
+    /// offer it, fails with `Unsupported` before taking a lock (`XN-3`).
+    pub fn acquire_with(&self, keys: &[impl AsRef<str>], options: &LockOptions) -> Acquiring {
+        let mut keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let set = (keys.len() > 1).then(|| keys.iter().copied().map(Box::from).collect());
+        Acquiring::begin(&self.handle, set, |broker, now| broker.acquire_with(now, &keys, options))
+    }
+
+    /// Starts renewing a lock without its ticket (`XR-1`). The call returns the new expiry.
+    ///
+    /// # Errors
+    /// Returns [`InvalidKey`] if `key` is not a valid key.
+    pub fn renew(
+        &self,
+        key: &str,
+        token: Token,
+        request_id: RequestId,
+        lease: Duration,
+    ) -> Result<Call<Instant>, InvalidKey> {
+        let key = KeyRef::for_client(key)?.to_key();
+        Ok(Call::begin(&self.handle, Broker::claim_renew, |broker, now| {
+            broker.renew_by_id(now, &key, token, request_id, lease)
+        }))
+    }
+
+    /// Starts cancelling a request, which removes its waiter or releases its hold (`XA-3`).
+    pub fn cancel(&self, request_id: RequestId) -> Call<Cancelled> {
+        Call::begin(&self.handle, Broker::claim_cancel, |broker, now| broker.cancel_by_id(now, request_id))
+    }
+
+    /// Starts measuring the round-trip time to a server. Requires the extended protocol.
+    pub fn ping(&self) -> Call<Duration> {
+        Call::begin(&self.handle, Broker::claim_ping, Broker::ping)
+    }
+
+    /// Returns whether a ready connection uses the extended protocol.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        self.handle.look(Broker::is_extended)
+    }
+
+    /// Returns the leader that the client was redirected to, if it is not a configured address.
+    #[must_use]
+    pub fn unknown_leader(&self) -> Option<Arc<str>> {
+        self.handle.look(Broker::unknown_leader)
     }
 
     /// Waits until a connection is ready for requests.
@@ -130,6 +190,8 @@ impl Client {
 
     /// Closes the client and all its clones (`CC-6`).
     ///
+    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire.
+    ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases. The future completes when the sockets
     /// are closed. Dropping it does not cancel the shutdown.
@@ -154,6 +216,7 @@ pub struct ClientBuilder<R> {
     max_in_flight: usize,
     first_owner: Owner,
     resolver: Option<Resolver>,
+    base_protocol: bool,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -167,25 +230,33 @@ impl<R: Runtime> ClientBuilder<R> {
             max_in_flight: DEFAULT_MAX_IN_FLIGHT,
             first_owner: Owner::FIRST,
             resolver: None,
+            base_protocol: false,
             runtime: PhantomData,
         }
     }
 
-    /// Adds a server address as `host:port`.
+    /// Adds a server address as `host:port`, or several separated by commas.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one
     /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
     ///
-    /// A single DNS name can stand for all nodes, but failover is slower: the client only detects that a
-    /// connected node has frozen when a request misses its deadline.
+    /// A single DNS name can stand for all nodes, but failover is slower. On the base protocol, the client
+    /// only detects that a connected node has frozen when a request misses its deadline.
     pub fn address(mut self, address: impl Into<Box<str>>) -> Self {
-        self.addresses.push(address.into());
+        self.addresses.extend(split_addresses(&address.into()));
         self
     }
 
     /// Adds several addresses.
-    pub fn addresses(mut self, addresses: impl IntoIterator<Item = impl Into<Box<str>>>) -> Self {
-        self.addresses.extend(addresses.into_iter().map(Into::into));
+    pub fn addresses(self, addresses: impl IntoIterator<Item = impl Into<Box<str>>>) -> Self {
+        addresses.into_iter().fold(self, Self::address)
+    }
+
+    /// Forces the base protocol, even if the server offers the extension (`XN-3`).
+    ///
+    /// Renewal, labels and key sets are then unavailable, and acquires do not resume after a failover.
+    pub const fn base_protocol(mut self, base_protocol: bool) -> Self {
+        self.base_protocol = base_protocol;
         self
     }
 
@@ -247,7 +318,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: self.first_owner,
             ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
         };
-        let shared = super::start(config)?;
+        let shared = if self.base_protocol { super::start(config) } else { super::start_extended(config) }?;
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
         R::spawn(Driver::<R>::new(Arc::clone(&shared), self.addresses, resolver).run());
         Ok(Client::new(shared))

@@ -6,15 +6,21 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use std::{process, thread};
 
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, Event, Grant, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, CallError, CallId, Event, Grant, Loss, ReleaseError, ReleaseId, Released,
 };
 use ticketing_proto::time::Instant;
+use tracing::warn;
 
+use super::leases::{KeySet, Leases, TicketId};
 use crate::clock;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
+
+/// The broker method that takes the result of a call.
+pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError>>;
 
 /// The broker behind its lock. Each use is a short section without system calls, waiting or foreign code, so that
 /// a ticket can be dropped anywhere.
@@ -30,6 +36,8 @@ pub struct Shared {
 #[derive(Debug)]
 struct State {
     broker: Broker,
+    leases: Leases,
+    has_fallback_timer: bool,
     waiting: BTreeMap<Wait, Waker>,
     next_number: u64,
     /// What only the driver can do, in its order.
@@ -53,6 +61,10 @@ pub(super) enum Wait {
     Acquire(AcquireId),
     /// The outcome of a release.
     Release(ReleaseId),
+    /// The result of a renewal, cancel or ping.
+    Call(CallId),
+    /// The loss of a ticket. The number is one of [`Shared::number`].
+    Loss(TicketId, u64),
     /// A usable connection. The number is one of [`Shared::number`].
     Ready(u64),
     /// The end of the driver. The number is one of [`Shared::number`].
@@ -67,6 +79,8 @@ impl Shared {
     pub(super) fn new(broker: Broker) -> Self {
         let state = State {
             broker,
+            leases: Leases::default(),
+            has_fallback_timer: false,
             waiting: BTreeMap::new(),
             next_number: 0,
             for_driver: VecDeque::new(),
@@ -109,6 +123,44 @@ impl Shared {
         self.section(|state, _| (look(&state.broker), false))
     }
 
+    /// Like [`call`](Self::call), with access to the tickets' leases.
+    pub(super) fn with_leases<R>(&self, call: impl FnOnce(&mut Broker, &mut Leases, Instant) -> R) -> R {
+        self.section(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
+    }
+
+    /// Returns when a ticket expires, how long it has left, and why it was lost.
+    ///
+    /// The clock is read under the lock, so a ticket that was seen to be lost is never extended.
+    pub(super) fn validity(&self, ticket: TicketId) -> (Instant, Duration, Option<Loss>) {
+        let state = self.lock();
+        let now = clock::now();
+        let lease = state.leases.get(ticket).expect("a lease is removed only with its ticket");
+        (lease.expires_at, lease.expires_at.saturating_since(now), lease.loss(now))
+    }
+
+    /// Returns whether the caller must start a timer in place of the stopped driver.
+    pub(super) fn claim_fallback_timer(&self) -> bool {
+        let mut state = self.lock();
+        state.is_alone() && !mem::replace(&mut state.has_fallback_timer, true)
+    }
+
+    /// Expires the watched tickets with at most `margin` left, and returns the time until the next expiry.
+    pub(super) fn expire_watched(&self, margin: Duration) -> Option<Duration> {
+        self.section(|state, now| {
+            let left = state.waiting.keys().filter_map(|&wait| {
+                let Wait::Loss(ticket, _) = wait else { return None };
+                let left = state.leases.get(ticket)?.expires_at.saturating_since(now);
+                if left <= margin {
+                    state.leases.lose(now, ticket, Loss::Expired);
+                }
+                (left > margin).then_some(left)
+            });
+            let next = left.min();
+            state.has_fallback_timer = next.is_some();
+            (next, false)
+        })
+    }
+
     /// Whether some connection can carry requests, and the client is not closed.
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -129,11 +181,22 @@ impl Shared {
     }
 
     /// The caller's gate (`CA-7`): the outcome is judged when its caller comes for it.
-    pub(super) fn poll_acquire(&self, cx: &Context<'_>, id: AcquireId) -> Poll<Result<Grant, AcquireError>> {
+    pub(super) fn poll_acquire(
+        &self,
+        cx: &Context<'_>,
+        id: AcquireId,
+        set: &KeySet,
+    ) -> Poll<Result<Grant, AcquireError>> {
         self.poll(cx, Wait::Acquire(id), |state, now| {
+            let timeout = state.broker.poll_timeout();
             let outcome = state.broker.claim(now, id);
-            // A grant that is refused at the gate is to be released.
-            let is_driver_wanted = matches!(&outcome, Some(Err(_)));
+            if let Some(Ok(grant)) = &outcome {
+                state.leases.insert(id, grant, set.clone());
+            }
+            // A refused grant must be released, and a ticket may have set an earlier timer.
+            let has_earlier_timer =
+                state.broker.poll_timeout().is_some_and(|next| timeout.is_none_or(|before| next < before));
+            let is_driver_wanted = has_earlier_timer || matches!(&outcome, Some(Err(_)));
             let outcome = outcome.or_else(|| state.is_alone().then_some(Err(AcquireError::Indeterminate)));
             (outcome, is_driver_wanted)
         })
@@ -153,6 +216,30 @@ impl Shared {
                 })
             });
             (outcome, false)
+        })
+    }
+
+    pub(super) fn poll_call<T>(
+        &self,
+        cx: &Context<'_>,
+        id: CallId,
+        claim: Claim<T>,
+    ) -> Poll<Result<T, CallError>> {
+        self.poll(cx, Wait::Call(id), |state, now| {
+            let outcome = claim(&mut state.broker, id).or_else(|| {
+                state.is_alone().then(|| {
+                    state.broker.forget_call(now, id);
+                    Err(CallError::Unconfirmed)
+                })
+            });
+            (outcome, false)
+        })
+    }
+
+    /// Returns the loss of a ticket, or `None` if the ticket no longer exists.
+    pub(super) fn poll_loss(&self, cx: &Context<'_>, ticket: TicketId, number: u64) -> Poll<Option<Loss>> {
+        self.poll(cx, Wait::Loss(ticket, number), |state, now| {
+            (state.leases.get(ticket).map_or(Some(None), |lease| lease.loss(now).map(Some)), false)
         })
     }
 
@@ -193,7 +280,8 @@ impl Shared {
             match wait {
                 Wait::Acquire(id) => state.broker.cancel(now, id),
                 Wait::Release(id) => state.broker.forget_release(now, id),
-                Wait::Ready(_) | Wait::End(_) => {}
+                Wait::Call(id) => state.broker.forget_call(now, id),
+                Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
             }
             (state.waiting.remove(&wait), matches!(wait, Wait::Acquire(_)))
         });
@@ -254,11 +342,17 @@ impl Shared {
     /// The driver is gone, and with it all that could be sent or received. To be called however it ends: nobody
     /// is to wait for it then.
     pub fn abandon(&self) {
-        let (_driver, waiting) = self.section(|state, now| {
+        let (driver, waiting, tickets) = self.section(|state, now| {
             state.close(now);
             let driver = mem::replace(&mut state.driver, Driver::Gone);
-            ((driver, mem::take(&mut state.waiting)), false)
+            ((driver, mem::take(&mut state.waiting), state.leases.count_valid(now)), false)
         });
+        if tickets > 0 && !matches!(driver, Driver::Gone) && self.has_last_turn() {
+            warn!(
+                tickets,
+                "client stopped while holding locks; they cannot be renewed or released, and will expire"
+            );
+        }
         waiting.into_values().for_each(Waker::wake);
     }
 }
@@ -285,17 +379,31 @@ impl State {
             match event {
                 Event::AcquireEnded(id) => woken.extend(self.waiting.remove(&Wait::Acquire(id))),
                 Event::ReleaseEnded(id) => woken.extend(self.waiting.remove(&Wait::Release(id))),
+                Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => {
+                    woken.extend(self.waiting.remove(&Wait::Call(id)));
+                }
+                Event::Renewed { ticket, token, valid_until } => {
+                    self.leases.extend(now, (token, ticket), valid_until);
+                }
+                Event::Lost { ticket, token, reason } => self.leases.lose(now, (token, ticket), reason),
                 Event::Ready => is_anybody_ready = true,
                 _ if self.is_alone() => {}
                 event => self.for_driver.push_back(event),
             }
         }
         if is_anybody_ready {
-            while let Some((&wait, _)) = self.waiting.range(Wait::READY).next() {
-                woken.extend(self.waiting.remove(&wait));
-            }
+            self.take_wakers(&Wait::READY, &mut woken);
+        }
+        while let Some(ticket) = self.leases.ended.pop() {
+            self.take_wakers(&(Wait::Loss(ticket, 0)..=Wait::Loss(ticket, u64::MAX)), &mut woken);
         }
         woken
+    }
+
+    fn take_wakers(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
+        while let Some((&wait, _)) = self.waiting.range(range.clone()).next() {
+            woken.extend(self.waiting.remove(&wait));
+        }
     }
 }
 
@@ -312,9 +420,9 @@ impl Handle {
 }
 
 impl std::ops::Deref for Handle {
-    type Target = Shared;
+    type Target = Arc<Shared>;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &Arc<Shared> {
         &self.0
     }
 }

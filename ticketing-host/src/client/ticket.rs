@@ -7,31 +7,37 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::client::{
-    AcquireError, AcquireId, AcquireOptions, Broker, Grant, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, Grant, Loss, ReleaseError, ReleaseId, Released,
 };
-use ticketing_proto::id::Token;
+use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
+use super::call::Call;
+use super::leases::{KeySet, TicketId};
+use super::loss::LossWatch;
 use super::shared::{Handle, Wait};
 use crate::clock;
 
-/// A granted lock, held at least until [`valid_until`](Self::valid_until).
+/// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
 /// in the background (`CR-3`). Dropping never blocks or panics, on any thread. If the client's driver has
 /// already stopped, the lock stays held until its lease expires.
 ///
-/// A ticket keeps its client's connections open.
+/// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:
+/// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
     handle: Arc<Handle>,
+    id: TicketId,
     grant: Grant,
+    set: KeySet,
     is_released: bool,
 }
 
 impl Ticket {
-    /// Returns the lock's key.
+    /// Returns the lock's key, or the first of its [`keys`](Self::keys).
     #[must_use]
     pub fn key(&self) -> &str {
         self.grant.key.as_str()
@@ -45,9 +51,12 @@ impl Ticket {
         self.grant.token
     }
 
-    /// Returns the instant until which the hold is guaranteed (`CD-3`), on the clock of [`now`](clock::now).
+    /// Returns the expiry of the original grant (`CD-3`), on the clock of [`now`](clock::now).
     ///
-    /// The client counts the lease from just before it sent the request and subtracts 0.1%. The guarantee
+    /// This value never changes. [`expires_at`](Self::expires_at) also reflects renewal and loss.
+    ///
+    /// The client counts the lease from just before it sent the request, adds any time that the server
+    /// reports the request was queued (`XA-6`), and subtracts 0.1%. The guarantee
     /// holds if the server's clock runs at most 1000 ppm faster than this host's. Where the clock is
     /// host-wide, the instant is also valid in other processes on this host.
     #[must_use]
@@ -55,22 +64,100 @@ impl Ticket {
         self.grant.valid_until
     }
 
-    /// Returns [`valid_until`](Self::valid_until) as wall-clock time, for display and logs.
+    /// Returns [`expires_at`](Self::expires_at) as wall-clock time, for display and logs.
     ///
     /// Do not base decisions on it: it becomes wrong when the system time is changed.
     #[must_use]
     pub fn valid_until_estimate(&self) -> SystemTime {
         let (now, date) = (clock::now(), SystemTime::now());
-        date + self.grant.valid_until.saturating_since(now) - now.saturating_since(self.grant.valid_until)
+        let expires_at = self.expires_at();
+        date + expires_at.saturating_since(now) - now.saturating_since(expires_at)
     }
 
-    /// Returns the guaranteed remaining lease, or zero if it has expired (`CD-5`).
+    /// Returns the guaranteed remaining lease, or zero once the lock is [lost](Self::loss) (`CD-5`).
     ///
     /// Check it before each step that needs the lock. The process can still be paused right after the check,
     /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.grant.valid_until.saturating_since(clock::now())
+        self.handle.validity(self.id).1
+    }
+
+    /// Returns every key of the lock, in ascending order.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        let others = self.set.iter().flat_map(|set| set.iter().skip(1));
+        std::iter::once(self.key()).chain(others.map(AsRef::as_ref))
+    }
+
+    /// Returns the instant until which the hold is guaranteed, including confirmed renewals (`XR-4`).
+    ///
+    /// After a loss, the instant is in the past.
+    #[must_use]
+    pub fn expires_at(&self) -> Instant {
+        self.handle.validity(self.id).0
+    }
+
+    /// Returns why the lock was lost, or `None` while the ticket is valid. Loss is final.
+    ///
+    /// The client learns that an operator broke the lock only when it next renews.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.handle.validity(self.id).2
+    }
+
+    /// Waits until the lock is lost. Race the protected work against this future, which is cancel-safe.
+    pub async fn lost(&self) -> Loss {
+        self.watch().await.unwrap_or(Loss::NotHeld)
+    }
+
+    /// Like [`lost`](Self::lost), but does not borrow the ticket, so another task can await it.
+    pub fn watch(&self) -> LossWatch {
+        LossWatch::new(Arc::clone(&**self.handle), self.id)
+    }
+
+    /// Renews the original lease and returns the new expiry. The token stays the same (`XR-1`).
+    ///
+    /// # Errors
+    /// `NotHeld` means that the lock is lost. After any other error, such as `Unsupported` on the base
+    /// protocol, the ticket keeps its previous validity.
+    pub fn renew(&self) -> Call<Instant> {
+        self.begin_renew(None)
+    }
+
+    /// Extends the hold to at least `lease` from now: 1 to 250 s, rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// Fails like [`renew`](Self::renew).
+    pub fn renew_for(&self, lease: Duration) -> Call<Instant> {
+        self.begin_renew(Some(lease))
+    }
+
+    fn begin_renew(&self, lease: Option<Duration>) -> Call<Instant> {
+        let Grant { key, token, .. } = &self.grant;
+        Call::begin(&self.handle, Broker::claim_renew, |broker, now| broker.renew(now, key, *token, lease))
+    }
+
+    /// Returns the secret that authorizes renewal (`XA-1`), or `None` on the base protocol or after a loss.
+    #[must_use]
+    pub fn request_id(&self) -> Option<RequestId> {
+        self.handle.look(|broker| broker.request_id(&self.grant.key, self.grant.token))
+    }
+
+    /// Gives up the ticket without releasing the lock, and stops automatic renewal.
+    ///
+    /// Another process can then renew or release the lock with its key, token and
+    /// [`request_id`](Self::request_id). Otherwise the lock expires with its lease.
+    pub fn detach(mut self) {
+        self.end(Broker::detach);
+    }
+
+    /// Removes the lease and tells the broker, atomically.
+    fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> R {
+        self.is_released = true;
+        self.handle.with_leases(|broker, leases, now| {
+            leases.remove(self.id);
+            end(broker, now, &self.grant.key, self.grant.token)
+        })
     }
 
     /// Releases the lock. The release starts with this call, even if the future is never polled.
@@ -79,17 +166,14 @@ impl Ticket {
     /// Fails with [`ReleaseError::Unconfirmed`] after 5 s without a response (`CR-1`). The lock may then stay
     /// held until its lease expires.
     pub fn release(mut self) -> Releasing {
-        self.is_released = true;
-        let Grant { key, token, .. } = &self.grant;
-        Releasing::begin(&self.handle, key, *token)
+        Releasing { id: Some(self.end(Broker::release)), handle: Arc::clone(&self.handle) }
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_released {
-            let Grant { key, token, .. } = &self.grant;
-            self.handle.call(|broker, now| broker.discard(now, key.clone(), *token));
+            self.end(|broker, now, key, token| broker.discard(now, key.clone(), token));
         }
     }
 }
@@ -109,6 +193,7 @@ impl fmt::Debug for Ticket {
 pub struct Acquiring {
     handle: Arc<Handle>,
     state: State,
+    set: KeySet,
 }
 
 enum State {
@@ -122,13 +207,12 @@ impl Acquiring {
     /// Begins an acquire, in one of the ways that a broker has for that.
     pub(super) fn begin(
         handle: &Arc<Handle>,
-        key: &str,
-        options: AcquireOptions,
-        acquire: fn(&mut Broker, Instant, &str, AcquireOptions) -> Result<AcquireId, AcquireError>,
+        set: KeySet,
+        acquire: impl FnOnce(&mut Broker, Instant) -> Result<AcquireId, AcquireError>,
     ) -> Self {
-        let begun = handle.call(|broker, now| acquire(broker, now, key, options));
+        let begun = handle.call(acquire);
         let state = begun.map_or_else(State::Refused, State::Waiting);
-        Self { handle: Arc::clone(handle), state }
+        Self { handle: Arc::clone(handle), state, set }
     }
 }
 
@@ -140,8 +224,8 @@ impl Future for Acquiring {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = match std::mem::replace(&mut self.state, State::Over) {
             State::Refused(error) => Err(error),
-            State::Waiting(id) => match self.handle.poll_acquire(cx, id) {
-                Poll::Ready(outcome) => outcome,
+            State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
+                Poll::Ready(outcome) => outcome.map(|grant| ((grant.token, id), grant)),
                 Poll::Pending => {
                     self.state = State::Waiting(id);
                     return Poll::Pending;
@@ -150,7 +234,13 @@ impl Future for Acquiring {
             State::Over => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
-        Poll::Ready(outcome.map(|grant| Ticket { handle, grant, is_released: false }))
+        Poll::Ready(outcome.map(|(id, grant)| Ticket {
+            handle,
+            id,
+            grant,
+            set: self.set.take(),
+            is_released: false,
+        }))
     }
 }
 
@@ -177,7 +267,10 @@ pub struct Releasing {
 
 impl Releasing {
     pub(super) fn begin(handle: &Arc<Handle>, key: &Key, token: Token) -> Self {
-        let id = handle.call(|broker, now| broker.release(now, key, token));
+        let id = handle.with_leases(|broker, leases, now| {
+            leases.release(now, key, token);
+            broker.release(now, key, token)
+        });
         Self { handle: Arc::clone(handle), id: Some(id) }
     }
 }

@@ -3,27 +3,29 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
+use std::{io, thread};
 
 use ticketing_host::client as host;
-use ticketing_proto::client::{AcquireError, ReleaseError, Released};
-use ticketing_proto::id::Token;
+use ticketing_proto::client::{AcquireError, CallError, Loss, ReleaseError, Released};
+use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::time::Instant;
 
-use super::block::block_on;
+use super::block::{block_for, block_on};
 
-/// A granted lock, held at least until [`valid_until`](Self::valid_until).
+/// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
 /// in the background (`CR-3`). Dropping never blocks or panics, on any thread. If the client's driver has
 /// already stopped, the lock stays held until its lease expires.
 ///
-/// A ticket keeps its client's connections open.
+/// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:
+/// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
 #[derive(Debug)]
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket(pub(crate) host::Ticket);
 
 impl Ticket {
-    /// Returns the lock's key.
+    /// Returns the lock's key, or the first of its [`keys`](Self::keys).
     #[must_use]
     pub fn key(&self) -> &str {
         self.0.key()
@@ -37,16 +39,19 @@ impl Ticket {
         self.0.token()
     }
 
-    /// Returns the instant until which the hold is guaranteed (`CD-3`), on the clock of [`now`](crate::now).
+    /// Returns the expiry of the original grant (`CD-3`), on the clock of [`now`](crate::now).
     ///
-    /// The client counts the lease from just before it sent the request and subtracts 0.1%. The guarantee
+    /// This value never changes. [`expires_at`](Self::expires_at) also reflects renewal and loss.
+    ///
+    /// The client counts the lease from just before it sent the request, adds any time that the server
+    /// reports the request was queued (`XA-6`), and subtracts 0.1%. The guarantee
     /// holds if the server's clock runs at most 1000 ppm faster than this host's.
     #[must_use]
     pub const fn valid_until(&self) -> Instant {
         self.0.valid_until()
     }
 
-    /// Returns [`valid_until`](Self::valid_until) as wall-clock time, for display and logs.
+    /// Returns [`expires_at`](Self::expires_at) as wall-clock time, for display and logs.
     ///
     /// Do not base decisions on it: it becomes wrong when the system time is changed.
     #[must_use]
@@ -54,13 +59,91 @@ impl Ticket {
         self.0.valid_until_estimate()
     }
 
-    /// Returns the guaranteed remaining lease, or zero if it has expired (`CD-5`).
+    /// Returns the guaranteed remaining lease, or zero once the lock is [lost](Self::loss) (`CD-5`).
     ///
     /// Check it before each step that needs the lock. The process can still be paused right after the check,
     /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.remaining()
+    }
+
+    /// Returns every key of the lock, in ascending order.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.0.keys()
+    }
+
+    /// Returns the instant until which the hold is guaranteed, including confirmed renewals (`XR-4`).
+    ///
+    /// After a loss, the instant is in the past.
+    #[must_use]
+    pub fn expires_at(&self) -> Instant {
+        self.0.expires_at()
+    }
+
+    /// Returns why the lock was lost, or `None` while the ticket is valid. Loss is final.
+    ///
+    /// The client learns that an operator broke the lock only when it next renews.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.0.loss()
+    }
+
+    /// Blocks until the lock is lost.
+    #[must_use]
+    pub fn wait_lost(&self) -> Loss {
+        block_on(self.0.lost())
+    }
+
+    /// Blocks until the lock is lost, or returns `None` after `timeout`.
+    #[must_use]
+    pub fn wait_lost_timeout(&self, timeout: Duration) -> Option<Loss> {
+        block_for(self.0.lost(), timeout)
+    }
+
+    /// Calls `callback` on a new thread when the lock is lost. The thread exits with the ticket.
+    ///
+    /// # Errors
+    /// Returns the OS error if the thread cannot be created.
+    pub fn on_loss(&self, callback: impl FnOnce(Loss) + Send + 'static) -> io::Result<()> {
+        let watch = self.0.watch();
+        thread::Builder::new().name("ticketing-loss".into()).spawn(|| block_on(watch).map(callback)).map(drop)
+    }
+
+    /// Renews the original lease and returns the new expiry. The token stays the same (`XR-1`).
+    ///
+    /// # Errors
+    /// `NotHeld` means that the lock is lost. After any other error, such as `Unsupported` on the base
+    /// protocol, the ticket keeps its previous validity.
+    pub fn renew(&self) -> Result<Instant, CallError> {
+        self.begin_renew(None).wait()
+    }
+
+    /// Extends the hold to at least `lease` from now: 1 to 250 s, rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// Fails like [`renew`](Self::renew).
+    pub fn renew_for(&self, lease: Duration) -> Result<Instant, CallError> {
+        self.begin_renew(Some(lease)).wait()
+    }
+
+    /// Starts a renewal without blocking. `None` renews the original lease.
+    pub fn begin_renew(&self, lease: Option<Duration>) -> Call<Instant> {
+        Call(lease.map_or_else(|| self.0.renew(), |lease| self.0.renew_for(lease)))
+    }
+
+    /// Returns the secret that authorizes renewal (`XA-1`), or `None` on the base protocol or after a loss.
+    #[must_use]
+    pub fn request_id(&self) -> Option<RequestId> {
+        self.0.request_id()
+    }
+
+    /// Gives up the ticket without releasing the lock, and stops automatic renewal.
+    ///
+    /// Another process can then renew or release the lock with its key, token and
+    /// [`request_id`](Self::request_id). Otherwise the lock expires with its lease.
+    pub fn detach(self) {
+        self.0.detach();
     }
 
     /// Releases the lock and blocks until the server responds.
@@ -140,6 +223,40 @@ impl Releasing {
 
 impl Future for Releasing {
     type Output = Result<Released, ReleaseError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(context)
+    }
+}
+
+/// A pending renewal, cancel or ping, which completes within 5 s.
+///
+/// It can also be awaited on any executor.
+#[derive(Debug)]
+#[must_use = "check the result to know whether the server confirmed the call"]
+pub struct Call<T>(pub(super) host::Call<T>);
+
+impl<T> Call<T> {
+    /// Takes the result if it is ready, without blocking. With an [embedded](super::ClientBuilder::embed)
+    /// client, call this after each turn.
+    ///
+    /// # Panics
+    /// Panics if the result was already taken.
+    pub fn claim(&mut self) -> Option<Result<T, CallError>> {
+        claim(self)
+    }
+
+    /// Blocks until the call completes.
+    ///
+    /// # Errors
+    /// Returns [`CallError`] if the server refused the call or did not confirm it.
+    pub fn wait(self) -> Result<T, CallError> {
+        block_on(self)
+    }
+}
+
+impl<T> Future for Call<T> {
+    type Output = Result<T, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0).poll(context)

@@ -3,16 +3,17 @@
 use std::io::{self, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use ticketing_mio::{
-    AcquireError, AcquireOptions, Client, ClientBuilder, EmbeddedClient, ReleaseError, Released, Secret,
-    Server, ServerConfig, fresh_tokens,
+    AcquireError, AcquireOptions, Client, ClientBuilder, EmbeddedClient, LockOptions, Loss, ReleaseError,
+    Released, Secret, Server, ServerConfig, fresh_tokens,
 };
 
 use ticketing_testkit::own_loop::Loop;
-use ticketing_testkit::peer::Peer;
+use ticketing_testkit::peer::{PATIENCE, Peer};
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
@@ -166,4 +167,22 @@ fn what_cannot_work_is_refused() {
     assert_eq!(embed(one(), 5..6), "2 mio tokens are needed, and the range has 1");
     assert_eq!(embed(one().addresses(["b:1", "c:1"]), 5..7), "3 mio tokens are needed, and the range has 2");
     assert!(embed(ClientBuilder::new(), 5..7).contains("no address is configured"));
+}
+
+#[test]
+fn the_loop_renews_and_expiry_is_still_reported_after_it_stops() {
+    let mut its = Its(Loop::start());
+    let (client, mut connections) = its.client(&server());
+    let options = LockOptions::from(OPTIONS).lease(Duration::from_secs(3)).auto_renew();
+    let mut acquiring = client.begin_with(&["k"], &options);
+    let ticket = its.until(&mut connections, || acquiring.claim()).unwrap();
+    its.until(&mut connections, || (ticket.expires_at() > ticket.valid_until()).then_some(()));
+    let mut renewing = ticket.begin_renew(None);
+    let expiry = its.until(&mut connections, || renewing.claim()).unwrap();
+
+    let (sender, losses) = mpsc::channel();
+    ticket.on_loss(move |loss| sender.send((loss, ticketing_mio::now() >= expiry)).unwrap()).unwrap();
+    drop(connections);
+    assert_eq!(losses.recv_timeout(PATIENCE), Ok((Loss::Expired, true)));
+    assert_eq!(ticket.remaining(), Duration::ZERO);
 }

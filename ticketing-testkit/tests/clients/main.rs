@@ -11,6 +11,7 @@ mod cancelling;
 mod deprecated;
 mod dropping;
 mod embedded;
+mod extended;
 mod frozen;
 mod piling_up;
 mod real;

@@ -1,0 +1,109 @@
+//! Leader election: of all processes that run this program, at most one works at a time.
+//!
+//! ```console
+//! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 worker-1
+//! ```
+
+use std::env;
+use std::error::Error;
+use std::time::Duration;
+
+use ticketing_tokio::{AcquireError, Client, ClientBuilder, LockOptions, Secret, Token};
+use tokio::time::sleep;
+
+const KEY: &str = "scheduler/leader";
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = env::args().skip(1);
+    let addresses = arguments.next().unwrap_or_else(|| "127.0.0.1:5225".into());
+    let name = arguments.next().unwrap_or_else(|| format!("worker-{}", std::process::id()));
+    let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
+    let client = ClientBuilder::new().address(addresses).secret(secret).build()?;
+
+    let lead = async |token| loop {
+        // Send the token with every write, so that the resource can reject a deposed leader.
+        println!("{name} is the leader, token {token}");
+        sleep(Duration::from_secs(1)).await;
+    };
+    tokio::select! {
+        result = campaign(&client, &name, Duration::from_secs(15), lead) => result?,
+        result = tokio::signal::ctrl_c() => result?,
+    }
+    // Send the release of the dropped ticket, so that a successor need not wait for the lease.
+    client.close().await;
+    Ok(())
+}
+
+/// Runs `lead` whenever this process is the leader, until it returns. Losing the lock cancels it.
+async fn campaign(
+    client: &Client,
+    name: &str,
+    lease: Duration,
+    lead: impl AsyncFn(Token),
+) -> Result<(), AcquireError> {
+    let options =
+        LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).label(name).auto_renew();
+    loop {
+        match client.acquire_with(&[KEY], &options).await {
+            Ok(ticket) => tokio::select! {
+                biased;
+                loss = ticket.lost() => eprintln!("{name} is no longer the leader: {loss}"),
+                () = lead(ticket.token()) => return Ok(()),
+            },
+            // Another process is still the leader.
+            Err(AcquireError::Timeout { unreached: None }) => {}
+            Err(
+                error @ (AcquireError::Timeout { .. }
+                | AcquireError::Busy
+                | AcquireError::Indeterminate
+                | AcquireError::InsufficientLease { .. }),
+            ) => {
+                eprintln!("the lock service is unavailable: {error}");
+                sleep(Duration::from_secs(1)).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ticketing_tokio::{Server, ServerConfig, fresh_tokens};
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deposed_leader_stops_working_and_campaigns_again() {
+        let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
+        let server = Server::bind("127.0.0.1:0", config).await.unwrap();
+        let address = server.local_addrs()[0].to_string();
+        tokio::spawn(server.serve());
+        let connect = || ClientBuilder::new().address(address.as_str()).build().unwrap();
+
+        let (elected, mut elections) = mpsc::unbounded_channel();
+        let candidate = async |name: &'static str| {
+            let lead = async |token| {
+                let (resign, resigned) = oneshot::channel::<()>();
+                elected.send((name, token, resign)).unwrap();
+                resigned.await.unwrap();
+            };
+            campaign(&connect(), name, Duration::from_secs(6), lead).await.unwrap();
+        };
+        let operator = async {
+            let (first, first_token, mut work) = elections.recv().await.unwrap();
+            connect().release(KEY, first_token).unwrap().await.unwrap();
+            work.closed().await;
+            let (second, second_token, resign) = elections.recv().await.unwrap();
+            assert!(second != first && second_token > first_token);
+            assert!(elections.is_empty());
+            resign.send(()).unwrap();
+            let (third, third_token, resign) = elections.recv().await.unwrap();
+            assert!(third == first && third_token > second_token);
+            resign.send(()).unwrap();
+        };
+        let all = async { tokio::join!(candidate("a"), candidate("b"), operator) };
+        tokio::time::timeout(Duration::from_secs(50), all).await.unwrap();
+    }
+}
