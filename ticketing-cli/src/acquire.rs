@@ -1,107 +1,134 @@
 //! `ticketing acquire`: a lock for a script, which is held without a process.
 
-use std::fmt;
 use std::time::Duration;
 
-use ticketing_program::{Json, print_line, report};
+use clap::Args;
+use nix::unistd::getppid;
 
-use crate::arguments::AcquireArgs;
+use crate::arguments::ClientArgs;
 use crate::exit::{self, Failure};
+use crate::receipt::{FormatArgs, Receipt};
+use crate::run::args::LockArgs;
 use crate::run::ask::{Asking, Voice, Without};
-use crate::run::lock::{Client, Held};
+use crate::run::lock::{Client, Held, block_on};
 use crate::run::report::Facts;
+use crate::run::request::Request;
 use crate::run::rules::Plan;
 use crate::run::signals::Signals;
-use crate::run::wall_clock;
 use crate::tls;
+use crate::values::seconds;
+
+/// Acquire a lock and print its fencing token.
+///
+/// Prints the token and the remaining lease in seconds, then exits. The lock stays held until you pass the
+/// token to `ticketing release` or the lease expires.
+///
+/// NOTHING STOPS YOUR SCRIPT WHEN THE LEASE EXPIRES, and nothing releases the lock if the script dies.
+/// `ticketing run` does both, so prefer it when the work can run as one command.
+#[derive(Args, Debug)]
+#[command(after_long_help = ACQUIRE_NOTES)]
+pub(crate) struct AcquireArgs {
+    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
+    #[arg(value_name = "KEY", required_unless_present = "keys")]
+    key: Option<String>,
+
+    /// Also print the request id that `ticketing renew` needs
+    ///
+    /// The request id is a secret, so keep the output out of logs. It is printed as a third word, as the JSON
+    /// field `request_id`, or as the unexported shell variable TICKETING_REQUEST_ID.
+    #[arg(long, conflicts_with = "base_protocol", help_heading = "Lock")]
+    renewable: bool,
+
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+
+    /// Fail if less lease than this remains when granted
+    ///
+    /// A lock granted with less time remaining is released immediately. Defaults to 10, or half of --lease if
+    /// that is less.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) budget: Option<Duration>,
+
+    /// Exit code if the lock is held or the server is busy
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
+    pub(crate) conflict_exit_code: u8,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    /// Print progress and failure details to stderr
+    #[arg(short, long, help_heading = "Output")]
+    pub(crate) verbose: bool,
+
+    /// Suppress messages about the lock
+    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
+    pub(crate) quiet: bool,
+
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
+
+const ACQUIRE_NOTES: &str = "\
+Example:
+  lock=$(ticketing acquire --shell deploy) || exit
+  eval \"$lock\"
+  ...
+  echo \"$TICKETING_FENCE\" | ticketing release deploy
+Assign the output first: `eval \"$(...)\"` succeeds if `ticketing` fails to start.
+
+Exit codes:
+  0      the lock was acquired and its token printed
+  64     invalid arguments or environment, or waiting used up too much of the
+         lease because --lease is less than --wait plus --budget
+  69     no server was reachable or granting locks before the deadline; the
+         lock may be free or held
+  70     internal error
+  71     cannot write the token; the lock was released
+  75     not acquired: the wait timed out or the server is busy (-E changes
+         this code; with -n, add -v to see the reason)
+  76     indeterminate: the lock may stay held until its lease expires
+  77     wrong or missing secret, or every server's certificate was rejected
+         (reported without waiting), or the secret does not cover a key
+  78     --renewable, --key or --label needs the extended protocol, which the
+         server does not offer
+  128+n  signal n interrupted the wait";
 
 /// Acquires the lock and gives the exit code.
 pub(crate) fn acquire(args: &AcquireArgs) -> Result<u8, Failure> {
-    let ended = acquired(args);
-    let code = ended.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    if args.shell && code != 0 {
-        // What evaluates this fails as this does.
-        print_line(format_args!("(exit {code})"));
-    }
-    ended
+    args.format.finish(acquired(args))
 }
 
 fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
-    let plan = Plan::of_lock(args)?;
+    let plan = Plan::of_lock(&args.lock, args.budget, args.renewable)?;
+    // The calling script is the holder: this process is about to exit.
+    let request = Request::new(args.key.as_deref(), &args.lock, plan, getppid())?;
     let voice = Voice::new(args.quiet, args.verbose);
     let secret = args.client.secret(|warning| voice.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;
-    let asking = Asking { key: &args.key, plan, voice, conflict: args.conflict_exit_code };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
-    let done = runtime.block_on(async {
+    let asking = Asking { request: &request, plan, voice, conflict: args.conflict_exit_code };
+    block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(args.client.addresses(), secret, tls)?;
+        let client = Client::new(args.client.addresses(), secret, tls, args.lock.base_protocol)?;
         match asking.ask(&client, &mut signals, &mut Facts::default(), |_| ()).await {
-            Ok(held) => hand_over(args, held).await,
+            Ok(held) => hand_over(args, request.key(), held).await,
             Err(Without::Code(code)) => Ok(code),
             Err(Without::Signal(signal)) => Ok(exit::by_signal(signal as i32)),
         }
-    });
-    // What still runs in the background has nothing left to say.
-    runtime.shutdown_background();
-    done
+    })
 }
 
-/// Prints the lock's token. A lock of which nobody hears is given back.
-async fn hand_over(args: &AcquireArgs, held: Held) -> Result<u8, Failure> {
-    let lock = Lock {
-        key: &args.key,
-        token: held.token().value(),
-        left: held.valid_until().saturating_since(ticketing_tokio::now()),
-        valid_until: wall_clock(held.valid_until()),
-    };
-    let written = match (args.json, args.shell) {
-        (true, _) => report(format_args!("{}\n", lock.json())),
-        (_, true) => report(format_args!("{}\n", lock.shell())),
-        _ => report(format_args!("{lock}\n")),
-    };
-    match written {
+/// Prints the lock, or releases it if the output cannot be written.
+async fn hand_over(args: &AcquireArgs, key: &str, held: Held) -> Result<u8, Failure> {
+    let receipt = Receipt { token: held.token(), request_id: held.request_id().filter(|_| args.renewable) };
+    match receipt.print(&args.format, key, held.valid_until()) {
         Ok(()) => {
             held.keep();
             Ok(0)
         }
         Err(failure) => {
-            let outcome = held.release().await;
+            let outcome = held.release(std::future::pending::<()>()).await;
             Err(Failure::new(failure.code, format_args!("{}; {outcome}", failure.message)))
         }
-    }
-}
-
-/// A lock, as it is printed.
-struct Lock<'a> {
-    key: &'a str,
-    token: u64,
-    left: Duration,
-    /// Since 1970.
-    valid_until: u64,
-}
-
-impl Lock<'_> {
-    fn json(&self) -> String {
-        let Self { key, token, left, valid_until } = self;
-        let (key, left) = (Json(key), left.as_secs_f64());
-        format!("{{\"key\":{key},\"token\":{token},\"lease_left\":{left:.3},\"valid_until\":{valid_until}}}")
-    }
-
-    fn shell(&self) -> String {
-        let Self { key, token, valid_until, .. } = self;
-        // In single quotes nothing has a meaning but their end.
-        let key = key.replace('\'', "'\\''");
-        format!("export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={valid_until}")
-    }
-}
-
-impl fmt::Display for Lock<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:.3}", self.token, self.left.as_secs_f64())
     }
 }

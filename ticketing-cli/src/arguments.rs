@@ -1,6 +1,5 @@
-//! The arguments of the subcommands that serve, run and ping, and what all clients take.
+//! The arguments of the `serve` and `ping` subcommands, and the connection options of all clients.
 
-use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,7 +12,7 @@ use ticketing_program::{
 use ticketing_tokio::Secret;
 
 use crate::options::Options;
-use crate::values::{List, ServerAddress, seconds, step_timeout};
+use crate::values::{List, ServerAddress, step_timeout};
 
 /// Run a standalone server or a cluster node.
 #[derive(Args, Debug)]
@@ -84,147 +83,14 @@ fn serve_about() -> String {
     )
 }
 
-/// Run a command while holding a lock.
-///
-/// Acquires the lock KEY, runs COMMAND, releases the lock, and exits with the command's code.
-///
-/// THE COMMAND IS STOPPED AFTER 250 S, or after --lease: there is no renewal. The lease starts when the lock
-/// is requested. The command's process group receives SIGTERM 5 s before the lease expires (--grace) and
-/// SIGKILL at expiry. In that case the lock is not released; it expires with the lease.
-///
-/// The command runs without a shell, in its own process group. TERM, INT, HUP, QUIT, USR1 and USR2 are
-/// forwarded to that group. On a terminal, the command runs in the foreground. If stdin or stdout is a pipe,
-/// it moves to the foreground only when it accesses the terminal. Processes of another user cannot be
-/// stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
-///
-/// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
-/// killed, the guard sends SIGTERM to the group immediately, sends SIGKILL after the grace period, and
-/// releases the lock. If both processes are killed together, nothing stops the command, and the lock expires
-/// with its lease.
-///
-/// When the command exits, the rest of its process group is terminated in the same way before the lock is
-/// released. The command itself is stopped even if it leaves the group. Descendants that leave the group
-/// (setsid, daemons, jobs of an interactive shell) are not stopped, so do not start them under a lock.
-#[derive(Args, Debug)]
-#[command(after_long_help = RUN_EXIT_CODES)]
-pub(crate) struct RunArgs {
-    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
-    #[arg(value_name = "KEY")]
-    pub(crate) key: String,
-
-    /// Maximum time to wait for the lock, 0 to 255
-    ///
-    /// Fractions are rounded up to whole seconds. If the server stops responding, the client waits up to 5 s
-    /// longer for a definite result.
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) wait: Duration,
-
-    /// Try once and fail if the lock is held
-    ///
-    /// Allows 5 s in total to connect and receive a response.
-    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
-    pub(crate) no_wait: bool,
-
-    /// Lease duration, 1 to 250 [default: 250]
-    ///
-    /// The command is stopped before the lease expires. The lease starts with the request, so time spent
-    /// waiting counts against it. To allow the full wait, set it higher than --wait plus --budget.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) lease: Option<Duration>,
-
-    /// Minimum remaining lease needed to start the command
-    ///
-    /// Includes the grace period and is never shorter than it. Defaults to 10, or half of --lease if that is
-    /// less.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) budget: Option<Duration>,
-
-    /// Send SIGTERM this long before the lease expires
-    ///
-    /// Defaults to 5, or a tenth of --lease if that is less.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) grace: Option<Duration>,
-
-    /// Hold the lock this long even if the command exits sooner
-    ///
-    /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
-    /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
-    /// early.
-    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) hold_at_least: Duration,
-
-    /// Exit code if the lock is held or the server is busy
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
-    pub(crate) conflict_exit_code: u8,
-
-    /// Print progress, the token and the remaining lease to stderr
-    #[arg(short, long, help_heading = "Output")]
-    pub(crate) verbose: bool,
-
-    /// Suppress messages about the lock
-    ///
-    /// Usage errors and failures to execute the command are still printed.
-    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
-    pub(crate) quiet: bool,
-
-    /// Write the outcome as JSON to FILE (- for stdout)
-    ///
-    /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
-    /// grant), `lost`, `lease_over`, `command_code` (126 or 127 if the command could not be executed),
-    /// `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable values are
-    /// null. The file is truncated before the lock is requested and filled with a single write on exit.
-    #[arg(long, value_name = "FILE", help_heading = "Output")]
-    pub(crate) report: Option<PathBuf>,
-
-    #[command(flatten)]
-    pub(crate) client: ClientArgs,
-
-    /// Command to run, with its arguments
-    ///
-    /// Everything after the command name is passed to the command. The `--` separator is optional.
-    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
-    pub(crate) command: Vec<OsString>,
-}
-
-const RUN_EXIT_CODES: &str = "\
-Environment of the command:
-  TICKETING_KEY          the key
-  TICKETING_FENCE        the fencing token, which increases with every grant.
-                         Pass it to the protected resource. To be safe from
-                         delayed writes, the resource must reject any token
-                         lower than the highest it has seen
-  TICKETING_VALID_UNTIL  lease expiry in Unix seconds, rounded down. Use it
-                         only for planning: it is computed once from the wall
-                         clock and is invalid after a clock change or suspend
-TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
-`ticketing run` its secret with --secret-file or `env TICKETING_SECRET_FILE=FILE`.
-
-Exit codes:
-  The command's exit code, or 128+n if signal n ended the command or the wait.
-  64   invalid arguments or environment, or waiting used up too much of the
-       lease because --lease is less than --wait plus --budget
-  69   no server was reachable or granting locks before the deadline; the lock
-       may be free or held
-  70   internal error
-  75   not acquired: the wait timed out or the server is busy (-E changes this
-       code; with -n, add -v to see the reason)
-  76   indeterminate: the command did not run, but the lock may stay held until
-       its lease expires
-  77   wrong or missing secret, or every server's certificate was rejected
-       (reported without waiting)
-  79   the lease expired and the command was stopped, or it left processes of
-       another user running. A command that exited on its own keeps its code,
-       even if the exit was noticed after expiry (-v reports this)
-  80   the command succeeded, but the server lost the lock or an operator broke
-       it, so another client may have held it. A failed command keeps its code
-  126  the command cannot be executed
-  127  the command was not found";
-
 /// Check that servers respond, and measure their latency.
 ///
 /// For each server, connects, performs the TLS handshake if enabled, authenticates, then acquires and
 /// releases a lock on a random key. Prints the duration of each step. A cluster follower reports the leader's
 /// address instead of granting the lock; this counts as success if another listed server grants it.
+///
+/// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and otherwise
+/// with `base protocol only`.
 ///
 /// If a hostname has several addresses, the first one that responds is used.
 #[derive(Args, Debug)]
@@ -233,6 +99,10 @@ pub(crate) struct PingArgs {
     /// Timeout for each step, above 0 and at most 3600
     #[arg(short, long, value_name = "SECS", default_value = "5", value_parser = step_timeout)]
     pub(crate) timeout: Duration,
+
+    /// Prefix for the random key, if the secret is limited to key prefixes
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) key_prefix: Option<String>,
 
     #[command(flatten)]
     pub(crate) client: ClientArgs,
@@ -337,96 +207,3 @@ impl ClientArgs {
         }
     }
 }
-
-/// Acquire a lock and print its fencing token.
-///
-/// Prints the token and the remaining lease in seconds, then exits. The lock stays held until you pass the
-/// token to `ticketing release` or the lease expires.
-///
-/// NOTHING STOPS YOUR SCRIPT WHEN THE LEASE EXPIRES, and nothing releases the lock if the script dies.
-/// `ticketing run` does both, so prefer it when the work can run as one command.
-#[derive(Args, Debug)]
-#[command(after_long_help = ACQUIRE_NOTES)]
-pub(crate) struct AcquireArgs {
-    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
-    #[arg(value_name = "KEY")]
-    pub(crate) key: String,
-
-    /// Maximum time to wait for the lock, 0 to 255
-    ///
-    /// Fractions are rounded up to whole seconds. If the server stops responding, the client waits up to 5 s
-    /// longer for a definite result.
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) wait: Duration,
-
-    /// Try once and fail if the lock is held
-    ///
-    /// Allows 5 s in total to connect and receive a response.
-    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
-    pub(crate) no_wait: bool,
-
-    /// Lease duration, 1 to 250 [default: 250]
-    ///
-    /// The lease starts with the request, so time spent waiting counts against it.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) lease: Option<Duration>,
-
-    /// Fail if less lease than this remains when granted
-    ///
-    /// A lock granted with less time remaining is released immediately. Defaults to 10, or half of --lease if
-    /// that is less.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) budget: Option<Duration>,
-
-    /// Exit code if the lock is held or the server is busy
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
-    pub(crate) conflict_exit_code: u8,
-
-    /// Print the lock as one line of JSON
-    ///
-    /// The fields are `key`, `token`, `lease_left` (seconds) and `valid_until` (lease expiry in Unix seconds,
-    /// by this host's wall clock).
-    #[arg(long, help_heading = "Output")]
-    pub(crate) json: bool,
-
-    /// Print shell variables for `eval`
-    ///
-    /// Exports TICKETING_KEY, TICKETING_FENCE and TICKETING_VALID_UNTIL, as described in `ticketing run
-    /// --help`.
-    #[arg(long, conflicts_with = "json", help_heading = "Output")]
-    pub(crate) shell: bool,
-
-    /// Print progress and failure details to stderr
-    #[arg(short, long, help_heading = "Output")]
-    pub(crate) verbose: bool,
-
-    /// Suppress messages about the lock
-    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
-    pub(crate) quiet: bool,
-
-    #[command(flatten)]
-    pub(crate) client: ClientArgs,
-}
-
-const ACQUIRE_NOTES: &str = "\
-Example:
-  lock=$(ticketing acquire --shell deploy) || exit
-  eval \"$lock\"
-  ...
-  echo \"$TICKETING_FENCE\" | ticketing release deploy
-Assign the output first: `eval \"$(...)\"` succeeds if `ticketing` fails to start.
-
-Exit codes:
-  0      the lock was acquired and its token printed
-  64     invalid arguments or environment, or waiting used up too much of the
-         lease because --lease is less than --wait plus --budget
-  69     no server was reachable or granting locks before the deadline; the
-         lock may be free or held
-  70     internal error
-  71     cannot write the token; the lock was released
-  75     not acquired: the wait timed out or the server is busy (-E changes
-         this code; with -n, add -v to see the reason)
-  76     indeterminate: the lock may stay held until its lease expires
-  77     wrong or missing secret, or every server's certificate was rejected
-         (reported without waiting)
-  128+n  signal n interrupted the wait";

@@ -2,12 +2,15 @@
 
 use clap::{Arg, CommandFactory as _, Parser, Subcommand};
 
-use crate::arguments::{AcquireArgs, PingArgs, RunArgs, ServeArgs};
+use crate::acquire::AcquireArgs;
+use crate::arguments::{PingArgs, ServeArgs};
 use crate::bench::args::BenchArgs;
 use crate::operate::args::{LocksArgs, StatusArgs, TopArgs};
 use crate::operate::cluster::args::ClusterArgs;
 use crate::packaging::{CompletionsArgs, ManArgs};
 use crate::release::ReleaseArgs;
+use crate::renew::RenewArgs;
+use crate::run::args::RunArgs;
 
 /// Ticketing, a lock service: named locks with leases and fencing tokens.
 #[derive(Parser, Debug)]
@@ -28,6 +31,7 @@ pub(crate) enum Command {
     Serve(Box<ServeArgs>),
     Run(RunArgs),
     Acquire(AcquireArgs),
+    Renew(RenewArgs),
     Release(ReleaseArgs),
     Ping(PingArgs),
     Locks(LocksArgs),

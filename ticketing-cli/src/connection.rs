@@ -12,6 +12,7 @@ use std::time::Duration;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
+use ticketing_proto::wire::extended::{Features, offered};
 use ticketing_proto::wire::{Decoder, FromServer};
 
 use self::transport::{CLOSED, NO_ANSWER, Patience, Transport};
@@ -66,6 +67,8 @@ pub(crate) struct Connection {
     pub(crate) decoder: Decoder<FromServer>,
     /// What came and is not decoded yet.
     pub(crate) pending: Vec<u8>,
+    /// Whether the challenge offered the extended protocol (`XN-1`).
+    pub(crate) offers_extension: bool,
 }
 
 impl Connection {
@@ -88,7 +91,12 @@ impl Connection {
         let failed = |error: std::io::Error| Failed(Step::Connect, error.to_string());
         let stream = TcpStream::connect_timeout(&socket, timeout).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self { stream: Transport::Plain(stream), decoder: Decoder::new(), pending: Vec::new() })
+        Ok(Self {
+            stream: Transport::Plain(stream),
+            decoder: Decoder::new(),
+            pending: Vec::new(),
+            offers_extension: false,
+        })
     }
 
     /// Waits for the challenge and answers it. That is all there is: success is silent (`AU-3`).
@@ -106,6 +114,7 @@ impl Connection {
             if let Some(challenge) = challenge {
                 let nonce = auth::parse_challenge(challenge).map_err(|error| error.to_string())?;
                 self.pending.extend_from_slice(input);
+                self.offers_extension = offered(nonce).contains(Features::EXTENDED);
                 break auth::respond(secret, nonce);
             }
         };

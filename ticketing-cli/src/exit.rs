@@ -3,7 +3,9 @@
 use std::fmt;
 use std::io::{self, Write as _};
 
+use ticketing_program::input::secret_hint;
 pub(crate) use ticketing_program::{Failure, INTERNAL, SYSTEM, USAGE, by_signal};
+use ticketing_tokio::Secret;
 
 /// No server could be reached.
 pub(crate) const NO_SERVER: u8 = 69;
@@ -13,7 +15,9 @@ pub(crate) const NOT_ACQUIRED: u8 = 75;
 pub(crate) const UNKNOWN: u8 = 76;
 /// The server refused the secret, or the client the server's certificate.
 pub(crate) const AUTH: u8 = 77;
-/// The lease ran out and the command was stopped.
+/// The request needs the extended protocol, and the server does not offer it.
+pub(crate) const UNSUPPORTED: u8 = 78;
+/// The command was stopped because the lease expired or the lock was lost.
 pub(crate) const LEASE_OVER: u8 = 79;
 /// The lock was lost while the command ran, and that succeeded.
 pub(crate) const LOST: u8 = 80;
@@ -31,6 +35,13 @@ pub(crate) const NO_SECRET: &str =
 /// The error message for a rejected secret.
 pub(crate) const WRONG_SECRET: &str =
     "the server rejected the secret; check that both sides use the same one";
+
+/// Returns a suffix for an authentication error that names a likely mistake in the secret, or an empty string.
+pub(crate) fn secret_advice(secret: &Secret) -> String {
+    secret_hint(secret)
+        .map(|hint| format!("; the secret {hint}, which counts as part of it"))
+        .unwrap_or_default()
+}
 
 /// Says something on stderr. That nobody listens is no reason to fail.
 pub(crate) fn say(text: fmt::Arguments<'_>) {

@@ -17,7 +17,9 @@ mod operate;
 mod options;
 mod packaging;
 mod ping;
+mod receipt;
 mod release;
+mod renew;
 mod run;
 mod serve;
 mod source;
@@ -66,6 +68,7 @@ fn main() -> ExitCode {
         Command::Run(args) => run::run(args),
         Command::Ping(args) => ping::ping(args),
         Command::Acquire(args) => acquire::acquire(args),
+        Command::Renew(args) => renew::renew(args),
         Command::Release(args) => release::release(args),
         Command::Bench(args) => bench::bench(args),
         Command::Completions(args) => packaging::completions(args, cli::command()),

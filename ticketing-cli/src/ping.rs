@@ -19,7 +19,7 @@ use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
 use crate::arguments::PingArgs;
 use crate::connection::transport::Patience;
 use crate::connection::{Connection, Failed, Step, first_responsive, resolve};
-use crate::exit::{Failure, NO_SECRET, WRONG_SECRET, say};
+use crate::exit::{Failure, NO_SECRET, WRONG_SECRET, say, secret_advice};
 use crate::tls;
 
 /// How long the lock of a ping lasts if its release gets lost.
@@ -39,6 +39,7 @@ struct Pong {
     laps: Vec<(Step, Duration)>,
     /// Who leads, if this one does not.
     leader: Option<String>,
+    offers_extension: bool,
 }
 
 /// Pings each server and gives the exit code.
@@ -50,10 +51,11 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         let random = getrandom::u64().map_err(|error| {
             Failure::internal(format_args!("cannot get random bytes from the OS: {error}"))
         })?;
-        let key = Key::new(format!("ticketing-ping-{random:016x}").as_bytes())
-            .map_err(|error| Failure::internal(format_args!("internal error: invalid ping key: {error}")))?;
+        let prefix = args.key_prefix.as_deref().unwrap_or_default();
+        let key = Key::new(format!("{prefix}ticketing-ping-{random:016x}").as_bytes())
+            .map_err(|error| Failure::usage(format_args!("--key-prefix makes an invalid key: {error}")))?;
         match ping_one(&address, tls.as_ref(), &secret, &key, args.timeout) {
-            Ok(Pong { laps, leader }) => {
+            Ok(Pong { laps, leader, offers_extension }) => {
                 let mut said: Vec<String> = laps
                     .iter()
                     .map(|(step, time)| format!("{step} {:.3} ms", time.as_secs_f64() * 1000.0))
@@ -62,6 +64,9 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
                     None => has_granted = true,
                     Some(leader) => said.push(format!("follower (the leader is {})", Escaped(&leader))),
                 }
+                said.push(
+                    if offers_extension { "extended protocol" } else { "base protocol only" }.to_owned(),
+                );
                 report(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
             }
             Err(Failed(step, why)) => {
@@ -101,15 +106,17 @@ fn ping_one(
     })?;
     let mut laps: Vec<_> = steps.into_iter().map(|(step, end)| lap(step, end)).collect();
 
+    let offers_extension = wire.offers_extension;
     let answer = wire.acquire(key, timeout).map_err(|failed| match failed {
         Failed(Step::Authenticate, _) if secret.is_empty() => {
             Failed(Step::Authenticate, NO_SECRET.to_owned())
         }
+        Failed(Step::Authenticate, why) => Failed(Step::Authenticate, why + &secret_advice(secret)),
         failed => failed,
     })?;
     let token = match answer {
         Answer::Granted(token) => token,
-        Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader) }),
+        Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
     };
     laps.push(lap(Step::Acquire, Instant::now()));
 
@@ -121,7 +128,7 @@ fn ping_one(
     .map_err(|why| Failed(Step::Release, why))?;
     laps.push(lap(Step::Release, Instant::now()));
 
-    Ok(Pong { laps, leader: None })
+    Ok(Pong { laps, leader: None, offers_extension })
 }
 
 impl Connection {

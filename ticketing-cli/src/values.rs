@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use ticketing_program::input::check_address;
+pub(crate) use ticketing_program::input::parse_duration as seconds;
 use ticketing_program::words;
 use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_proto::wire::is_address;
@@ -40,23 +42,13 @@ impl FromStr for ServerAddress {
         let is_bare_v6 = text.parse::<std::net::Ipv6Addr>().is_ok();
         let candidates = if is_bare_v6 { [bracketed, with_port] } else { [text.to_owned(), with_port] };
         candidates.into_iter().find(|address| is_address(address)).map(Self).ok_or_else(|| {
+            let cause = check_address(text).err().map(|cause| format!(" ({cause})")).unwrap_or_default();
             format!(
-                "`{text}` is not an address; use HOST:PORT, such as lock.example.net:5225 or \
+                "`{text}` is not an address{cause}; use HOST:PORT, such as lock.example.net:5225 or \
                  [2001:db8::1]:5225"
             )
         })
     }
-}
-
-/// Seconds as people write them: `10`, `0.5`.
-pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    let plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let value: f64 = text
-        .parse()
-        .ok()
-        .filter(|_| plain)
-        .ok_or_else(|| format!("`{text}` is not a number of seconds; use a value such as 10 or 0.5"))?;
-    Duration::try_from_secs_f64(value).map_err(|_| format!("{text} s is too long"))
 }
 
 /// The longest that a step of a ping may take: more than anybody waits for, and any clock has room for it.
@@ -67,7 +59,7 @@ pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
     let timeout = seconds(text)?;
     if timeout.is_zero() || timeout > LONGEST_STEP {
         return Err(format!(
-            "the timeout is {text} s; it must be above 0 and at most {} s",
+            "the timeout is {text}; it must be above 0 and at most {} s",
             LONGEST_STEP.as_secs()
         ));
     }
@@ -77,17 +69,6 @@ pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn seconds_take_fractions_and_nothing_else() {
-        assert_eq!(seconds("10"), Ok(Duration::from_secs(10)));
-        assert_eq!(seconds("0.25"), Ok(Duration::from_millis(250)));
-        assert_eq!(seconds(".5"), Ok(Duration::from_millis(500)));
-        for wrong in ["", ".", "-1", "+1", "1e3", "inf", "NaN", "1s", "0x10", "1.2.3", " 1"] {
-            assert!(seconds(wrong).is_err(), "{wrong}");
-        }
-        assert!(seconds(&"9".repeat(400)).is_err());
-    }
 
     #[test]
     fn a_step_takes_some_time_and_an_hour_at_most() {

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::lock::{Client, Held, Missed};
 use super::progress::{Progress, Wanted};
 use super::report::Facts;
+use super::request::Request;
 use super::rules::{Plan, seconds};
 use super::signals::Signals;
 use crate::exit::{self, say};
@@ -65,7 +66,7 @@ pub(crate) enum Without {
 
 /// What is asked for.
 pub(crate) struct Asking<'a> {
-    pub(crate) key: &'a str,
+    pub(crate) request: &'a Request,
     pub(crate) plan: Plan,
     pub(crate) voice: Voice,
     /// The exit code where the lock was not acquired, and that is certain.
@@ -87,10 +88,10 @@ impl Asking<'_> {
             Voice::Verbose => Wanted::Lines,
             Voice::Plain => Wanted::Count,
         };
-        let progress = Progress::new(self.key, self.plan.wait, wanted);
+        let progress = Progress::new(self.request.key(), self.plan.wait, wanted);
         let warn = |text: &str| progress.interrupt(text);
         let outcome = tokio::select! {
-            outcome = client.acquire(self.key, self.plan, &warn) => Ok(outcome),
+            outcome = client.acquire(self.request, &warn) => Ok(outcome),
             signal = signals.next_passed_on() => Err(signal),
             () = progress.show(|| client.is_ready()) => unreachable!("it never ends by itself"),
         };
@@ -104,7 +105,8 @@ impl Asking<'_> {
                 let token = held.token().value();
                 facts.acquired = Some(true);
                 (facts.token, facts.lease_left) = (Some(token), Some(left));
-                let (key, waited, left) = (Escaped(self.key), waited.as_secs_f64(), left.as_secs_f64());
+                let (key, waited, left) =
+                    (Escaped(self.request.key()), waited.as_secs_f64(), left.as_secs_f64());
                 self.voice.detail(format_args!(
                     "{key} acquired after {waited:.3} s, token {token}, {left:.3} s of the lease left"
                 ));
@@ -112,25 +114,22 @@ impl Asking<'_> {
             }
             Ok(Err(missed)) => {
                 facts.acquired = missed.is_certain().then_some(false);
-                let code = self.missed(missed, waited);
+                let code = self.missed(missed, waited, client.has_used_extension());
                 // The release of a grant that came too late goes out now or never.
                 let left = (begun + self.plan.wait + BEYOND_WAIT).saturating_since(now());
-                tokio::select! {
-                    _ = timeout(left, client.close()) => {}
-                    _ = signals.next_passed_on() => {}
-                }
+                leave(client, signals, left).await;
                 Err(Without::Code(code))
             }
             Err(signal) => {
                 self.voice.detail(format_args!("received {signal} while waiting for the lock"));
-                let _ = timeout(LEAVE, client.close()).await;
+                leave(client, signals, LEAVE).await;
                 Err(Without::Signal(signal))
             }
         }
     }
 
-    fn missed(&self, missed: Missed, waited: Duration) -> u8 {
-        let key = Escaped(self.key);
+    fn missed(&self, missed: Missed, waited: Duration, is_extended: bool) -> u8 {
+        let key = Escaped(self.request.key());
         let waited = seconds(waited);
         match missed {
             Missed::Certain(why) => {
@@ -149,7 +148,7 @@ impl Asking<'_> {
                     "{key} was granted too late: after {waited}, {left} of the lease remained, but \
                      the command needs {needed}"
                 );
-                if self.plan.may_come_too_late() {
+                if self.plan.may_come_too_late() && !is_extended {
                     self.voice.warn(format_args!(
                         "{came}; waiting counts against the lease, so set --lease higher than \
                          --wait plus --budget"
@@ -165,5 +164,17 @@ impl Asking<'_> {
                 failure.code
             }
         }
+    }
+}
+
+/// Closes the client after a failed acquire. A signal stops the wait.
+///
+/// On the extended protocol, the client gets its full close timeout instead of `limit`. Its cancel may have
+/// to wait for an election, and exiting earlier would orphan a grant whose reply was lost (`XA-3`).
+async fn leave(client: &Client, signals: &mut Signals, limit: Duration) {
+    let limit = if client.has_used_extension() { Duration::MAX } else { limit };
+    tokio::select! {
+        _ = timeout(limit, client.close()) => {}
+        _ = signals.next_passed_on() => {}
     }
 }

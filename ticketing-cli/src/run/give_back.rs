@@ -8,11 +8,11 @@ use std::io::Read;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::absolute;
 
-use ticketing_tokio::{Instant, Secret, Token, now};
-use tokio::time::timeout;
+use ticketing_tokio::{Instant, Secret, Token};
 
-use super::lock::Client;
-use crate::arguments::{ClientArgs, TlsArgs};
+use super::args::RunArgs;
+use super::lock::{Client, block_on};
+use crate::arguments::TlsArgs;
 use crate::clock::{from_argument, to_argument};
 use crate::tls;
 
@@ -26,20 +26,22 @@ const TRUST: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
 pub(crate) struct GiveBack {
     pub(crate) key: String,
     pub(crate) token: Token,
-    /// The lease's end: later there is nothing to give back.
+    /// The end of the last confirmed lease.
     pub(crate) until: Instant,
     addresses: Vec<String>,
     secret: Secret,
     tls: TlsArgs,
+    base_protocol: bool,
 }
 
 impl GiveBack {
     /// The lock, at the servers of the command line.
-    pub(crate) fn new(key: &str, token: Token, until: Instant, client: &ClientArgs, secret: Secret) -> Self {
+    pub(crate) fn new(key: &str, token: Token, until: Instant, args: &RunArgs, secret: Secret) -> Self {
+        let (client, base_protocol) = (&args.client, args.lock.base_protocol);
         // The guard has a working directory of its own.
         let tls_ca = client.tls.tls_ca.as_ref().map(|file| absolute(file).unwrap_or_else(|_| file.clone()));
         let tls = TlsArgs { tls_ca, tls_name: client.tls.tls_name.clone(), ..client.tls };
-        Self { key: key.to_owned(), token, until, addresses: client.addresses(), secret, tls }
+        Self { key: key.to_owned(), token, until, addresses: client.addresses(), secret, tls, base_protocol }
     }
 
     /// The part of the environment that it takes.
@@ -47,19 +49,15 @@ impl GiveBack {
         TRUST.into_iter().filter_map(|name| Some((name, env::var_os(name)?)))
     }
 
-    /// Gives the lock back, as long as its lease and the time for releases (`CR-1`) allow. It blocks. What is not
-    /// confirmed then ends with the lease.
+    /// Releases the lock, blocking until that is confirmed or the client gives up.
     pub(crate) fn give_back(self) {
-        let Ok(tls) = tls::client(&self.tls) else { return };
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
-        runtime.block_on(async {
-            let Ok(client) = Client::new(self.addresses, self.secret, tls) else { return };
-            let left = self.until.saturating_since(now());
-            // Nobody is there to be told how it ends.
-            let _ = timeout(left, client.give_back(&self.key, self.token)).await;
-        });
-        // A name that is still being looked up is not waited for.
-        runtime.shutdown_background();
+        // The guard has no stderr, and an unconfirmed release ends with the lease.
+        drop(block_on(async {
+            let client =
+                Client::new(self.addresses, self.secret, tls::client(&self.tls)?, self.base_protocol)?;
+            client.give_back(&self.key, self.token, self.until).await;
+            Ok(())
+        }));
     }
 
     /// As bytes, for [`read`](Self::read).
@@ -67,7 +65,8 @@ impl GiveBack {
         let TlsArgs { tls, tls_ca, tls_name, tls_dangerously_without_verification: unverified } = &self.tls;
         let token = self.token.value().to_be_bytes();
         let until = to_argument(self.until);
-        let switches = [u8::from(*tls == Some(true)), u8::from(*tls == Some(false)), u8::from(*unverified)];
+        let switches =
+            [*tls == Some(true), *tls == Some(false), *unverified, self.base_protocol].map(u8::from);
         let mut fields = vec![self.key.as_bytes(), &token, until.as_bytes(), self.secret.expose(), &switches];
         // An authority's path and a name of the server are never empty.
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
@@ -91,7 +90,8 @@ impl GiveBack {
         let token = Token::new(u64::from_be_bytes(next()?.try_into().ok()?))?;
         let until = from_argument(&text(next()?)?)?;
         let secret = Secret::new(next()?);
-        let [on, off, unverified] = <[u8; 3]>::try_from(next()?).ok()?.map(|switch| switch == 1);
+        let [on, off, unverified, base_protocol] =
+            <[u8; 4]>::try_from(next()?).ok()?.map(|switch| switch == 1);
         let (file, name) = (next()?, text(next()?)?);
         let tls = TlsArgs {
             tls: (on || off).then_some(on),
@@ -103,7 +103,7 @@ impl GiveBack {
         while !rest.is_empty() {
             addresses.push(text(take(&mut rest)?)?);
         }
-        Some(Self { key, token, until, addresses, secret, tls })
+        Some(Self { key, token, until, addresses, secret, tls, base_protocol })
     }
 }
 
@@ -147,6 +147,7 @@ mod tests {
             addresses: vec!["a:1".to_owned(), "[::1]:2".to_owned()],
             secret: Secret::new(*b"\0\xff, any bytes"),
             tls,
+            base_protocol: true,
         };
         let bytes = sent.encode();
         let got = GiveBack::read(&mut bytes.as_slice()).expect("what was sent");
@@ -154,6 +155,7 @@ mod tests {
         assert_eq!((&got.addresses, &got.secret), (&sent.addresses, &sent.secret));
         assert_eq!((got.tls.tls, &got.tls.tls_ca), (None, &sent.tls.tls_ca));
         assert_eq!(got.tls.tls_name, sent.tls.tls_name);
+        assert!(got.base_protocol);
         for len in 0..bytes.len() {
             assert!(GiveBack::read(&mut &bytes[..len]).is_none(), "{len} bytes");
         }

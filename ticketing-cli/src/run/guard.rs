@@ -23,6 +23,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, wait, waitid};
@@ -52,6 +53,10 @@ const SWEPT_OTHERS: u8 = b'1';
 const SWEEP: i32 = 0;
 /// The lock is given back, and there is nothing left to do.
 const OVER: i32 = -1;
+/// A renewal was confirmed. The new expiry follows as a `u64` of nanoseconds.
+const EXTEND: i32 = -2;
+/// The lock is lost.
+const STOP: i32 = -3;
 const ORDER_LEN: usize = size_of::<i32>();
 /// How long a guard may take to be in place, once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
@@ -104,6 +109,8 @@ impl Guard {
 
     /// Waits until it is in place.
     pub(crate) fn wait_until_ready(&mut self) -> io::Result<()> {
+        // Renewals eventually fill the pipe of a stopped guard. That must not block `run`, which takes over.
+        fcntl(&self.orders, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let stdout = self.child.stdout.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         let mut fds = [PollFd::new(stdout.as_fd(), PollFlags::POLLIN)];
         let until = ticketing_tokio::now() + START;
@@ -167,6 +174,18 @@ impl Guard {
         self.orders.write_all(&command.as_raw().to_ne_bytes())
     }
 
+    /// Reports a confirmed renewal. If the write fails, the guard keeps its earlier deadline, which is safe.
+    pub(crate) fn extend(&mut self, valid_until: Instant) {
+        let nanos = u64::try_from(valid_until.since_origin().as_nanos()).unwrap_or_default();
+        // One atomic write, so that the guard never blocks on half a message from a frozen `run`.
+        drop(self.orders.write_all(&[&EXTEND.to_ne_bytes()[..], &nanos.to_ne_bytes()].concat()));
+    }
+
+    /// Makes the guard stop the command now. If the guard is gone, `run` sends the signals itself.
+    pub(crate) fn stop(&mut self) {
+        drop(self.orders.write_all(&STOP.to_ne_bytes()));
+    }
+
     /// Says that the command has ended: the rest of the group is to end too.
     pub(crate) fn sweep(&mut self) -> io::Result<()> {
         self.orders.write_all(&SWEEP.to_ne_bytes())
@@ -210,7 +229,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let orders = io::stdin().as_fd().try_clone_to_owned().map(File::from);
     let Ok(mut orders) = orders else { return 1 };
     // Without a lock `run` needs no guard.
-    let Some((ends, lock)) = read_ends(&mut orders).zip(GiveBack::read(&mut orders)) else { return 1 };
+    let Some((ends, mut lock)) = read_ends(&mut orders).zip(GiveBack::read(&mut orders)) else { return 1 };
     // `run` has made it a leader; by hand it would signal the shell's group.
     if getpgrp() != getpid() {
         return 1;
@@ -221,7 +240,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     }
     let target = Target::new(getpgrp());
     let mut guarding = Guarding { target, orders: Some(orders), elsewhere };
-    if guarding.watch(ends, lock.until) {
+    if guarding.watch(ends, &mut lock.until) {
         lock.give_back();
     }
     // The refuges, which have gone: in a container the first process may reap no strangers.
@@ -259,9 +278,9 @@ struct Guarding {
 }
 
 impl Guarding {
-    /// Sees to it that the group ends. Tells whether the lock is still to be given back: `run` is gone, nobody of the
-    /// group is alive, and the lease is not over.
-    fn watch(&mut self, ends: Ends, until: Instant) -> bool {
+    /// Sees to it that the group ends. Tells whether the lock is still to be given back: `run` is gone and the
+    /// group is empty. Renewals advance `until`.
+    fn watch(&mut self, ends: Ends, until: &mut Instant) -> bool {
         let mut watch = Watch::new(ends);
         let mut outside = false;
         let mut others = false;
@@ -274,8 +293,8 @@ impl Guarding {
                     Ok(()) | Err(_) => {}
                 }
             }
-            if self.orders.is_none() && (swept || now >= until) {
-                return now < until;
+            if self.orders.is_none() && (swept || now >= *until) {
+                return swept;
             }
             let act = if swept { None } else { watch.act(now) };
             // Said before it acts: `run` that sees the command's end then knows why.
@@ -296,8 +315,16 @@ impl Guarding {
                 (false, true) => Some(nap(now, watch.next()).clamp(END_NAP, SWEEP_NAP)),
                 (false, false) => Some(nap(now, watch.next())),
             };
-            match next_order(self.orders.as_mut(), pause) {
-                Order::None => {}
+            let mut order = next_order(self.orders.as_mut(), pause);
+            // After a pause, apply every queued renewal before checking the deadline.
+            while let Order::Extend(valid_until) = order {
+                watch.extend(valid_until.saturating_since(*until));
+                *until = valid_until.max(*until);
+                order = next_order(self.orders.as_mut(), Some(Duration::ZERO));
+            }
+            match order {
+                Order::None | Order::Extend(_) => {}
+                Order::Stop => watch.end_now(ticketing_tokio::now()),
                 Order::Watch(command) => self.target.watch(command),
                 Order::Over => return false,
                 Order::Sweep => {
@@ -348,6 +375,10 @@ enum Order {
     None,
     /// This is the command.
     Watch(Pid),
+    /// The lease now lasts until this instant.
+    Extend(Instant),
+    /// The lock is lost.
+    Stop,
     /// The command has ended.
     Sweep,
     /// There is nothing left to do.
@@ -371,6 +402,13 @@ fn next_order(orders: Option<&mut File>, pause: Option<Duration>) -> Order {
         Ok(()) => match i32::from_ne_bytes(order) {
             SWEEP => Order::Sweep,
             OVER => Order::Over,
+            STOP => Order::Stop,
+            EXTEND => {
+                let mut nanos = [0; size_of::<u64>()];
+                orders.read_exact(&mut nanos).map_or(Order::Orphaned, |()| {
+                    Order::Extend(Instant::from_origin(Duration::from_nanos(u64::from_ne_bytes(nanos))))
+                })
+            }
             command => Order::Watch(Pid::from_raw(command)),
         },
         Err(_) => Order::Orphaned,

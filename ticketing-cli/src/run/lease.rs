@@ -44,21 +44,33 @@ pub(crate) enum Act {
 pub(crate) struct Watch {
     ends: Ends,
     term_due: Option<Instant>,
+    is_stopping: bool,
 }
 
 impl Watch {
     pub(crate) fn new(ends: Ends) -> Self {
-        Self { ends, term_due: Some(ends.term_at) }
+        Self { ends, term_due: Some(ends.term_at), is_stopping: false }
     }
 
     /// The group is to end now: TERM at once, KILL after the grace or at the lease's end.
     pub(crate) fn end_now(&mut self, now: Instant) {
+        self.is_stopping = true;
         self.term_due = Some(now);
         self.ends.kill_at = self.ends.kill_at.min(now + self.ends.grace);
     }
 
+    /// Postpones both signals after a renewal. Returns `false`, and changes nothing, once the stop has begun.
+    pub(crate) fn extend(&mut self, by: Duration) -> bool {
+        if !self.is_stopping {
+            self.term_due = self.term_due.map(|due| due + by);
+            self.ends.kill_at = self.ends.kill_at + by;
+        }
+        !self.is_stopping
+    }
+
     /// What is due.
     pub(crate) fn act(&mut self, now: Instant) -> Option<Act> {
+        self.is_stopping |= now >= self.next();
         if now >= self.ends.kill_at {
             return Some(Act::Kill);
         }
@@ -90,6 +102,22 @@ mod tests {
         assert_eq!(watch.act(at(8000)), Some(Act::Term));
         assert_eq!((watch.act(at(8001)), watch.next()), (None, at(10_000)));
         assert_eq!(watch.act(at(10_000)), Some(Act::Kill));
+    }
+
+    #[test]
+    fn a_renewal_postpones_the_stop_only_until_it_has_begun() {
+        let by = Duration::from_secs(5);
+        let mut watch = Watch::new(ends());
+        assert!(watch.extend(by));
+        assert_eq!(watch.act(at(12_999)), None);
+        assert_eq!(watch.act(at(13_000)), Some(Act::Term));
+        assert!(!watch.extend(by));
+        assert_eq!(watch.act(at(15_000)), Some(Act::Kill));
+
+        let mut watch = Watch::new(ends());
+        watch.end_now(at(1000));
+        assert!(!watch.extend(by));
+        assert_eq!(watch.act(at(3000)), Some(Act::Kill));
     }
 
     #[test]

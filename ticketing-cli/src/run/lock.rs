@@ -1,5 +1,6 @@
 //! The lock, as `run` uses it: one client, one acquire, one release.
 
+use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +9,17 @@ use ticketing_program::Escaped;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
-    AcquireError, AcquireOptions, Instant, ReleaseError, Released, Secret, Ticket, Token, now,
+    AcquireError, CallError, Instant, Loss, ReleaseError, Released, RequestId, Secret, Ticket, Token, now,
 };
 use tokio::time::sleep;
 
-use super::rules::{Plan, seconds};
+use super::request::Request;
+use super::rules::seconds;
 use super::unusable::{Unusable, is_nobody_to_be_trusted};
 use crate::exit::{self, Failure};
 
-/// How long past the end of the wait an answer is waited for, so that an ordinary timeout is a certain one (`CA-12`).
-const RESPONSE_GRACE: Duration = Duration::from_millis(4500);
+/// How long to retry a release while nodes respond but none is the leader.
+const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// How often it is looked at why connections fail.
 const LOOK: Duration = Duration::from_millis(50);
@@ -32,11 +34,17 @@ pub(crate) struct Client {
     inner: ticketing_tokio::Client,
     is_plain: bool,
     has_secret: bool,
+    secret_advice: String,
+    was_extended: Cell<bool>,
 }
 
 /// The lock, held.
 #[derive(Debug)]
-pub(crate) struct Held(Ticket);
+pub(crate) struct Held {
+    ticket: Ticket,
+    client: ticketing_tokio::Client,
+    pub(super) since: Instant,
+}
 
 /// The lock was not acquired.
 #[derive(Debug)]
@@ -78,26 +86,30 @@ impl Client {
         addresses: Vec<String>,
         secret: Secret,
         tls: Option<ClientTls>,
+        base_protocol: bool,
     ) -> Result<Self, Failure> {
         let (is_plain, has_secret) = (tls.is_none(), !secret.is_empty());
-        let builder = ticketing_tokio::ClientBuilder::new().addresses(addresses).secret(secret);
+        let secret_advice = exit::secret_advice(&secret);
+        let builder = ticketing_tokio::ClientBuilder::new()
+            .addresses(addresses)
+            .secret(secret)
+            .base_protocol(base_protocol);
         let builder = match tls {
             Some(tls) => builder.tls(tls),
             None => builder,
         };
         let inner = builder.build().map_err(Failure::usage)?;
-        Ok(Self { inner, is_plain, has_secret })
+        Ok(Self { inner, is_plain, has_secret, secret_advice, was_extended: Cell::new(false) })
     }
 
     /// Asks for the lock. `warn` is told, once each, what is wrong with servers that hardly mend by themselves.
-    pub(crate) async fn acquire(&self, key: &str, plan: Plan, warn: &impl Fn(&str)) -> Result<Held, Missed> {
-        // An attempt without a wait has 5 s for its transport, and so for its answer too (`CA-6`).
-        let grace = if plan.wait.is_zero() { Duration::ZERO } else { RESPONSE_GRACE };
-        let options =
-            AcquireOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(grace);
+    pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, Missed> {
         tokio::select! {
             biased;
-            outcome = self.inner.acquire(key, options) => outcome.map(Held).map_err(|error| self.missed(error)),
+            outcome = self.inner.acquire_with(&request.keys, &request.options) => match outcome {
+                Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
+                Err(error) => Err(self.missed(error, request)),
+            },
             why = self.none_to_trust(warn) => Err(Missed::Otherwise(Failure::new(exit::AUTH, why))),
         }
     }
@@ -107,6 +119,7 @@ impl Client {
     async fn none_to_trust(&self, warn: &impl Fn(&str)) -> String {
         let mut said = Vec::new();
         loop {
+            self.was_extended.set(self.has_used_extension());
             let failures = self.inner.failures();
             let unusable = Unusable::among(&failures, self.has_secret);
             if self.inner.stats().sessions == 0 && is_nobody_to_be_trusted(&failures) {
@@ -123,33 +136,64 @@ impl Client {
         }
     }
 
-    /// Gives a lock back that another process was granted.
-    pub(crate) async fn give_back(&self, key: &str, token: Token) {
-        if let Ok(releasing) = self.inner.release(key, token) {
-            // How it ends, nobody is there to hear.
-            match releasing.await {
-                Ok(_) | Err(_) => {}
-            }
+    /// Releases the lock of a process that has died, whose lease lasts until `valid_until`.
+    pub(crate) async fn give_back(&self, key: &str, token: Token, valid_until: Instant) {
+        if self.release(key, token).await.is_err() {
+            retry_release(&self.inner, key, token, valid_until).await;
         }
     }
 
-    /// Gives a lock back that was acquired by its key and token alone.
+    /// Releases a lock by key and token.
     pub(crate) async fn release(&self, key: &str, token: Token) -> Result<Released, Failure> {
         let releasing = self.inner.release(key, token).map_err(Failure::usage)?;
-        releasing.await.map_err(|error| self.unconfirmed(error))
+        releasing.await.map_err(|error| match error {
+            ReleaseError::Unconfirmed => self.unconfirmed(error, "released"),
+            ReleaseError::Forbidden => Failure::new(exit::AUTH, error),
+            _ => Failure::internal(error),
+        })
     }
 
-    /// Why no server has confirmed a release.
-    fn unconfirmed(&self, error: ReleaseError) -> Failure {
+    /// Renews a lock without its ticket. Returns the new expiry, or `None` if the lock is not held.
+    pub(crate) async fn renew(
+        &self,
+        key: &str,
+        token: Token,
+        request_id: RequestId,
+        lease: Duration,
+    ) -> Result<Option<Instant>, Failure> {
+        match self.inner.renew(key, token, request_id, lease).map_err(Failure::usage)?.await {
+            Ok(valid_until) => Ok(Some(valid_until)),
+            Err(CallError::NotHeld) => Ok(None),
+            Err(CallError::Unsupported) => Err(unsupported("renewal")),
+            Err(error @ CallError::Busy) => Err(Failure::new(exit::NOT_ACQUIRED, error)),
+            Err(error @ CallError::Forbidden) => Err(Failure::new(exit::AUTH, error)),
+            Err(error @ (CallError::Unconfirmed | CallError::Auth)) => {
+                Err(self.unconfirmed(error, "renewed"))
+            }
+            Err(error) => Err(Failure::internal(error)),
+        }
+    }
+
+    /// Explains why no server confirmed that the lock was released or renewed.
+    fn unconfirmed(&self, error: impl fmt::Display, done: &str) -> Failure {
         let unusable = Unusable::among(&self.inner.failures(), self.has_secret);
         if let Some(server) = unusable.iter().find(|server| server.is_refusal()) {
-            return Failure::new(exit::AUTH, format_args!("{server}; nothing was released"));
+            let advice = &self.secret_advice;
+            return Failure::new(exit::AUTH, format_args!("{server}{advice}; nothing was {done}"));
+        }
+        if let Some(leader) = self.inner.unknown_leader() {
+            return Failure { code: exit::UNKNOWN, ..unlisted(&leader) };
         }
         if self.inner.stats().sessions > 0 {
             return Failure::new(exit::UNKNOWN, error);
         }
         let why = self.inner.connect_error();
-        Failure::new(exit::NO_SERVER, format_args!("{}; nothing was released", self.unreached(why)))
+        Failure::new(exit::NO_SERVER, format_args!("{}; nothing was {done}", self.unreached(why)))
+    }
+
+    /// Returns whether a connection has negotiated the extended protocol.
+    pub(crate) fn has_used_extension(&self) -> bool {
+        self.was_extended.get() || self.inner.is_extended()
     }
 
     /// Whether some server can be asked.
@@ -177,14 +221,10 @@ impl Client {
         }
     }
 
-    fn missed(&self, error: AcquireError) -> Missed {
+    fn missed(&self, error: AcquireError, request: &Request) -> Missed {
         let code = match error {
             AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
-                let why = format!(
-                    "redirected to leader {}; add that address to --server or TICKETING_SERVERS",
-                    Escaped(&leader)
-                );
-                return Missed::Otherwise(Failure::new(exit::NO_SERVER, why));
+                return Missed::Otherwise(unlisted(&leader));
             }
             AcquireError::Timeout { unreached: Some(unreached) } if unreached.is_unserved() => {
                 return Missed::Otherwise(Failure::new(exit::NO_SERVER, UNSERVED));
@@ -199,7 +239,16 @@ impl Client {
             AcquireError::Auth if !self.has_secret => {
                 return Missed::Otherwise(Failure::new(exit::AUTH, exit::NO_SECRET));
             }
-            AcquireError::Auth => exit::AUTH,
+            AcquireError::Auth => {
+                return Missed::Otherwise(Failure::new(
+                    exit::AUTH,
+                    format_args!("{error}{}", self.secret_advice),
+                ));
+            }
+            AcquireError::Forbidden => exit::AUTH,
+            AcquireError::Unsupported => {
+                return Missed::Otherwise(unsupported(request.extended_feature.unwrap_or("the request")));
+            }
             AcquireError::Protocol(_) => exit::NO_SERVER,
             AcquireError::Indeterminate => {
                 let why = "the outcome is unknown; if the lock was granted, it may stay held until its \
@@ -212,29 +261,96 @@ impl Client {
     }
 }
 
+/// Runs a client subcommand on a single-threaded runtime.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
+    let result = runtime.block_on(work);
+    // Do not wait for a pending DNS lookup.
+    runtime.shutdown_background();
+    result
+}
+
+fn unlisted(leader: &str) -> Failure {
+    let leader = Escaped(leader);
+    let why = format!("redirected to leader {leader}; add that address to --server or TICKETING_SERVERS");
+    Failure::new(exit::NO_SERVER, why)
+}
+
+fn unsupported(feature: &str) -> Failure {
+    let why = format!(
+        "{feature} needs the extended protocol, which the server does not offer; upgrade every node, and \
+         check that none is limited to the base protocol"
+    );
+    Failure::new(exit::UNSUPPORTED, why)
+}
+
+/// Repeats an unconfirmed release while the servers may be electing a leader. Returns whether it was confirmed.
+async fn retry_release(
+    client: &ticketing_tokio::Client,
+    key: &str,
+    token: Token,
+    valid_until: Instant,
+) -> bool {
+    let deadline = valid_until.min(now() + ELECTION_LIMIT);
+    let redirected = Some(ticketing_tokio::Failure::Redirected);
+    let responds = || client.is_extended() || client.failures().iter().any(|(_, why)| *why == redirected);
+    while now() < deadline && responds() {
+        let Ok(releasing) = client.release(key, token) else { break };
+        match releasing.await {
+            Err(ReleaseError::Unconfirmed) => sleep(LOOK).await,
+            result => return result.is_ok(),
+        }
+    }
+    false
+}
+
 impl Held {
     pub(crate) fn token(&self) -> Token {
-        self.0.token()
+        self.ticket.token()
     }
 
+    pub(crate) fn request_id(&self) -> Option<RequestId> {
+        self.ticket.request_id()
+    }
+
+    /// Returns the end of the last confirmed lease.
     pub(crate) fn valid_until(&self) -> Instant {
-        self.0.valid_until()
+        self.ticket.expires_at()
     }
 
-    /// Leaves the lock held: from now on its token is all there is of it.
+    /// Returns whether the server refused a renewal because the lock is no longer held.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.ticket.loss() == Some(Loss::NotHeld)
+    }
+
+    /// Stops renewing, and leaves the lock held.
     pub(crate) fn keep(self) {
-        // A ticket that is dropped gives its lock back.
-        std::mem::forget(self.0);
+        self.ticket.detach();
     }
 
-    pub(crate) async fn release(self) -> Outcome {
-        let valid_until = self.valid_until();
-        match self.0.release().await {
+    /// Releases the lock. After the first 5 s, `interrupt` stops further attempts.
+    pub(crate) async fn release(self, interrupt: impl Future) -> Outcome {
+        if self.is_lost() {
+            self.keep();
+            return Outcome::Lost;
+        }
+        let (key, token, valid_until) = (self.ticket.key().to_owned(), self.token(), self.valid_until());
+        match self.ticket.release().await {
             Ok(Released::Released) => Outcome::Released,
             Ok(Released::NotHeld) if now() < valid_until => Outcome::Lost,
             Ok(Released::NotHeld) => Outcome::Late,
             Ok(Released::Over) => Outcome::Over,
-            Err(_) => Outcome::Unconfirmed { left: valid_until.saturating_since(now()) },
+            Err(_) => {
+                let is_confirmed = tokio::select! {
+                    is_confirmed = retry_release(&self.client, &key, token, valid_until) => is_confirmed,
+                    _ = interrupt => false,
+                };
+                let left = valid_until.saturating_since(now());
+                if is_confirmed { Outcome::Over } else { Outcome::Unconfirmed { left } }
+            }
         }
     }
 }

@@ -9,16 +9,22 @@
 //!   normal exit however late it is scheduled.
 //! - **`run`** ([`work`]) takes over if the guard is killed or stopped. It reaps the guard last, which also
 //!   reserves the group ID. It releases the lock only once the group is empty; SIGKILL can take time, so it
-//!   waits for that until the lease expires. If the lease stopped the command, the lock is left to expire.
+//!   waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary. It takes the terminal, checks the clock and its
 //!   parent once more, and calls `exec` directly to preserve inherited signal state ([`dispositions`]).
 //!   Both supervisors hold a pidfd, so the command cannot escape by leaving the group. Its descendants can.
 //!
+//! # Renewal
+//!
+//! The client in `run` renews the lease, and `run` sends each confirmed expiry to the guard. The guard never
+//! renews. If `run` freezes or is cut off, the guard therefore acts on the last confirmed lease. A refused
+//! renewal stops the command immediately. Once SIGTERM has been sent, a late renewal does not postpone SIGKILL.
+//!
 //! # If `run` is killed
 //!
 //! The guard sees EOF on its pipe, moves to another process group, and terminates the command's group.
-//! Once the group and the command are dead, it releases the lock ([`give_back`]), retrying within the release
-//! timeout (`CR-1`) and the lease. Addresses, secret and TLS options reach the guard through the pipe, never
+//! Once the group and the command are dead, it releases the lock ([`give_back`]), retrying during a leader
+//! election. Addresses, secret and TLS options reach the guard through the pipe, never
 //! through arguments or the environment, and its core dumps are disabled.
 //!
 //! # Job control
@@ -28,6 +34,7 @@
 //! stops its own job so that the shell notices. When Ctrl-C kills the command, `run` also dies by SIGINT,
 //! because a shell aborts its script only in that case.
 
+pub(crate) mod args;
 pub(crate) mod ask;
 mod dispositions;
 mod give_back;
@@ -36,6 +43,7 @@ mod lease;
 pub(crate) mod lock;
 mod progress;
 pub(crate) mod report;
+pub(crate) mod request;
 pub(crate) mod rules;
 pub(crate) mod signals;
 pub(crate) mod start;
@@ -45,6 +53,7 @@ mod unusable;
 mod work;
 
 use std::env;
+use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
@@ -57,19 +66,20 @@ use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, Secret, now};
 use tokio::time::sleep;
 
+use self::args::RunArgs;
 use self::ask::{Asking, Voice, Without};
 use self::give_back::GiveBack;
 use self::guard::Guard;
-use self::lease::Ends;
-use self::lock::{Client, Held, Outcome};
+use self::lease::{Ends, kill_ahead};
+use self::lock::{Client, Held, Outcome, block_on};
 use self::report::{Facts, Report};
+use self::request::Request;
 use self::rules::{Plan, seconds};
 use self::signals::Signals;
 use self::start::LockInfo;
 use self::target::Target;
 use self::terminal::Terminal;
 use self::work::{Interrupt, Others, Work};
-use crate::arguments::RunArgs;
 use crate::clock::nap;
 use crate::exit::{self, Failure};
 use crate::tls;
@@ -80,31 +90,26 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let report = args.report.as_deref().map(Report::create).transpose()?;
     let plan = Plan::new(args)?;
     let voice = Voice::new(args.quiet, args.verbose);
+    let (key, command) = args.key_and_command(voice)?;
+    let request = Request::new(key, &args.lock, plan, getpid())?;
     let secret = args.client.secret(|warning| voice.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::internal(format_args!("cannot start the async runtime: {error}")))?;
-    let run = Run { args, plan, voice, secret: &secret };
+    let run = Run { args, request, command, plan, voice, secret: &secret };
     let mut facts = Facts::default();
-    let done = runtime.block_on(async {
+    let end = block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(args.client.addresses(), secret.clone(), tls)?;
+        let client = Client::new(args.client.addresses(), secret.clone(), tls, args.lock.base_protocol)?;
         let guard = Guard::start()
             .map_err(|error| Failure::internal(format_args!("cannot start the guard process: {error}")))?;
         Ok(run.whole(&client, guard, &mut signals, &mut facts).await)
-    });
-    // What still runs in the background has nothing left to say.
-    runtime.shutdown_background();
-    let end = done?;
+    })?;
     let mut code = match end {
         End::Code(code) => code,
         End::Interrupted(_) => exit::by_signal(Signal::SIGINT as i32),
     };
     if let Some(report) = report
-        && let Err(error) = report.write(&args.key, &facts, code)
+        && let Err(error) = report.write(run.request.key(), &facts, code)
     {
         run.voice.warn(format_args!("cannot write the report: {error}"));
         code = if code == 0 { exit::INTERNAL } else { code };
@@ -130,6 +135,8 @@ enum End {
 
 struct Run<'a> {
     args: &'a RunArgs,
+    request: Request,
+    command: Vec<OsString>,
     plan: Plan,
     voice: Voice,
     secret: &'a Secret,
@@ -143,9 +150,9 @@ impl Run<'_> {
         signals: &mut Signals,
         facts: &mut Facts,
     ) -> End {
-        let (key, conflict) = (self.args.key.as_str(), self.args.conflict_exit_code);
-        let asking = Asking { key, plan: self.plan, voice: self.voice, conflict };
-        let entrust = |held: &Held| guard.entrust(self.ends(held), &self.give_back(held));
+        let (request, conflict) = (&self.request, self.args.conflict_exit_code);
+        let asking = Asking { request, plan: self.plan, voice: self.voice, conflict };
+        let entrust = |held: &Held| guard.entrust(self.ends(held.valid_until()), &self.give_back(held));
         let held = match asking.ask(client, signals, facts, entrust).await {
             Ok(held) => held,
             Err(without) => {
@@ -156,12 +163,11 @@ impl Run<'_> {
                 };
             }
         };
-        let acquired = now();
         let end = match self.work(&held, &mut guard, signals).await {
             Ok(end) => {
                 (facts.status, facts.lease_over) = (Some(end.status), Some(end.lease_over));
-                if !end.lease_over && end.seen_at >= held.valid_until() {
-                    let key = Escaped(&self.args.key);
+                if !end.lease_over && end.seen_at >= held.valid_until() && !held.is_lost() {
+                    let key = Escaped(self.request.key());
                     self.voice.detail(format_args!(
                         "{key}: the command exited on its own, but this was noticed after the lease \
                          expired"
@@ -170,12 +176,14 @@ impl Run<'_> {
                 // Others take HUP for a word to read their files again.
                 let hung_up = end.status.signal() == Some(Signal::SIGHUP as i32);
                 let is_done = end.lease_over || end.interrupted.is_some() || signals.has_ending || hung_up;
-                if is_done || self.linger(&held, acquired, signals).await {
+                let cause = self.stop_cause(&held);
+                let is_dead = matches!(end.others, Others::None | Others::Ended);
+                if is_dead && (is_done || self.linger(&held, signals).await) {
                     facts.lost = self.release(held, end.lease_over, signals).await;
                 } else {
                     held.keep();
                 }
-                self.judge(&end, facts.lost == Some(true))
+                self.judge(&end, cause, facts.lost == Some(true))
             }
             Err(failure) => {
                 facts.lost = self.release(held, false, signals).await;
@@ -188,13 +196,13 @@ impl Run<'_> {
         if signals.has_interrupt && is_job_in_front() { End::Interrupted(Interrupt::OfJob) } else { end }
     }
 
-    fn ends(&self, held: &Held) -> Ends {
-        Ends::of(held.valid_until(), self.plan.lease, self.plan.grace)
+    fn ends(&self, valid_until: Instant) -> Ends {
+        Ends::of(valid_until, self.plan.lease, self.plan.grace)
     }
 
     fn give_back(&self, held: &Held) -> GiveBack {
-        let (key, secret) = (&self.args.key, self.secret.clone());
-        GiveBack::new(key, held.token(), held.valid_until(), &self.args.client, secret)
+        let (key, secret) = (self.request.key(), self.secret.clone());
+        GiveBack::new(key, held.token(), held.valid_until(), self.args, secret)
     }
 
     /// Runs the command, which the guard watches.
@@ -204,7 +212,8 @@ impl Run<'_> {
         guard: &mut Guard,
         signals: &mut Signals,
     ) -> Result<work::End, Failure> {
-        let ends = self.ends(held);
+        let valid_until = held.valid_until();
+        let ends = self.ends(valid_until);
         guard
             .wait_until_ready()
             .map_err(|error| Failure::internal(format_args!("the guard process failed: {error}")))?;
@@ -212,7 +221,8 @@ impl Run<'_> {
         let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_held_by(getpgrp()))
             && terminal::is_for_command();
         let info = LockInfo {
-            key: &self.args.key,
+            key: self.request.key(),
+            keys: &self.request.keys,
             fence: held.token().value(),
             valid_until: wall_clock(held.valid_until()),
         };
@@ -223,7 +233,7 @@ impl Run<'_> {
                 Failure::internal(format_args!("cannot install signal handlers: {error}"))
             })?;
         }
-        let command = match start::start(&self.args.command, &info, group, ends, foreground) {
+        let command = match start::start(&self.command, &info, group, ends, foreground) {
             Ok(command) => command,
             Err(error) => {
                 signals.leave_stops();
@@ -234,9 +244,11 @@ impl Run<'_> {
             }
         };
         let warn = |text: &str| {
-            terminal::from_behind(|| self.voice.warn(format_args!("{}: {text}", Escaped(&self.args.key))));
+            terminal::from_behind(|| {
+                self.voice.warn(format_args!("{}: {text}", Escaped(self.request.key())));
+            });
         };
-        Work::new(command, guard, ends, held.valid_until(), terminal)
+        Work::new(command, guard, ends, valid_until, held, terminal)
             .finish(signals, &warn)
             .await
             .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
@@ -244,16 +256,16 @@ impl Run<'_> {
 
     /// Keeps the lock for as long as `--hold-at-least` wants, or until a signal comes. Tells whether it is to be given back:
     /// where the lease can't be relied on any more, the server ends the hold, which is not earlier.
-    async fn linger(&self, held: &Held, acquired: Instant, signals: &mut Signals) -> bool {
-        let until = acquired + self.plan.hold_at_least;
+    async fn linger(&self, held: &Held, signals: &mut Signals) -> bool {
+        let until = held.since + self.plan.hold_at_least;
         let left = until.saturating_since(now());
         if !left.is_zero() {
-            let (key, left) = (Escaped(&self.args.key), seconds(left));
+            let (key, left) = (Escaped(self.request.key()), seconds(left));
             self.voice.detail(format_args!("{key}: the command exited; holding the lock for another {left}"));
         }
         while now() < until {
             if now() >= held.valid_until() {
-                return false;
+                return self.plan.renews;
             }
             tokio::select! {
                 _ = signals.next_passed_on() => return true,
@@ -263,17 +275,15 @@ impl Run<'_> {
         true
     }
 
-    /// Gives the lock back. Tells whether it had been lost, if that is known. Where the lease has ended the command, its
-    /// end is the lock's too, and nothing is waited for.
+    /// Gives the lock back. Tells whether it had been lost, if that is known.
     async fn release(&self, held: Held, lease_over: bool, signals: &mut Signals) -> Option<bool> {
-        if lease_over {
-            held.keep();
-            return None;
-        }
-        let outcome = signals.note_during(held.release()).await;
-        let key = Escaped(&self.args.key);
+        let outcome = held.release(signals.next_passed_on()).await;
+        signals.note_pending().await;
+        let key = Escaped(self.request.key());
         match outcome {
-            Outcome::Lost | Outcome::Unconfirmed { .. } => self.voice.warn(format_args!("{key}: {outcome}")),
+            Outcome::Lost | Outcome::Unconfirmed { .. } if !lease_over => {
+                self.voice.warn(format_args!("{key}: {outcome}"));
+            }
             _ => self.voice.detail(format_args!("{key}: {outcome}")),
         }
         match outcome {
@@ -283,12 +293,26 @@ impl Run<'_> {
         }
     }
 
-    fn judge(&self, end: &work::End, lost: bool) -> End {
+    /// Returns why the command had to stop, and advice to append to that message.
+    fn stop_cause(&self, held: &Held) -> (&'static str, &'static str) {
+        let hold_time = held.valid_until().saturating_since(held.since) + kill_ahead(self.plan.lease);
+        if held.is_lost() {
+            ("the lock was lost", "; another client may have held it")
+        } else if self.plan.max_hold.is_some_and(|max_hold| hold_time >= max_hold) {
+            ("--max-hold was reached", "")
+        } else if self.plan.renews {
+            ("the lease could not be renewed in time", "")
+        } else {
+            ("the lease expired", "; use --renew for longer jobs")
+        }
+    }
+
+    fn judge(&self, end: &work::End, (cause, advice): (&str, &str), lost: bool) -> End {
         if end.others == Others::Ended {
             self.voice.detail(format_args!("the command left processes in its group; they have now exited"));
         }
         if end.lease_over {
-            let (key, status) = (Escaped(&self.args.key), end.status);
+            let (key, status) = (Escaped(self.request.key()), end.status);
             let became = match end.others {
                 Others::GoOn => {
                     "the command's processes owned by another user are still running without the lock"
@@ -296,7 +320,7 @@ impl Run<'_> {
                 _ if end.out_of_reach => "the command kept running until it exited on its own",
                 _ => "the command was stopped",
             };
-            self.voice.warn(format_args!("{key}: the lease expired and {became} ({status})"));
+            self.voice.warn(format_args!("{key}: {cause} and {became} ({status}){advice}"));
             End::Code(exit::LEASE_OVER)
         } else if let Some(interrupt) = end.interrupted {
             End::Interrupted(interrupt)

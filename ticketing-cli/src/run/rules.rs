@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, MAX_LEASE, UnsupportedDuration, Wait, WorkBudget};
 
+use super::args::{LockArgs, RunArgs};
 use super::lease::kill_ahead;
-use crate::arguments::AcquireArgs;
-use crate::arguments::RunArgs;
 use crate::exit::Failure;
 
 /// The budget where none is given and the lease allows it.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
 /// The grace where none is given and the lease allows it.
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
+/// The longest wait with renewal (`XA-9`).
+const MAX_RENEWED_WAIT: Duration = Duration::from_secs(65_535);
 
 /// The durations of one run, checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,30 +28,80 @@ pub(crate) struct Plan {
     pub(crate) grace: Duration,
     /// How long it is kept at least, however soon the command ends.
     pub(crate) hold_at_least: Duration,
+    /// Whether the lease is renewed.
+    pub(crate) renews: bool,
+    /// The limit on the total hold time with renewal.
+    pub(crate) max_hold: Option<Duration>,
 }
 
 impl Plan {
-    /// Checks the key and the durations.
+    /// Validates the durations.
     pub(crate) fn new(args: &RunArgs) -> Result<Self, Failure> {
-        KeyRef::for_client(&args.key).map_err(Failure::usage)?;
-        let wait = if args.no_wait { Duration::ZERO } else { args.wait };
-        let plan = Self::of(wait, args.lease, args.budget, args.grace).map_err(Failure::usage)?;
-        plan.held_at_least(args.hold_at_least).map_err(Failure::usage)
+        let (wait, lease) = (args.lock.wait(), args.lock.lease);
+        let plan = if args.renew {
+            Self::renewed(wait, lease, args.budget, args.grace, args.max_hold)
+        } else {
+            Self::of(wait, lease, args.budget, args.grace).map_err(|why| suggest("--renew", &args.lock, why))
+        };
+        plan.and_then(|plan| plan.held_at_least(args.hold_at_least)).map_err(Failure::usage)
     }
 
     /// For a lock without a command: nothing is stopped before the lease ends.
-    pub(crate) fn of_lock(args: &AcquireArgs) -> Result<Self, Failure> {
-        KeyRef::for_client(&args.key).map_err(Failure::usage)?;
-        let wait = if args.no_wait { Duration::ZERO } else { args.wait };
-        Self::of(wait, args.lease, args.budget, Some(Duration::ZERO)).map_err(Failure::usage)
+    pub(crate) fn of_lock(args: &LockArgs, budget: Option<Duration>, renews: bool) -> Result<Self, Failure> {
+        let grace = Some(Duration::ZERO);
+        let plan = if renews {
+            Self::renewed(args.wait(), args.lease, budget, grace, None)
+        } else {
+            Self::of(args.wait(), args.lease, budget, grace).map_err(|why| suggest("--renewable", args, why))
+        };
+        plan.map_err(Failure::usage)
+    }
+
+    fn renewed(
+        wait: Duration,
+        lease: Option<Duration>,
+        budget: Option<Duration>,
+        grace: Option<Duration>,
+        max_hold: Option<Duration>,
+    ) -> Result<Self, String> {
+        if wait > MAX_RENEWED_WAIT {
+            return Err(format!(
+                "--wait is {}; it must be 0 to {}",
+                seconds(wait),
+                seconds(MAX_RENEWED_WAIT)
+            ));
+        }
+        let wait = Duration::from_secs(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
+        let lease = lease.unwrap_or(Lease::DEFAULT.duration());
+        let short_hold = max_hold.filter(|&max_hold| max_hold < lease);
+        let budget = budget.or(short_hold.map(|hold| DEFAULT_BUDGET.min(hold / 2)));
+        let grace = grace.or(short_hold.map(|hold| DEFAULT_GRACE.min(hold / 10)));
+        let plan = Self::of(Duration::ZERO, Some(lease), budget, grace)?;
+        // The first renewal starts after a third of the lease, and must be confirmed before SIGTERM is due.
+        if plan.grace > plan.lease / 2 {
+            let (grace, lease) = (seconds(plan.grace), seconds(plan.lease));
+            return Err(format!(
+                "--grace is {grace}; with --renew it can be at most half of --lease ({lease})"
+            ));
+        }
+        if let Some(max_hold) = max_hold.filter(|&max_hold| max_hold <= plan.budget) {
+            let (max_hold, needed) = (seconds(max_hold), seconds(plan.budget));
+            return Err(format!(
+                "--max-hold is {max_hold}, but --budget and --grace need more than {needed}"
+            ));
+        }
+        Ok(Self { wait, renews: true, max_hold, ..plan })
     }
 
     fn held_at_least(self, hold_at_least: Duration) -> Result<Self, String> {
         let usable = usable(self.lease);
-        if hold_at_least > usable {
+        if self.max_hold.is_some_and(|max_hold| hold_at_least > max_hold) {
+            return Err("--hold-at-least is longer than --max-hold".to_owned());
+        }
+        if hold_at_least > usable && !self.renews {
             let (wanted, lease, usable) = (seconds(hold_at_least), seconds(self.lease), seconds(usable));
             return Err(format!(
-                "--hold-at-least is {wanted}; the maximum for a lease of {lease} is {usable}"
+                "--hold-at-least is {wanted}; the maximum for a lease of {lease} is {usable} without --renew"
             ));
         }
         Ok(Self { hold_at_least, ..self })
@@ -87,12 +137,23 @@ impl Plan {
             }
         }
         let budget = budget.max(needed_for_grace);
-        Ok(Self { wait, lease, budget, grace, hold_at_least: Duration::ZERO })
+        Ok(Self { wait, lease, budget, grace, hold_at_least: Duration::ZERO, renews: false, max_hold: None })
     }
 
     /// Whether a lock that comes at the end of the wait leaves the command too little of the lease.
     pub(crate) fn may_come_too_late(&self) -> bool {
-        self.wait + self.budget > usable(self.lease)
+        !self.renews && self.wait + self.budget > usable(self.lease)
+    }
+}
+
+/// Adds the renewal `flag` to an error about a wait or lease that is too long.
+fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
+    if Wait::new(args.wait()).is_err() {
+        format!("{error}; use {flag} to wait longer")
+    } else if args.lease.is_some_and(|lease| lease > MAX_LEASE) {
+        format!("{error}; use {flag} to hold the lock longer")
+    } else {
+        error
     }
 }
 
@@ -125,10 +186,38 @@ mod tests {
         let plan = Plan::of(s(10), None, None, None).expect("the defaults");
         assert_eq!(
             plan,
-            Plan { wait: s(10), lease: s(250), budget: s(10), grace: s(5), hold_at_least: s(0) }
+            Plan {
+                wait: s(10),
+                lease: s(250),
+                budget: s(10),
+                grace: s(5),
+                hold_at_least: s(0),
+                renews: false,
+                max_hold: None
+            }
         );
         let plan = Plan::of(Duration::from_millis(1500), None, None, None).expect("good");
         assert_eq!(plan.wait, s(2));
+    }
+
+    #[test]
+    fn renewal_has_a_short_lease_and_allows_long_waits_and_holds() {
+        let plan = Plan::renewed(s(65_535), None, None, None, None).expect("valid");
+        assert_eq!((plan.wait, plan.lease, plan.grace), (s(65_535), s(30), s(3)));
+        assert!(plan.held_at_least(s(3600)).is_ok());
+        assert!(Plan::renewed(s(65_536), None, None, None, None).is_err());
+        assert!(Plan::renewed(s(1), None, None, Some(s(16)), None).is_err(), "no time to renew");
+    }
+
+    #[test]
+    fn max_hold_bounds_the_other_durations() {
+        let limited = |budget, grace, limit| Plan::renewed(s(1), None, budget, grace, Some(s(limit)));
+        let plan = limited(None, None, 10).expect("valid");
+        assert_eq!((plan.budget, plan.grace), (s(5), s(1)));
+        assert!(plan.held_at_least(s(11)).is_err());
+        assert!(limited(Some(s(11)), None, 10).is_err());
+        assert!(limited(None, Some(s(10)), 10).is_err());
+        assert!(limited(None, None, 0).is_err());
     }
 
     #[test]

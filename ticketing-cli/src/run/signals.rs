@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::task::Poll;
 
 use nix::sys::signal::Signal as Name;
@@ -90,13 +89,13 @@ impl Signals {
         .await
     }
 
-    /// Does something to its end, and notes meanwhile what comes.
-    pub(super) async fn note_during<T>(&mut self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
+    /// Records the signals that have already arrived.
+    pub(super) async fn note_pending(&mut self) {
         loop {
             tokio::select! {
-                done = &mut work => return done,
+                biased;
                 _ = self.next() => {}
+                () = std::future::ready(()) => return,
             }
         }
     }

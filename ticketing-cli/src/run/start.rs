@@ -35,6 +35,7 @@ const LONGEST_FIRST_LINE: u64 = 256;
 #[derive(Debug)]
 pub(crate) struct LockInfo<'a> {
     pub(crate) key: &'a str,
+    pub(crate) keys: &'a [String],
     pub(crate) fence: u64,
     pub(crate) valid_until: u64,
 }
@@ -60,6 +61,7 @@ pub(crate) fn start(
         .args(switches)
         .args(command)
         .env("TICKETING_KEY", info.key)
+        .env("TICKETING_KEYS", info.keys.join(" "))
         .env("TICKETING_FENCE", info.fence.to_string())
         .env("TICKETING_VALID_UNTIL", info.valid_until.to_string())
         .process_group(group.as_raw())
@@ -120,7 +122,7 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
 }
 
 /// The file that a command's name stands for.
-fn find(command: &OsStr) -> Option<PathBuf> {
+pub(super) fn find(command: &OsStr) -> Option<PathBuf> {
     let is_path = command.as_bytes().contains(&b'/');
     let path = if is_path { OsString::new() } else { env::var_os("PATH").unwrap_or_default() };
     env::split_paths(&path).map(|directory| directory.join(command)).find(|file| file.is_file())

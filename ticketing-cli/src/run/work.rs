@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::dispositions::stop_job;
 use super::guard::{self, Guard};
 use super::lease::{Act, Ends, Watch};
+use super::lock::Held;
 use super::signals::{Came, Signals};
 use super::target::Target;
 use super::terminal::Terminal;
@@ -31,6 +32,9 @@ const KILLED_NAP: Duration = Duration::from_millis(200);
 
 /// How often `run` looks whether a group that is to end is gone.
 const GROUP_NAP: Duration = Duration::from_millis(2);
+
+/// The minimum time that `run` gives killed processes to exit, even after the lease has expired.
+const EXIT_TIME: Duration = Duration::from_secs(1);
 
 /// How the command ended.
 #[derive(Debug)]
@@ -57,6 +61,8 @@ pub(crate) enum Others {
     Ended,
     /// They run as another user, and the lease is over.
     GoOn,
+    /// They were killed, but had not exited when the lease expired.
+    Dying,
 }
 
 /// An INT from the keyboard, by whom it was got.
@@ -73,6 +79,7 @@ pub(crate) enum Interrupt {
 pub(crate) struct Work<'a> {
     command: Child,
     guard: &'a mut Guard,
+    held: &'a Held,
     target: Target,
     ends: Ends,
     /// The lease's end.
@@ -111,6 +118,7 @@ impl<'a> Work<'a> {
         guard: &'a mut Guard,
         ends: Ends,
         valid_until: Instant,
+        held: &'a Held,
         terminal: Option<Terminal>,
     ) -> Self {
         let mut target = Target::new(guard.group());
@@ -123,6 +131,7 @@ impl<'a> Work<'a> {
         Self {
             command,
             guard,
+            held,
             target,
             ends,
             valid_until,
@@ -159,6 +168,7 @@ impl<'a> Work<'a> {
     async fn wait(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> io::Result<(ExitStatus, bool)> {
         let mut watch = Watch::new(self.ends);
         let mut missed_guard = false;
+        let mut is_lost = false;
         let mut was_signalled = false;
         let mut least_nap = Duration::from_millis(1);
         loop {
@@ -184,7 +194,12 @@ impl<'a> Work<'a> {
                 missed_guard = true;
                 warn("the guard process was killed or stopped; enforcing the lease without it");
             }
+            self.follow_renewal(&mut watch);
             let now = now();
+            if self.held.is_lost() && !mem::replace(&mut is_lost, true) {
+                watch.end_now(now);
+                self.guard.stop();
+            }
             match watch.act(now) {
                 Some(Act::Term) if guarded => {}
                 Some(act) => {
@@ -214,6 +229,16 @@ impl<'a> Work<'a> {
                 },
                 () = sleep(nap(now, watch.next()).max(least_nap)) => {}
             }
+        }
+    }
+
+    /// Moves the deadlines of both supervisors to the last confirmed lease.
+    fn follow_renewal(&mut self, watch: &mut Watch) {
+        let by = self.held.valid_until().saturating_since(self.valid_until);
+        if !by.is_zero() && watch.extend(by) {
+            self.valid_until = self.valid_until + by;
+            self.ends.kill_at = self.ends.kill_at + by;
+            self.guard.extend(self.valid_until);
         }
     }
 
@@ -315,19 +340,20 @@ impl<'a> Work<'a> {
             };
         }
         // A guard that gave up has left that to do.
-        if self.end_group(signals, warn).await { others } else { Others::GoOn }
+        self.end_group(signals, warn).await.unwrap_or(others)
     }
 
     /// Sends KILL to the group and waits until nobody of it is alive, at most until the lease's end: a process may
-    /// take its time to die, and until then what it does must be covered by the lock. Tells whether all of it ends: what
-    /// runs as another user does not.
-    async fn end_group(&self, signals: &mut Signals, warn: &impl Fn(&str)) -> bool {
+    /// take its time to die, and until then what it does must be covered by the lock. Returns what is left of the
+    /// group, if anything.
+    async fn end_group(&self, signals: &mut Signals, warn: &impl Fn(&str)) -> Option<Others> {
         self.target.kill();
+        let exit_by = now() + EXIT_TIME;
         let mut is_told = false;
         while !self.target.is_group_empty() {
             let goes_on = self.target.has_others_out_of_reach();
-            if now() >= self.valid_until {
-                return !goes_on;
+            if now() >= self.valid_until && (goes_on || now() >= exit_by) {
+                return Some(if goes_on { Others::GoOn } else { Others::Dying });
             }
             if goes_on && !is_told {
                 is_told = true;
@@ -338,7 +364,7 @@ impl<'a> Work<'a> {
             }
             pause(signals, now() + if is_told { KILLED_NAP } else { GROUP_NAP }).await;
         }
-        true
+        None
     }
 }
 

@@ -35,14 +35,15 @@ fn seconds_since_1970() -> f64 {
 /// Starts the stubborn command under a lease of 20 s that was waited for for 5 s. Returns when it works, with the
 /// lease's end at the server, which is not before that, in seconds since 1970.
 ///
-/// `run` counts its lease from when it asked, so it is to have stopped the command 5 s before that end: time enough for
-/// a busy machine.
+/// On the base protocol `run` counts its lease from the request, so it must stop the command 5 s before that end.
+/// That leaves enough margin for a busy machine.
 fn start(server: &Server, evidence: &Evidence, grace: &str, command: &[&str]) -> (Running, f64) {
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 250, 1, "k");
     let token = holder.acquired("k").1.expect("held");
     let script = stubborn(evidence);
-    let options = ["-w", "60", "--lease", "20", "--budget", "1", "--grace", grace, "k", "--"];
+    let options =
+        ["--base-protocol", "-w", "60", "--lease", "20", "--budget", "1", "--grace", grace, "k", "--"];
     let run = Running::spawn_piped(&mut server.run(&[&options, command, &["sh", "-c", &script]].concat()));
     eventually("its connections", || server.connections() == 3);
     sleep(Duration::from_secs(5));
@@ -93,7 +94,11 @@ fn a_command_that_heeds_term_is_79_too_whatever_its_own_code() {
     let script = "trap 'exit 0' TERM; while :; do sleep 0.01; done";
     let output = server.run_to_end(&["-v", "--lease", "12", "--grace", "6", "k", "--", "sh", "-c", script]);
     assert_eq!(output.status.code(), Some(79));
-    assert!(!stderr(&output).contains("released"), "{}", stderr(&output));
+    assert!(
+        stderr(&output).contains("k: released") && stderr(&output).contains("use --renew"),
+        "{}",
+        stderr(&output)
+    );
 }
 
 #[test]

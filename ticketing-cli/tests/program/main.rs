@@ -15,6 +15,7 @@ mod outcome;
 mod packaging;
 mod page;
 mod ping;
+mod renewal;
 mod restarts;
 mod run;
 mod scripts;

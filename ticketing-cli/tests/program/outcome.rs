@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -99,21 +100,38 @@ fn run_ends_5_s_after_the_wait_also_when_a_late_grant_cannot_be_given_back() {
 }
 
 #[test]
-#[ignore = "slow: waits for two leases in sequence"]
-fn a_command_that_the_leases_end_has_ended_is_not_followed_by_a_release() {
-    // At the end itself, and with most of the lease still to come.
-    for [lease, grace] in [["6", "0"], ["30", "22"]] {
-        let (listener, address) = listen();
-        let mut command = ticketing("run");
-        command.args(["--server", &address, "-v", "-w", "60", "--lease", lease, "--grace", grace]);
-        command.args(["--budget", "0", "k", "--", "sleep", "60"]);
-        let mut run = Running::spawn_piped(&mut command);
-        let (mut server, owner) = Wire::asked_for_k(&listener);
-        server.grant_k(7, owner);
-        assert_eq!(run.code(), Some(79));
-        assert_eq!(server.peer.request(), None, "no release");
-        assert!(!run.stderr().contains("release"));
+fn a_command_stopped_at_lease_expiry_is_followed_by_a_release() {
+    let (listener, address) = listen();
+    let evidence = Evidence::new();
+    let script = format!("echo $$ > '{}'; exec sleep 60", evidence.text("pid"));
+    let mut command = ticketing("run");
+    command.args(["-s", &address, "--lease", "4", "--grace", "0", "--budget", "0", "k", "sh", "-c", &script]);
+    let mut run = Running::spawn_piped(&mut command);
+    let (mut server, owner) = Wire::asked_for_k(&listener);
+    server.grant_k(7, owner);
+    assert_eq!(server.hear_release_of_k(), 7);
+    assert!(!Path::new("/proc").join(evidence.line("pid")).exists(), "released under a live command");
+    server.peer.say(&Reply::Released { token: 7, key: b"k".to_vec() });
+    assert_eq!(run.code(), Some(79));
+}
+
+#[test]
+fn a_forgotten_key_is_not_replaced_by_the_command_name() {
+    let server = Server::start();
+    let output = server.run_to_end(&["--", "echo", "no-such-program"]);
+    assert_eq!(output.status.code(), Some(64));
+    assert!(stderr(&output).contains("missing KEY"), "{output:?}");
+    for (arguments, key, warns) in [
+        (&["--", "-dashed"][..], "-dashed", false),
+        (&["--", "env"], "env", true),
+        (&["env", "--"], "env", false),
+        (&["--key", "a", "--"], "a", false),
+    ] {
+        let output = server.run_to_end(&[arguments, &["printenv", "TICKETING_KEYS"]].concat());
+        assert_eq!((stdout(&output).trim(), !output.stderr.is_empty()), (key, warns), "{output:?}");
     }
+    assert_eq!(server.run_to_end(&["--key", "a", "--", "true"]).status.code(), Some(0));
+    assert_eq!(server.run_to_end(&["--key", "a", "true"]).status.code(), Some(64));
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn it_prints_how_long_each_step_took() {
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let line = stdout(&output);
     assert!(line.starts_with(&format!("{}: connect ", server.address())), "{line}");
-    for step in ["authenticate ", "acquire ", "release "] {
+    for step in ["authenticate ", "acquire ", "release ", ", extended protocol\n"] {
         assert!(line.contains(step), "{line}");
     }
     // Several servers, one of which is not there.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
+use crate::cluster::Cluster;
 use crate::support::{Evidence, Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
 fn acquire(server: &Server, arguments: &[&str]) -> Output {
@@ -17,7 +18,11 @@ fn acquire(server: &Server, arguments: &[&str]) -> Output {
 }
 
 fn release(address: &str, input: &str, arguments: &[&str]) -> Output {
-    let mut command = ticketing("release");
+    with_input("release", address, input, arguments)
+}
+
+fn with_input(subcommand: &str, address: &str, input: &str, arguments: &[&str]) -> Output {
+    let mut command = ticketing(subcommand);
     command.args(["--server", address]).args(arguments).stdin(Stdio::piped());
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts");
@@ -189,4 +194,43 @@ fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
     server.grant_k(7, owner);
     assert_eq!(run.code(), Some(0));
     assert_eq!(server.peer.request(), None, "no release");
+}
+
+#[test]
+fn renew_and_release_read_every_format_that_acquire_prints() {
+    let server = Server::start();
+    let renew = |input: &str| with_input("renew", &server.address(), input, &["--lease", "2m", "l"]);
+    for format in ["-q", "--json", "--shell"] {
+        let lock = stdout(&acquire(&server, &["--renewable", format, "-w", "1h", "k", "--key", "l"]));
+        let renewed = renew(&format!("\u{feff}{}\r\n", lock.trim_end()));
+        let line = stdout(&renewed);
+        let (token, left) = line.trim_end().split_once(' ').unwrap_or_else(|| panic!("{renewed:?}"));
+        assert!(lock.contains(token) && left.parse::<f64>().is_ok_and(|left| left > 100.0), "{line}");
+        assert_eq!(release(&server.address(), &lock, &["k"]).status.code(), Some(0));
+        assert_eq!(renew(&lock).status.code(), Some(80));
+    }
+    let output = renew(&stdout(&acquire(&server, &["l"])));
+    assert!(output.status.code() == Some(64) && stderr(&output).contains("--renewable"), "{output:?}");
+}
+
+#[test]
+fn a_misplaced_or_endless_token_is_explained() {
+    let server = Server::start();
+    for subcommand in ["release", "renew"] {
+        for (argument, why) in [("12345", "on standard input"), ("--token-file=/dev/zero", "larger than")] {
+            let output = with_input(subcommand, &server.address(), "", &["k", argument]);
+            assert_eq!(output.status.code(), Some(64));
+            assert!(stderr(&output).contains(why) && !stderr(&output).contains("12345"), "{output:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for the release timeout"]
+fn release_names_an_unlisted_leader() {
+    let cluster = Cluster::start();
+    let leader = cluster.leader() + 1;
+    let output = release(&cluster.address(leader % 3 + 1), "7", &["k"]);
+    assert_eq!(output.status.code(), Some(76));
+    assert!(stderr(&output).contains(&format!("leader {}", cluster.address(leader))), "{output:?}");
 }

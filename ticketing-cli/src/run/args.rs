@@ -1,0 +1,233 @@
+//! The arguments of `ticketing run`, and the lock options that it shares with `ticketing acquire`.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use ticketing_program::Escaped;
+
+use super::ask::Voice;
+use super::start::find;
+use crate::arguments::ClientArgs;
+use crate::exit::Failure;
+use crate::values::seconds;
+
+/// Options that every acquire takes.
+#[derive(Args, Debug)]
+pub(crate) struct LockArgs {
+    /// Also lock this key (repeatable, 16 keys in total)
+    ///
+    /// The keys are granted all together or not at all, with one fencing token.
+    #[arg(short = 'k', long = "key", value_name = "KEY", help_heading = "Lock")]
+    pub(crate) keys: Vec<String>,
+
+    /// Maximum time to wait for the lock
+    ///
+    /// At most 255 s, or 65535 s with renewal. Fractions are rounded up to whole seconds. If the server stops
+    /// responding, the client takes up to 10 s longer to get a definite result and cancel its request.
+    ///
+    /// All durations are in seconds or have a unit: 0.5, 30s, 2m, 1h30m.
+    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
+    wait: Duration,
+
+    /// Try once and fail if the lock is held
+    ///
+    /// Allows 5 s in total to connect and receive a response.
+    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
+    no_wait: bool,
+
+    /// Lease duration, 1 to 250 [default: 250, or 30 with renewal]
+    ///
+    /// On the base protocol, time spent waiting counts against the lease. To allow the full wait there, set
+    /// it higher than --wait plus --budget.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) lease: Option<Duration>,
+
+    /// Holder name shown to operators [default: user, host and pid]
+    ///
+    /// At most 128 bytes. An empty value sends no label. The default is omitted on the base protocol.
+    #[arg(long, value_name = "TEXT", help_heading = "Lock")]
+    pub(crate) label: Option<String>,
+
+    /// Do not use the extended protocol
+    ///
+    /// Renewal, labels and multiple keys are then unavailable, and a failover can fail the acquire.
+    #[arg(long, help_heading = "Lock")]
+    pub(crate) base_protocol: bool,
+}
+
+impl LockArgs {
+    pub(crate) const fn wait(&self) -> Duration {
+        if self.no_wait { Duration::ZERO } else { self.wait }
+    }
+}
+
+/// Run a command while holding a lock.
+///
+/// Acquires the lock KEY, runs COMMAND, releases the lock, and exits with the command's code.
+///
+/// WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S, or after --lease. Its process group receives SIGTERM
+/// shortly before the lease expires (--grace) and SIGKILL at expiry. The lock is then released.
+///
+/// With --renew, the lease is renewed after each third of its length, and the token stays the same. If no
+/// renewal is confirmed in time, the command is stopped in the same way. If the server reports that the lock
+/// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
+///
+/// The command runs without a shell, in its own process group. TERM, INT, HUP, QUIT, USR1 and USR2 are
+/// forwarded to that group. On a terminal, the command runs in the foreground. If stdin or stdout is a pipe,
+/// it moves to the foreground only when it accesses the terminal. Processes of another user cannot be
+/// stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
+///
+/// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
+/// killed, the guard sends SIGTERM to the group immediately, sends SIGKILL after the grace period, and
+/// releases the lock. If both processes are killed together, nothing stops the command, and the lock expires
+/// with its lease.
+///
+/// When the command exits, the rest of its process group is terminated in the same way before the lock is
+/// released. The command itself is stopped even if it leaves the group. Descendants that leave the group
+/// (setsid, daemons, jobs of an interactive shell) are not stopped, so do not start them under a lock.
+#[derive(Args, Debug)]
+#[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
+pub(crate) struct RunArgs {
+    /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
+    ///
+    /// May be omitted if --key is given and `--` precedes the command.
+    #[arg(value_name = "KEY")]
+    key: String,
+
+    /// Renew the lease for as long as the command runs
+    #[arg(short, long, conflicts_with = "base_protocol", help_heading = "Lock")]
+    pub(crate) renew: bool,
+
+    /// With --renew, limit the total time that the lock is held
+    ///
+    /// The command is stopped as if its lease expired at that time.
+    #[arg(long, value_name = "SECS", requires = "renew", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) max_hold: Option<Duration>,
+
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+
+    /// Minimum remaining lease needed to start the command
+    ///
+    /// Includes the grace period and is never shorter than it. Defaults to 10, or half of --lease if that is
+    /// less.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) budget: Option<Duration>,
+
+    /// Send SIGTERM this long before the lease expires
+    ///
+    /// Defaults to 5, or a tenth of --lease or --max-hold if that is less. With --renew, it can be at most
+    /// half the lease.
+    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) grace: Option<Duration>,
+
+    /// Hold the lock this long even if the command exits sooner
+    ///
+    /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
+    /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
+    /// early.
+    #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
+    pub(crate) hold_at_least: Duration,
+
+    /// Exit code if the lock is held or the server is busy
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
+    pub(crate) conflict_exit_code: u8,
+
+    /// Print progress, the token and the remaining lease to stderr
+    #[arg(short, long, help_heading = "Output")]
+    pub(crate) verbose: bool,
+
+    /// Suppress messages about the lock
+    ///
+    /// Usage errors and failures to execute the command are still printed.
+    #[arg(short, long, conflicts_with = "verbose", help_heading = "Output")]
+    pub(crate) quiet: bool,
+
+    /// Write the outcome as JSON to FILE (- for stdout)
+    ///
+    /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
+    /// grant), `lost`, `lease_over`, `command_code` (126 or 127 if the command could not be executed),
+    /// `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable values are
+    /// null. The file is truncated before the lock is requested and filled with a single write on exit.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    pub(crate) report: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+
+    /// Command to run, with its arguments
+    ///
+    /// Everything after the command name is passed to the command. The `--` separator is optional.
+    #[arg(trailing_var_arg = true, required_unless_present = "keys", value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+const RUN_EXIT_CODES: &str = "\
+Environment of the command:
+  TICKETING_KEY          the first key
+  TICKETING_KEYS         all keys, separated by spaces
+  TICKETING_FENCE        the fencing token, which increases with every grant.
+                         Pass it to the protected resource. To be safe from
+                         delayed writes, the resource must reject any token
+                         lower than the highest it has seen
+  TICKETING_VALID_UNTIL  lease expiry in Unix seconds, rounded down. Use it
+                         only for planning: it is computed once from the wall
+                         clock and is invalid after a clock change or suspend.
+                         It does not reflect renewals
+TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
+`ticketing run` its secret with --secret-file or `env TICKETING_SECRET_FILE=FILE`.
+
+Exit codes:
+  The command's exit code, or 128+n if signal n ended the command or the wait.
+  64   invalid arguments or environment, or waiting used up too much of the
+       lease because --lease is less than --wait plus --budget
+  69   no server was reachable or granting locks before the deadline; the lock
+       may be free or held
+  70   internal error
+  75   not acquired: the wait timed out or the server is busy (-E changes this
+       code; with -n, add -v to see the reason)
+  76   indeterminate: the command did not run, but the lock may stay held until
+       its lease expires
+  77   wrong or missing secret, or every server's certificate was rejected
+       (reported without waiting), or the secret does not cover a key
+  78   --renew, --key or --label needs the extended protocol, which the server
+       does not offer
+  79   the command was stopped because the lease expired, --max-hold was
+       reached or the lock was lost, or it left processes of
+       another user running. A command that exited on its own keeps its code,
+       even if the exit was noticed after expiry (-v reports this)
+  80   the command succeeded, but the server lost the lock or an operator broke
+       it, so another client may have held it. A failed command keeps its code
+  126  the command cannot be executed
+  127  the command was not found";
+
+impl RunArgs {
+    /// Returns the positional key, if there is one, and the command.
+    ///
+    /// In `run -- WORD…`, clap takes the first word as KEY. Scripts rely on that for keys that start with a
+    /// dash, so the form is rejected only if the key is a program and the command does not exist.
+    pub(super) fn key_and_command(&self, voice: Voice) -> Result<(Option<&str>, Vec<OsString>), Failure> {
+        let mut before_command = env::args_os().rev().skip(self.command.len());
+        let follows_separator =
+            [&self.key, "--"].iter().all(|word| before_command.next().is_some_and(|given| given == **word));
+        if follows_separator && !self.lock.keys.is_empty() {
+            return Ok((None, [&[self.key.clone().into()], &self.command[..]].concat()));
+        }
+        let Some(program) = self.command.first() else {
+            return Err(Failure::usage(format_args!("missing COMMAND; {FORM}")));
+        };
+        if follows_separator && find(self.key.as_ref()).is_some() {
+            let key = Escaped(&self.key);
+            if find(program).is_none() {
+                return Err(Failure::usage(format_args!("missing KEY before `-- {key}`; {FORM}")));
+            }
+            voice.warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
+        }
+        Ok((Some(&self.key), self.command.clone()))
+    }
+}
+
+const FORM: &str = "use `ticketing run KEY -- COMMAND`";

@@ -1,0 +1,224 @@
+//! `ticketing run` on the extended protocol: renewal, loss, labels and key sets.
+
+use std::net::TcpListener;
+use std::process::Stdio;
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ticketing_testkit::port::Port;
+
+use crate::cluster::Cluster;
+use crate::operate::Operated;
+use crate::support::{
+    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, stderr, stdout, stop,
+    ticketing,
+};
+
+/// A renewed job on the key `k` that runs until its standard input closes.
+struct Job {
+    run: Running,
+    command: Pid,
+    token: u64,
+}
+
+impl Job {
+    fn start(address: &str, options: &[&str]) -> Self {
+        let evidence = Evidence::new();
+        let script = format!("echo $$ $TICKETING_FENCE > '{}'; exec cat", evidence.text("up"));
+        let mut command = ticketing("run");
+        command.args(["--renew", "-s", address]).args(options).args(["k", "sh", "-c", &script]);
+        let run = Running::spawn_piped(command.stdin(Stdio::piped()));
+        let line = evidence.line("up");
+        let (command, token) = line.split_once(' ').expect("two words");
+        Self {
+            run,
+            command: Pid::from_raw(command.parse().expect("a pid")),
+            token: token.parse().expect("a token"),
+        }
+    }
+
+    fn is_alive(&self) -> bool {
+        !matches!(process_state(self.command), None | Some('Z' | 'X'))
+    }
+
+    /// A silent exit 0 shows that the server confirmed the release of the original token.
+    fn finish(mut self) {
+        drop(self.run.0.stdin.take());
+        assert_eq!((self.run.code(), self.run.stderr()), (Some(0), String::new()));
+    }
+
+    fn assert_stopped(mut self, cause: &str) {
+        assert_eq!(self.run.code(), Some(79));
+        let message = self.run.stderr();
+        assert!(message.contains(cause) && !self.is_alive(), "{message}");
+    }
+}
+
+fn acquire_k(server: &Server, wait: u8, lease: u8) -> bool {
+    let mut wire = Wire::connect(&server.address(), b"");
+    wire.acquire(wait, lease, 1, "k");
+    wire.acquired("k").1.is_some()
+}
+
+#[test]
+fn a_renewed_job_outlives_its_lease() {
+    let server = Server::start();
+    let job = Job::start(&server.address(), &["--lease", "4s", "--wait", "2h"]);
+    assert!(!acquire_k(&server, 5, 1));
+    job.finish();
+    assert!(acquire_k(&server, 0, 1));
+}
+
+#[test]
+fn a_lost_lock_stops_the_job_at_the_next_renewal() {
+    let server = Server::start();
+    let job = Job::start(&server.address(), &["--lease", "9"]);
+    let mut wire = Wire::connect(&server.address(), b"");
+    wire.release(job.token, "k");
+    assert_eq!(wire.released("k"), b'R');
+    job.assert_stopped("the lock was lost and the command was stopped");
+}
+
+#[test]
+fn max_hold_stops_the_job_and_releases_the_lock() {
+    let server = Server::start();
+    Job::start(&server.address(), &["--lease", "250", "--max-hold", "3s"])
+        .assert_stopped("--max-hold was reached");
+    assert!(acquire_k(&server, 0, 1));
+}
+
+#[test]
+#[ignore = "slow: waits for two leases"]
+fn a_frozen_or_killed_run_stops_its_renewed_job_before_the_next_grant() {
+    let check = |signal| {
+        let server = Server::start();
+        let job = Job::start(&server.address(), &["--lease", "8", "--grace", "3"]);
+        assert!(!acquire_k(&server, 9, 1) && job.is_alive());
+        job.run.signal(signal);
+        assert!(acquire_k(&server, 60, 1) && !job.is_alive(), "{signal}");
+        if signal == Signal::SIGSTOP {
+            job.run.signal(Signal::SIGCONT);
+            job.assert_stopped("could not be renewed");
+        }
+    };
+    thread::scope(|scope| {
+        [Signal::SIGSTOP, Signal::SIGKILL].map(|signal| drop(scope.spawn(move || check(signal))))
+    });
+}
+
+#[test]
+#[ignore = "slow: waits for a lease and the release timeout"]
+fn a_frozen_server_stops_the_job() {
+    let server = Server::start();
+    let job = Job::start(&server.address(), &["--lease", "4"]);
+    stop(pid(&server.child));
+    job.assert_stopped("could not be renewed");
+}
+
+#[test]
+#[ignore = "slow: waits for two leases"]
+fn a_resumed_guard_catches_up_with_renewals() {
+    let server = Server::start();
+    let job = Job::start(&server.address(), &["--lease", "4", "--quiet"]);
+    let guard = guard_of(&job.run.0);
+    stop(guard);
+    assert!(!acquire_k(&server, 8, 1));
+    kill(guard, Signal::SIGCONT).expect("the guard exists");
+    assert!(!acquire_k(&server, 1, 1));
+    job.finish();
+}
+
+#[test]
+#[ignore = "slow: outlasts a 9 s lease"]
+fn a_renewed_job_survives_a_graceful_restart() {
+    let (evidence, port) = (Evidence::new(), Port::reserve());
+    let start = || Server::at(&port.address().to_string(), &["--state-dir", &evidence.text("state")]);
+    let mut server = start();
+    let job = Job::start(&server.address(), &["--lease", "9"]);
+    server.signal(Signal::SIGTERM);
+    assert!(server.child.wait().expect("it exits").success());
+    // A renewal falls due while the server is down.
+    sleep(Duration::from_millis(3200));
+    let server = start();
+    assert!(!acquire_k(&server, 11, 1));
+    job.finish();
+}
+
+#[test]
+#[ignore = "slow: waits behind a 15 s holder"]
+fn waiting_does_not_use_up_the_lease() {
+    let server = Server::start();
+    assert!(acquire_k(&server, 0, 15));
+    let output = server.run_to_end(&["--wait", "60", "--lease", "10", "k", "--", "true"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+}
+
+#[test]
+#[ignore = "slow: leaves a cluster without a leader for longer than the release timeout"]
+fn a_job_that_ends_during_an_election_releases_its_lock() {
+    let mut cluster = Cluster::empty(3);
+    let file = cluster.evidence.read("cluster.toml").replace("election-timeout = 20", "election-timeout = 2");
+    cluster.evidence.write("cluster.toml", file);
+    cluster.nodes = thread::scope(|scope| {
+        let cluster = &cluster;
+        [1, 2, 3].map(|id| scope.spawn(move || cluster.node(id))).map(|node| node.join().ok()).into()
+    });
+    eventually("the extension", || cluster.ask("run", &["--renew", "ready", "true"]).status.success());
+    let mut job = Job::start(&cluster.addresses().join(","), &["--lease", "250"]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    (cluster.nodes[leader], cluster.nodes[follower]) = (None, None);
+    drop(job.run.0.stdin.take());
+    sleep(Duration::from_secs(7));
+    cluster.nodes[follower] = Some(cluster.node(follower + 1));
+    job.finish();
+    cluster.acquire("k");
+}
+
+#[test]
+fn operators_see_the_label_on_every_key() {
+    let Operated { server, admin, .. } = &Operated::start(&[]);
+    let show =
+        |key| stdout(&ticketing("locks").args(["show", key, "--admin", admin]).output().expect("it starts"));
+    let job = Job::start(&server.address(), &[]);
+    assert!(show("k").contains(&format!(" pid {}", job.run.0.id())), "{}", show("k"));
+    job.finish();
+    let job = Job::start(&server.address(), &["--label", "release 4.2", "--key", "a"]);
+    assert!(["a", "k"].into_iter().all(|key| show(key).contains("release 4.2")), "{}", show("a"));
+    job.finish();
+}
+
+#[test]
+fn extended_options_fail_against_a_base_server_without_a_request() {
+    for option in ["--renew", "--label=x", "--key=l"] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("bound").to_string();
+        let mut run = Running::spawn_piped(ticketing("run").args(["-s", &address, option, "k", "true"]));
+        let connections = [Wire::greet(&listener), Wire::greet(&listener)];
+        for mut connection in connections {
+            assert_eq!(connection.peer.request(), None);
+        }
+        assert_eq!(run.code(), Some(78));
+        assert!(run.stderr().contains("needs the extended protocol"));
+    }
+}
+
+#[test]
+fn impossible_options_are_usage_errors() {
+    let server = Server::start();
+    let many: Vec<_> = (0..16).map(|n| format!("--key={n}")).collect();
+    for (options, why) in [
+        ("--lease 10m", "use --renew"),
+        ("--wait 10m", "use --renew"),
+        ("--max-hold 10m", "--renew"),
+        ("--renew --base-protocol", "--base-protocol"),
+        ("--key l --base-protocol", "--base-protocol"),
+        (&format!("--label {}", "x".repeat(129)), "the limit is 128"),
+        (&many.join(" "), "at most 16"),
+    ] {
+        let output = server.run_to_end(&options.split(' ').chain(["k", "true"]).collect::<Vec<_>>());
+        assert!(output.status.code() == Some(64) && stderr(&output).contains(why), "{output:?}");
+    }
+}
