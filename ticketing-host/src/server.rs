@@ -14,6 +14,7 @@ mod handle;
 mod lead;
 mod listen;
 mod listening;
+mod local;
 mod log;
 #[cfg(all(test, loom))]
 mod models;
@@ -33,7 +34,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Holds, TokenRange};
-use ticketing_proto::server::{Wire, Wires};
+use ticketing_proto::server::{Credentials, Wire, Wires};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
@@ -42,8 +43,9 @@ pub use compat::*;
 pub use handle::ServerHandle;
 pub use lead::LeadHandle;
 pub use listening::Listening;
+pub use local::LocalStream;
 pub use log::{Limiter, Log};
-pub use oversight::{Overseen, Overview};
+pub use oversight::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 pub use record::{Entry, Record, Recorded, Recorder};
 pub use serve::Server;
 
@@ -72,8 +74,13 @@ impl From<Duration> for Earlier {
 /// Server configuration.
 #[non_exhaustive]
 pub struct ServerConfig {
-    /// The shared secret that clients authenticate with. An empty secret admits every client (`AU-5`).
+    /// The shared secret that clients authenticate with. It covers all keys. An empty secret admits every
+    /// client (`AU-5`), unless `credentials` is set.
     pub secret: Secret,
+    /// Named secrets that are valid beside the shared one, each limited to key prefixes.
+    pub credentials: Option<Credentials>,
+    /// Whether to force the base protocol. By default, the server offers the extension (`XN-3`).
+    pub is_base_only: bool,
     /// Admission limits.
     pub limits: Limits,
     /// If set, all client connections require TLS (`TR-2`).
@@ -100,6 +107,8 @@ impl ServerConfig {
     pub fn new(secret: Secret, tokens: TokenRange) -> Self {
         Self {
             secret,
+            credentials: None,
+            is_base_only: false,
             limits: Limits::default(),
             tls: None,
             listen: Vec::new(),
@@ -108,6 +117,20 @@ impl ServerConfig {
             tokens,
             recorder: None,
         }
+    }
+
+    /// Accepts `credentials` beside the shared secret. An empty shared secret then admits no client.
+    #[must_use]
+    pub fn with_credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
+        self
+    }
+
+    /// Forces the base protocol, so that clients cannot renew leases or resume acquires (`XN-3`).
+    #[must_use]
+    pub const fn base_protocol(mut self) -> Self {
+        self.is_base_only = true;
+        self
     }
 
     /// Sets a callback that reserves more fencing tokens when few remain.
@@ -154,10 +177,15 @@ impl ServerConfig {
 
     /// Splits the configuration for use by an adapter and generates a random seed for key hashing.
     ///
+    /// The adapter first takes `credentials` and reads `is_base_only`, and applies both to its hub.
+    ///
     /// # Errors
-    /// Fails if the OS random source is unavailable.
+    /// Fails if `credentials` was not taken, or the OS random source is unavailable.
     pub fn into_parts(self) -> io::Result<Parts> {
-        let Self { secret, limits, tls, listen, wires, is_overseen, tokens, recorder } = self;
+        if self.credentials.is_some() {
+            return Err(io::Error::other("this adapter does not support named credentials"));
+        }
+        let Self { secret, limits, tls, listen, wires, is_overseen, tokens, recorder, .. } = self;
         let hash_seed = hash_seed()?;
         let core = ticketing_proto::server::ServerConfig { secret, limits, tokens, hash_seed, tls };
         Ok(Parts { core, listen, wires, is_overseen, recorder })
@@ -184,6 +212,8 @@ impl fmt::Debug for ServerConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServerConfig")
             .field("secret", &self.secret)
+            .field("credentials", &self.credentials)
+            .field("is_base_only", &self.is_base_only)
             .field("limits", &self.limits)
             .field("tls", &self.tls)
             .field("listen", &self.listen)

@@ -50,6 +50,7 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::InvalidKey;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;

@@ -31,6 +31,7 @@ pub mod tls;
 use runtime::Tokio;
 pub use ticketing_host::client::{Acquiring, Call, Client, ClientClosed, LossWatch, Releasing, Ticket};
 pub use ticketing_host::clock::now;
+pub use ticketing_host::server::LocalStream;
 pub use ticketing_host::server::{Earlier, LeadHandle, Record, ServerConfig, ServerHandle, fresh_tokens};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
@@ -43,6 +44,7 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::InvalidKey;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;

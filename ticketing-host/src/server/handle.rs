@@ -1,13 +1,15 @@
 //! What is wanted of a server from outside of it.
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 
 use ticketing_proto::lock::{Left, Locks, Oversight, Usage};
-use ticketing_proto::server::{Hub, NotReady, Statistics};
+use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
+use super::local::{Backlog, LocalStream};
 use super::oversight::Overseen;
 use super::shared::Shared;
 
@@ -18,11 +20,15 @@ use super::shared::Shared;
 #[derive(Clone)]
 pub struct ServerHandle {
     server: Arc<dyn Control>,
+    local: Arc<Backlog>,
 }
 
 impl ServerHandle {
-    pub(super) fn new(shared: Arc<Shared<impl Locks + Oversight + Send + 'static>>) -> Self {
-        Self { server: shared }
+    pub(super) fn new(
+        shared: Arc<Shared<impl Locks + Oversight + Send + 'static>>,
+        local: Arc<Backlog>,
+    ) -> Self {
+        Self { server: shared, local }
     }
 
     /// Starts a graceful shutdown (`TR-8`). A second call closes all connections immediately.
@@ -40,6 +46,24 @@ impl ServerHandle {
     /// panicked.
     pub fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         self.server.reload(tls, secret);
+    }
+
+    /// Replaces the TLS configuration, the shared secret and the named credentials atomically.
+    ///
+    /// Open connections get their new prefixes, or are closed if their secret was removed. See
+    /// [`Hub::set_credentials`]. [`reload`](Self::reload) acts the same way if the server has named credentials.
+    pub fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
+        self.server.reload_credentials(tls, secret, named);
+    }
+
+    /// Opens an in-process connection for a gateway. See [`Hub::accept_local`].
+    ///
+    /// As with TCP, the connection waits until the server runs, and reaches end of stream if a limit rejects it.
+    ///
+    /// # Errors
+    /// Returns `ConnectionRefused` if the server has stopped accepting, or its backlog is full.
+    pub fn connect_local(&self) -> io::Result<LocalStream> {
+        self.local.connect()
     }
 
     /// Returns the lock table's usage.
@@ -95,6 +119,7 @@ impl fmt::Debug for ServerHandle {
 trait Control: Overseen {
     fn shut_down(&self);
     fn reload(&self, tls: Option<ServerTls>, secret: Secret);
+    fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>);
     fn usage(&self) -> Usage;
     fn connections(&self) -> usize;
     fn statistics(&self) -> Statistics;
@@ -114,6 +139,15 @@ impl<L: Locks + Oversight + Send> Control for Shared<L> {
 
     fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         self.reload(tls, secret);
+    }
+
+    fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
+        if !self.is_broken() {
+            self.call(|hub| {
+                hub.set_tls(tls);
+                hub.set_credentials(secret, named);
+            });
+        }
     }
 
     fn usage(&self) -> Usage {

@@ -16,11 +16,24 @@ use super::shared::Shared;
 #[derive(Clone)]
 pub struct LeadHandle {
     shared: Arc<Shared<Leader>>,
+    is_base_only: bool,
 }
 
 impl LeadHandle {
-    pub(super) const fn new(shared: Arc<Shared<Leader>>) -> Self {
-        Self { shared }
+    pub(super) const fn new(shared: Arc<Shared<Leader>>, is_base_only: bool) -> Self {
+        Self { shared, is_base_only }
+    }
+
+    /// Enables the extended protocol, once every member of the cluster supports it (`XN-4`). It is off by default,
+    /// and disabling it closes extended connections.
+    ///
+    /// A server that [forces the base protocol](super::ServerConfig::is_base_only) still does not offer it.
+    pub fn offer_extension(&self, is_supported: bool) {
+        let now = self.shared.clock.now();
+        self.shared.call(|hub| {
+            hub.with(now, |leader| leader.enable_extension(is_supported));
+            hub.offer_extension(is_supported && !self.is_base_only);
+        });
     }
 
     /// Waits until [`take_entry`](Self::take_entry) may return an entry. Only one task may wait at a time.
@@ -74,8 +87,8 @@ impl LeadHandle {
         self.shared.call(|hub| hub.set_role(now, role));
     }
 
-    /// Steps down to `role`. Connections that wait for an uncommitted entry are closed without a reply
-    /// (`CL-10`).
+    /// Steps down to `role`. Requests that wait for an uncommitted entry get an indeterminate result, which
+    /// closes a base-protocol connection without a reply (`CL-10`).
     pub fn follow(&self, role: Role) {
         let now = self.shared.clock.now();
         self.shared.call(|hub| {

@@ -10,7 +10,7 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::LeaseSecs;
 use ticketing_proto::lock::{Event, Notice};
-use ticketing_proto::server::{CloseReason, Refused, Wire};
+use ticketing_proto::server::{CloseReason, Credential, Refused, Wire};
 use ticketing_proto::tls::TlsError;
 use tracing::{Level, debug, enabled, error, info, warn};
 
@@ -32,6 +32,7 @@ pub struct Log {
     ends: Limiter,
     begins: Limiter,
     leases: Limiter,
+    forbidden: Limiter,
     locks: Limiter<LOCK_EVENTS_PER_SECOND>,
 }
 
@@ -112,6 +113,14 @@ impl Log {
         }
     }
 
+    /// Logs a connection's first request for a key that its credential does not cover.
+    pub fn forbidden(&self, peer: SocketAddr, credential: Option<&Credential>) {
+        if let Some(suppressed) = self.forbidden.admit(Instant::now()) {
+            let credential = credential.map_or("", Credential::name);
+            warn!(%peer, credential, suppressed, "request rejected: the key is outside the credential's prefixes");
+        }
+    }
+
     /// Returns whether [lock events](Self::locks) are enabled at the current log level.
     #[must_use]
     pub fn tells_of_locks(&self) -> bool {
@@ -145,6 +154,13 @@ impl Log {
                         suppressed,
                         "resent acquire replaced its queued original"
                     );
+                }
+                Event::Renewed { token, lease } => {
+                    let (token, lease) = (token.value(), lease.secs());
+                    debug!(connection, ?key, token, lease, suppressed, "renewed");
+                }
+                Event::Cancelled { waited } => {
+                    debug!(connection, ?key, waited = waited.as_secs_f64(), suppressed, "acquire cancelled");
                 }
                 Event::Busy => debug!(connection, ?key, suppressed, "acquire refused: busy"),
                 Event::Released { token, held } => {

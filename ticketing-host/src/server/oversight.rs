@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
+use ticketing_proto::label::Label;
 use ticketing_proto::lock::{HoldView, Locks, Oversight, Usage, WaiterView};
 use ticketing_proto::server::{Hub, NotReady, Statistics};
 use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
 use super::shared::Shared;
+
+/// A hold or waiter with its label, if it has one (`XA-8`).
+pub type Labeled<T> = (T, Option<Label>);
 
 /// A server's admin interface: inspects its state and breaks locks, from any thread.
 ///
@@ -26,6 +30,26 @@ pub trait Overseen: Send + Sync {
     /// Returns the hold on `key` and up to `at_most` of its waiters. See [`Oversight::inspect`].
     #[must_use]
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
+
+    /// Like [`list`](Self::list), with labels. The default implementation reports none.
+    #[must_use]
+    fn list_labeled(&self, from: u32, prefix: &[u8], out: &mut Vec<Labeled<HoldView>>) -> Option<u32> {
+        let mut holds = Vec::new();
+        let next = self.list(from, prefix, &mut holds);
+        out.extend(holds.into_iter().map(|hold| (hold, None)));
+        next
+    }
+
+    /// Like [`inspect`](Self::inspect), with labels. The default implementation reports none.
+    #[must_use]
+    fn inspect_labeled(
+        &self,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
+        let (hold, waiters) = self.inspect(key, at_most)?;
+        Some(((hold, None), waiters.into_iter().map(|waiter| (waiter, None)).collect()))
+    }
 
     /// Returns the number of waiters for a key that is not held. See [`Oversight::kept_for`].
     #[must_use]
@@ -45,6 +69,37 @@ pub trait Overseen: Send + Sync {
 
     /// Returns the connections' remote addresses.
     fn addresses(&self) -> &Addresses;
+}
+
+/// Implements [`Overseen::list_labeled`], for adapters.
+pub fn list_labeled(
+    locks: &impl Oversight,
+    now: Instant,
+    from: u32,
+    prefix: &[u8],
+    out: &mut Vec<Labeled<HoldView>>,
+) -> Option<u32> {
+    let mut holds = Vec::new();
+    let next = locks.list(now, from, prefix, &mut holds);
+    out.extend(holds.into_iter().map(|hold| labeled(locks, hold)));
+    next
+}
+
+/// Implements [`Overseen::inspect_labeled`], for adapters.
+pub fn inspect_labeled(
+    locks: &impl Oversight,
+    now: Instant,
+    key: KeyRef<'_>,
+    at_most: usize,
+) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
+    let (hold, waiters) = locks.inspect(now, key, at_most)?;
+    let labels = locks.waiter_labels(key, at_most).into_iter().chain(std::iter::repeat(None));
+    Some((labeled(locks, hold), waiters.into_iter().zip(labels).collect()))
+}
+
+fn labeled(locks: &impl Oversight, hold: HoldView) -> Labeled<HoldView> {
+    let label = locks.hold_label(&hold);
+    (hold, label)
 }
 
 /// A snapshot of a server's status.
@@ -109,6 +164,18 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
         let now = self.clock.now();
         self.look(|hub| hub.locks().inspect(now, key, at_most))
+    }
+
+    fn list_labeled(&self, from: u32, prefix: &[u8], out: &mut Vec<Labeled<HoldView>>) -> Option<u32> {
+        self.look(|hub| list_labeled(hub.locks(), self.clock.now(), from, prefix, out))
+    }
+
+    fn inspect_labeled(
+        &self,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
+        self.look(|hub| inspect_labeled(hub.locks(), self.clock.now(), key, at_most))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

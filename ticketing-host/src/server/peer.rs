@@ -159,6 +159,9 @@ impl<R: Runtime> Peer<R> {
             None => hub.receive_eof(now, &mut self.connection),
             Some(opened) => hub.receive_opened(now, &mut self.connection, opened),
         });
+        if self.connection.poll_forbidden() {
+            shared.log.forbidden(self.address, self.connection.credential());
+        }
         if let Some(lease) = self.connection.poll_long_lease() {
             shared.log.long_lease(self.address, lease);
         }

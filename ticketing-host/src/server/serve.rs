@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering;
 
 use ticketing_proto::limits::ZeroLimit;
 use ticketing_proto::lock::{Leader, Locks, Oversight, Table};
-use ticketing_proto::server::{Hub, Role, ServerConfig as CoreConfig, Wire};
+use ticketing_proto::server::{Credentials, Hub, Role, ServerConfig as CoreConfig, Wire};
 use ticketing_proto::time::Instant;
 
 use super::handle::ServerHandle;
 use super::lead::LeadHandle;
+use super::local::{self, LocalListener};
 use super::shared::{Clock, Shared};
 use super::{Listening, Parts, ServerConfig, listen, upkeep};
 use crate::runtime::{Runtime, Task};
@@ -23,6 +24,7 @@ use crate::runtime::{Runtime, Task};
 /// With tokio, either runtime flavor works. The I/O and time drivers must be enabled.
 pub struct Server<R: Runtime, L: Locks = Table> {
     listeners: Vec<(Wire, R::Listener)>,
+    local: LocalListener,
     addresses: Vec<SocketAddr>,
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
@@ -42,11 +44,13 @@ impl<R: Runtime> Server<R> {
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
     /// unavailable.
-    pub async fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
+    pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
+        let (credentials, is_base_only) = (config.credentials.take(), config.is_base_only);
         let parts = config.into_parts()?;
         let mut recorder = parts.recorder.clone();
         let low_water = if recorder.is_some() { ServerConfig::LOW_TOKENS } else { 0 };
-        let mut server = Self::listen(addresses, low_water, parts, Hub::new)?;
+        let mut server = Self::listen(addresses, low_water, credentials, parts, Hub::new)?;
+        server.shared.call(|hub| hub.offer_extension(!is_base_only));
         if let Some(recorder) = &mut recorder {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
@@ -68,17 +72,19 @@ impl<R: Runtime> Server<R, Leader> {
     /// Fails like [`bind`](Server::bind).
     pub async fn bind_node(
         addresses: impl ToSocketAddrs,
-        config: ServerConfig,
+        mut config: ServerConfig,
         address: &str,
     ) -> io::Result<(Self, LeadHandle)> {
-        let server = Self::listen(addresses, 0, config.into_parts()?, |now, config| {
-            let locks = Leader::new(now, config.table());
-            let mut hub = Hub::with_locks(now, config, locks)?;
-            hub.set_address(address.into());
-            hub.set_role(now, Role::NoLeader);
-            Ok(hub)
-        })?;
-        let lead = LeadHandle::new(Arc::clone(&server.shared));
+        let is_base_only = config.is_base_only;
+        let server =
+            Self::listen(addresses, 0, config.credentials.take(), config.into_parts()?, |now, config| {
+                let locks = Leader::new(now, config.table());
+                let mut hub = Hub::with_locks(now, config, locks)?;
+                hub.set_address(address.into());
+                hub.set_role(now, Role::NoLeader);
+                Ok(hub)
+            })?;
+        let lead = LeadHandle::new(Arc::clone(&server.shared), is_base_only);
         Ok((server, lead))
     }
 }
@@ -87,13 +93,15 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     fn listen(
         addresses: impl ToSocketAddrs,
         low_water: u64,
+        credentials: Option<Credentials>,
         Parts { core, listen, wires, is_overseen, .. }: Parts,
         hub: impl FnOnce(Instant, CoreConfig) -> Result<Hub<L>, ZeroLimit>,
     ) -> io::Result<Self> {
-        let clock = Clock::new();
+        let (clock, secret) = (Clock::new(), core.secret.clone());
         let mut hub =
             hub(clock.now(), core).map_err(|zero| io::Error::new(io::ErrorKind::InvalidInput, zero))?;
         hub.set_wires(wires);
+        hub.set_credentials(secret, credentials);
         let Listening { sockets, addresses, others } = Listening::open(addresses, &listen)?;
         let listeners = sockets.into_iter().map(|(wire, socket)| Ok((wire, R::listen(socket)?)));
         let listeners = listeners.collect::<io::Result<_>>()?;
@@ -101,7 +109,8 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         if is_overseen {
             shared.oversee();
         }
-        Ok(Self { listeners, addresses, others, shared: Arc::new(shared), keep_locks: None })
+        let local = LocalListener::default();
+        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), keep_locks: None })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.
@@ -119,7 +128,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// Returns a handle to shut down, reload and inspect the server from any thread.
     #[must_use]
     pub fn handle(&self) -> ServerHandle {
-        ServerHandle::new(Arc::clone(&self.shared))
+        ServerHandle::new(Arc::clone(&self.shared), self.local.backlog())
     }
 
     /// Serves until [`ServerHandle::shut_down`] is called, then drains connections for at most 6 s (`TR-8`).
@@ -129,14 +138,15 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// # Errors
     /// Fails, and closes all connections, if the server panics internally.
     pub async fn serve(self) -> io::Result<()> {
-        let Self { listeners, addresses, others, shared, keep_locks } = self;
+        let Self { listeners, local, addresses, others, shared, keep_locks } = self;
         let _end = EndAll(Arc::clone(&shared));
         shared.is_serving.store(true, Ordering::Release);
         let _time = Task::spawn::<R>(upkeep::keep_time::<R>(Arc::clone(&shared)));
         let _locks = keep_locks.map(|begin| begin(Arc::clone(&shared)));
         let accept =
             |(wire, listener)| Task::spawn::<R>(listen::accept::<R, L>(wire, listener, Arc::clone(&shared)));
-        let accepting: Vec<Task> = listeners.into_iter().map(accept).collect();
+        let local = Task::spawn::<R>(local::accept::<R, L>(local, Arc::clone(&shared)));
+        let accepting: Vec<Task> = listeners.into_iter().map(accept).chain([local]).collect();
         shared.log.serving(&addresses, &others);
         wait_until(&shared, Shared::is_shutting_down).await?;
         shared.log.shutting_down();

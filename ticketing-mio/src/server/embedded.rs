@@ -387,6 +387,11 @@ impl EmbeddedServer {
                         self.log.long_lease(peer.address, lease);
                     }
                 }
+                ServerEvent::Forbidden(id) => {
+                    if let Some((_, peer)) = self.peers.of(id) {
+                        self.log.forbidden(peer.address, core.credential(id));
+                    }
+                }
                 ServerEvent::ShutdownWrite(id) => {
                     if let Some((_, peer)) = self.peers.of(id) {
                         // A connection that can't be shut down any more is over, and reading will tell.

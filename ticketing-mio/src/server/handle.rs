@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
 use mio::Waker;
-use ticketing_host::server::{Addresses, Overseen, Overview};
+use ticketing_host::server::{Addresses, Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{HoldView, Left, Locks as _, Oversight, Usage, WaiterView};
-use ticketing_proto::server::{Hub, NotReady, Server as Core, Statistics};
+use ticketing_proto::server::{Credentials, Hub, NotReady, Server as Core, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
@@ -51,6 +51,17 @@ impl ServerHandle {
         self.shared.change(|hub| {
             hub.set_tls(tls);
             hub.set_secret(secret);
+        });
+    }
+
+    /// Replaces the TLS configuration, the shared secret and the named credentials atomically.
+    ///
+    /// Open connections get their new prefixes, or are closed if their secret was removed. See
+    /// [`Hub::set_credentials`]. [`reload`](Self::reload) acts the same way if the server has named credentials.
+    pub fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
+        self.shared.change(|hub| {
+            hub.set_tls(tls);
+            hub.set_credentials(secret, named);
         });
     }
 
@@ -163,7 +174,7 @@ impl Shared {
 
     /// For handles. What they do is short, and may change what the loop does next: it is woken by what they change
     /// besides, if need be.
-    fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
+    pub(super) fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
         let result = self.visit(|core| core.change(self.clock.now(), change));
         // There may be something to write, or a timeout that is earlier.
         self.wake();
@@ -197,6 +208,18 @@ impl Overseen for Shared {
 
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
         self.visit(|core| core.hub().locks().inspect(self.clock.now(), key, at_most))
+    }
+
+    fn list_labeled(&self, from: u32, prefix: &[u8], out: &mut Vec<Labeled<HoldView>>) -> Option<u32> {
+        self.visit(|core| list_labeled(core.hub().locks(), self.clock.now(), from, prefix, out))
+    }
+
+    fn inspect_labeled(
+        &self,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
+        self.visit(|core| inspect_labeled(core.hub().locks(), self.clock.now(), key, at_most))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

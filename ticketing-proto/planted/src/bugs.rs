@@ -190,8 +190,8 @@ pub const BUGS: &[Bug] = &[
             ),
             edit(
                 "server/hub.rs",
-                "        if let Outcome::Granted(grant) = outcome {",
-                "        if let Outcome::Granted(grant) = outcome
+                "        if let Some(grant) = grant {",
+                "        if let Some(grant) = grant
             && !PLANTED
         {",
             ),

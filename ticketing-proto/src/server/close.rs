@@ -3,7 +3,7 @@
 use core::fmt;
 
 use crate::tls::TlsError;
-use crate::wire::{DecodeError, Reason, v3};
+use crate::wire::{DecodeError, Reason, extended, v3};
 
 /// The first cause of a connection's close, for logs and metrics. It contains no client-supplied text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +49,10 @@ pub enum CloseReason {
     NoLeader,
     /// The result of a pending request is indeterminate (`RD-1`).
     Unanswered,
+    /// The input of an extended connection has a framing error (`XF-3`).
+    MalformedExtended(extended::Malformed),
+    /// A reload removed the client's secret.
+    CredentialRemoved,
 }
 
 impl fmt::Display for CloseReason {
@@ -66,6 +70,8 @@ impl fmt::Display for CloseReason {
             Self::HandshakeEnded => "the client closed the connection during the handshake",
             Self::Malformed(error) => return error.fmt(f),
             Self::MalformedV3(error) => return error.fmt(f),
+            Self::MalformedExtended(error) => return error.fmt(f),
+            Self::CredentialRemoved => "the client's secret is no longer valid",
             Self::ZeroOwner => "received an acquire with owner 0",
             Self::FrameTimedOut => "frame not completed within 5 s",
             Self::Ended => "the client closed the connection",
@@ -108,7 +114,8 @@ impl CloseReason {
             Self::ResponseTooLong => Some(Reason::LineTooLong),
             Self::UnexpectedTls(reason) => Some(reason),
             Self::Malformed(error) => Some(error.reason()),
-            Self::NotActive => Some(Reason::NotActive),
+            Self::MalformedExtended(error) => Some(error.reason().base()),
+            Self::NotActive | Self::CredentialRemoved => Some(Reason::NotActive),
             Self::NoLeader => Some(Reason::NoLeader),
             _ => None,
         }

@@ -3,44 +3,68 @@
 //! What a connection reads goes to the codec of its wire in whole batches: the choice is made once for each, and the way of a
 //! request through the server exists once for each wire. What is said rarely is chosen as it is said.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::close::CloseReason;
-use super::exchange::{Answered, Codec, Notice, Refused};
+use super::credentials::{Credential, Keyring};
+use super::exchange::{Codec, Notice, Refusal, Refused, Standing};
+use super::extended::{self, Session};
+use super::peers::Deferred;
 use super::wires::{Wire, Wires};
 use super::{t2, text, v3};
-use crate::wire::auth::{NONCE_LEN, Secret};
+use crate::lock::Asked;
+use crate::wire::auth::NONCE_LEN;
+use crate::wire::extended::Features;
 use crate::wire::v3::{Place, WELCOME};
 
 /// The way from the first byte to the first request.
-pub(super) enum Handshake {
+pub(super) struct Handshake {
+    pub(super) keyring: Keyring,
+    /// The session to use if the client selects the extension. `None` if it is not offered.
+    offer: Option<Session>,
+    exchange: Exchange,
+}
+
+enum Exchange {
     Text(text::Handshake),
     V3(v3::Handshake),
 }
 
 impl Handshake {
-    pub(super) fn new(wire: Wire, secret: Arc<Secret>, nonce: &[u8; NONCE_LEN], place: Place) -> Self {
-        match wire {
-            Wire::Text | Wire::T2 => Self::Text(text::Handshake::new(secret, nonce)),
-            Wire::V3 => Self::V3(v3::Handshake::new(secret, nonce, place)),
-        }
+    pub(super) fn new(
+        wire: Wire,
+        keyring: Keyring,
+        nonce: &[u8; NONCE_LEN],
+        place: Place,
+        offer: Option<Session>,
+    ) -> Self {
+        let exchange = match wire {
+            Wire::Text if offer.is_some() => Exchange::Text(text::Handshake::new(nonce, Features::EXTENDED)),
+            Wire::Text | Wire::T2 => Exchange::Text(text::Handshake::new(nonce, Features::NONE)),
+            Wire::V3 => Exchange::V3(v3::Handshake::new(nonce, place)),
+        };
+        Self { keyring, offer, exchange }
     }
 
     /// Appends what the server says first.
     pub(super) fn challenge(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Text(handshake) => handshake.challenge(out),
-            Self::V3(handshake) => handshake.challenge(out),
+        match &self.exchange {
+            Exchange::Text(handshake) => handshake.challenge(out),
+            Exchange::V3(handshake) => handshake.challenge(out),
         }
     }
 
-    /// Reads the response, and takes it off the input. Whether it has come, and is good.
-    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<bool, CloseReason> {
-        match self {
-            Self::Text(handshake) => handshake.read(input),
-            Self::V3(handshake) => handshake.read(input),
+    /// Consumes the response and returns its credential, or `None` if more input is needed.
+    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<Option<Credential>, CloseReason> {
+        match &mut self.exchange {
+            Exchange::Text(handshake) => handshake.read(input, &self.keyring),
+            Exchange::V3(handshake) => handshake.read(input, &self.keyring),
         }
+    }
+
+    /// Takes the extended session if the client has selected it.
+    pub(super) fn take_session(&mut self) -> Option<Session> {
+        self.offer.take_if(|_| matches!(&self.exchange, Exchange::Text(handshake) if handshake.is_extended()))
     }
 }
 
@@ -49,6 +73,7 @@ pub(super) enum Requests {
     Text(text::Requests),
     T2(t2::Requests),
     V3(v3::Requests),
+    Extended(Session),
 }
 
 impl Requests {
@@ -65,6 +90,7 @@ impl Requests {
             Self::Text(requests) => requests.is_inside_request(),
             Self::T2(requests) => requests.is_inside_request(),
             Self::V3(requests) => requests.is_inside_request(),
+            Self::Extended(session) => session.decoder.is_mid_frame(),
         }
     }
 
@@ -74,24 +100,51 @@ impl Requests {
             Self::Text(requests) => requests.finish(),
             Self::T2(requests) => requests.finish(),
             Self::V3(requests) => requests.finish(),
+            Self::Extended(session) => session.decoder.finish().map_err(CloseReason::MalformedExtended),
         }
     }
 }
 
-impl Wire {
+/// The protocol of a connection: that of its listener, until the client selects the extension.
+#[derive(Clone, Copy)]
+pub(super) enum Protocol {
+    Text,
+    T2,
+    V3,
+    Extended,
+}
+
+impl Protocol {
+    pub(super) const fn new(wire: Wire) -> Self {
+        match wire {
+            Wire::Text => Self::Text,
+            Wire::T2 => Self::T2,
+            Wire::V3 => Self::V3,
+        }
+    }
+
+    pub(super) const fn wire(self) -> Wire {
+        match self {
+            Self::Text | Self::Extended => Wire::Text,
+            Self::T2 => Wire::T2,
+            Self::V3 => Wire::V3,
+        }
+    }
+
     /// [`Codec::REFUSES_SINGLY`]
     pub(super) const fn refuses_singly(self) -> bool {
         match self {
             Self::Text => text::Requests::REFUSES_SINGLY,
             Self::T2 => t2::Requests::REFUSES_SINGLY,
             Self::V3 => v3::Requests::REFUSES_SINGLY,
+            Self::Extended => true,
         }
     }
 
     /// What a peer hears whose response to the challenge is good.
     pub(super) const fn welcome(self) -> &'static [u8] {
         match self {
-            Self::Text | Self::T2 => &[],
+            Self::Text | Self::T2 | Self::Extended => &[],
             Self::V3 => &[WELCOME],
         }
     }
@@ -99,27 +152,30 @@ impl Wire {
     /// Whether a peer is told that when its connection ends because of it.
     pub(super) const fn ends_with(self, notice: Notice<'_>) -> bool {
         match self {
-            Self::Text => true,
+            Self::Text | Self::Extended => true,
             Self::T2 => t2::ends_with(notice),
             Self::V3 => v3::ends_with(notice),
         }
     }
 
     /// Appends the answer to a request that could not be answered at once.
-    pub(super) fn answer(self, answered: &Answered<'_>, out: &mut Vec<u8>) {
-        match self {
-            Self::Text => text::Requests::answer(answered, out),
-            Self::T2 => t2::Requests::answer(answered, out),
-            Self::V3 => v3::Requests::answer(answered, out),
+    pub(super) fn answer(self, deferred: &Deferred, out: &mut Vec<u8>) {
+        match (deferred, self) {
+            (Deferred::Extended(completion), _) => {
+                extended::reply(completion.id, &completion.status).encode(out)
+            }
+            (Deferred::Base(answer), Self::V3) => v3::Requests::answer(&answer.into(), out),
+            (Deferred::Base(answer), _) => text::Requests::answer(&answer.into(), out),
         }
     }
 
-    /// Appends what a request is told that is not served after all.
-    pub(super) fn refuse(self, refused: &Refused<'_>, out: &mut Vec<u8>) {
+    /// Appends the rejection of a waiter, on a protocol that [has one](Self::refuses_singly).
+    pub(super) fn refuse_waiter(self, id: u64, standing: Standing<'_>, out: &mut Vec<u8>) {
+        let why = standing.refusal().unwrap_or(Refusal::NoLeader);
         match self {
-            Self::Text => text::Requests::refuse(refused, out),
-            Self::T2 => t2::Requests::refuse(refused, out),
-            Self::V3 => v3::Requests::refuse(refused, out),
+            Self::Text | Self::T2 => {}
+            Self::V3 => v3::Requests::refuse(&Refused { why, asked: Asked::Waiter, id, key: &[] }, out),
+            Self::Extended => extended::redirect(id, standing).encode(out),
         }
     }
 
@@ -128,6 +184,7 @@ impl Wire {
         match self {
             Self::Text | Self::T2 => text::notify(notice, out),
             Self::V3 => v3::notify(notice, out),
+            Self::Extended => extended::notify(notice, out),
         }
     }
 }

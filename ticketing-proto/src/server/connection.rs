@@ -1,12 +1,12 @@
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
 use super::close::{CloseReason, TimeoutReason};
-use super::codec::{Handshake, Requests};
+use super::codec::{Handshake, Protocol, Requests};
 use super::delivery::{Delivery, Service};
 use super::exchange::Standing;
+use super::peers::Deferred;
 use super::silence::Silence;
 use super::stats::Refusals;
 use super::wires::{Wire, Wires};
@@ -15,9 +15,8 @@ use crate::limits::{HANDSHAKE_TIMEOUT, LeaseSecs, WRITE_STALL_TIMEOUT};
 use crate::lock::{Answer, Asked, Outcome};
 use crate::time::Instant;
 use crate::tls::{Channel, End, Opening, ServerTls};
-use crate::wire::auth::{NONCE_LEN, Secret};
-use crate::wire::v3::Place;
 
+mod access;
 mod ending;
 mod leading;
 mod phase;
@@ -26,6 +25,7 @@ pub(super) mod standalone;
 
 pub(super) use report::Report;
 
+use access::Forbidden;
 use phase::{FrameClock, Open, Phase};
 
 /// The server side of one connection: handshake, decoding, back-pressure, delivery and close.
@@ -48,7 +48,7 @@ pub struct Connection {
     stalled_since: Option<Instant>,
     silence: Silence,
     close_reason: Option<CloseReason>,
-    wire: Wire,
+    protocol: Protocol,
     is_authenticated: bool,
     /// `AD-5`: too much is owed for more requests.
     is_paused: bool,
@@ -60,6 +60,9 @@ pub struct Connection {
     write_shutdown: bool,
     /// Which of the node's roles the peer knows of.
     known_role: u16,
+    /// The version of the hub's credentials and offer that was last applied.
+    known_policy: u16,
+    forbidden: Forbidden,
     long_lease: LongLease,
     /// Allocated only for a connection without a hub.
     grant_keys: Option<Box<standalone::GrantKeys>>,
@@ -90,18 +93,13 @@ impl Opened<'_> {
 
 impl Connection {
     /// A connection that was accepted at `now`. The challenge is the first thing that it owes (`AU-1`).
-    ///
-    /// `id` and `nonce` are never used twice; the nonce comes from the system's secure random source
-    /// (`AU-6`). An empty secret accepts any well-formed response (`AU-5`). `place` is where clients of V3 have come to.
     pub(super) fn accepted(
         now: Instant,
         id: ConnectionId,
         wire: Wire,
-        secret: Arc<Secret>,
-        nonce: &[u8; NONCE_LEN],
-        place: Place,
+        handshake: Handshake,
+        known_policy: u16,
     ) -> Self {
-        let handshake = Handshake::new(wire, secret, nonce, place);
         let mut delivery = Delivery::default();
         delivery.say(|out| handshake.challenge(out));
         Self {
@@ -114,13 +112,15 @@ impl Connection {
             stalled_since: Some(now),
             silence: Silence::default(),
             close_reason: None,
-            wire,
+            protocol: Protocol::new(wire),
             is_authenticated: false,
             is_paused: false,
             peer_ended: false,
             has_left: false,
             write_shutdown: false,
             known_role: 0,
+            known_policy,
+            forbidden: Forbidden::Never,
             long_lease: LongLease::None,
             grant_keys: None,
         }
@@ -142,7 +142,7 @@ impl Connection {
     /// Returns the connection's protocol variant.
     #[must_use]
     pub const fn wire(&self) -> Wire {
-        self.wire
+        self.protocol.wire()
     }
 
     /// Returns whether authentication succeeded, even if the connection has since closed.
@@ -250,20 +250,26 @@ impl Connection {
         refusals: &mut Refusals,
     ) {
         if let Phase::Handshake(handshake) = &mut self.phase {
-            match handshake.read(&mut input) {
-                Ok(true) => {
+            let (result, session) = (handshake.read(&mut input), handshake.take_session());
+            if session.is_some() {
+                self.protocol = Protocol::Extended;
+            }
+            match result {
+                Ok(Some(credential)) => {
                     self.is_authenticated = true;
-                    let welcome = self.wire.welcome();
+                    let welcome = self.protocol.welcome();
                     if !welcome.is_empty() {
                         self.delivery.say(|out| out.extend_from_slice(welcome));
                     }
                     self.phase = Phase::Open(Open {
-                        requests: Requests::new(self.wire, wires),
+                        requests: session
+                            .map_or_else(|| Requests::new(self.wire(), wires), Requests::Extended),
+                        credential,
                         clock: FrameClock::Off,
                         shut_down_at: None,
                     });
                 }
-                Ok(false) => {}
+                Ok(None) => {}
                 Err(fault) => self.fail(now, fault),
             }
         }
@@ -395,23 +401,25 @@ impl Connection {
 
     /// The answer to an earlier request. A grant that the peer can't get any more is [reported](Report::Undelivered); so is
     /// that of a waiter if the peer's stream ends before any of its bytes is on its way (`TR-10`).
-    pub(super) fn answer(&mut self, now: Instant, answer: &Answer) {
+    pub(super) fn answer(&mut self, now: Instant, answer: &Deferred) {
         let now = self.advance_clock(now);
-        let &Answer { asked, outcome, .. } = answer;
-        let is_waiters_grant = asked == Asked::Waiter && matches!(outcome, Outcome::Granted(_));
+        let (asked, grant) = answer.accounting();
+        let is_waiters_grant = asked == Asked::Waiter && grant.is_some();
         let is_answering = match &self.phase {
             Phase::Flushing { answering, .. } => *answering && !(is_waiters_grant && self.peer_ended),
             _ => false,
         };
-        if outcome == Outcome::Unknown && !self.wire.refuses_singly() {
-            self.delivery.drop_answer(asked, outcome);
+        if matches!(answer, Deferred::Base(Answer { outcome: Outcome::Unknown, .. }))
+            && !self.refuses_singly()
+        {
+            self.delivery.drop_answer(asked, grant);
             self.end_unanswered(now);
         } else if self.is_open() || is_answering {
-            let frame = self.delivery.begin_answer(asked, outcome);
-            self.wire.answer(&answer.into(), frame.bytes);
+            let frame = self.delivery.begin_answer(asked, grant);
+            self.protocol.answer(answer, frame.bytes);
             frame.end();
         } else {
-            self.delivery.drop_answer(asked, outcome);
+            self.delivery.drop_answer(asked, grant);
         }
         self.refresh(now);
     }

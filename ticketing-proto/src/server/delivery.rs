@@ -3,9 +3,12 @@
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
-use super::exchange::{Answered, Codec, Refusal, Refused, Request};
+use super::close::CloseReason;
+use super::credentials::Credential;
+use super::exchange::{Answered, Codec, Refusal, Refused, Request, revocable};
+use super::extended::Session;
 use super::outbox::{Begun, Kind, Outbox, Withdrawn};
-use crate::lock::{Asked, Grant, Outcome};
+use crate::lock::{Asked, Grant};
 
 /// The outbox of one connection, and the account of what is not answered and not delivered yet.
 #[derive(Default, Debug)]
@@ -31,8 +34,14 @@ impl Delivery {
         self.outbox.push(Kind::Other, None, encode);
     }
 
+    /// Counts an acquire as in flight (`AD-1`).
+    #[inline]
+    pub(super) const fn acquire_received(&mut self) {
+        self.in_flight = self.in_flight.saturating_add(1);
+    }
+
     /// A request was received whose answer does not come at once.
-    const fn defer(&mut self, asked: Asked) {
+    pub(super) const fn defer(&mut self, asked: Asked) {
         self.unanswered = self.unanswered.saturating_add(1);
         if matches!(asked, Asked::Release) {
             self.releases = self.releases.saturating_add(1);
@@ -47,31 +56,28 @@ impl Delivery {
     }
 
     /// Begins the answer to a request that was deferred, for who appends it.
-    pub(super) fn begin_answer(&mut self, asked: Asked, outcome: Outcome) -> Begun<'_> {
+    pub(super) fn begin_answer(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
-        self.begin_answer_at_once(asked, outcome)
+        self.begin_answer_at_once(asked, grant)
     }
 
     /// The same for one that was not. Inlined, as callers know what was asked.
     #[inline(always)]
-    fn begin_answer_at_once(&mut self, asked: Asked, outcome: Outcome) -> Begun<'_> {
+    pub(super) fn begin_answer_at_once(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
         let kind = match asked {
             Asked::Acquire => Kind::Acquire,
             Asked::Waiter => Kind::Waiter,
             Asked::Release => Kind::Other,
         };
-        let grant = if let Outcome::Granted(grant) = outcome { Some(grant) } else { None };
         self.outbox.begin(kind, grant)
     }
 
     /// An answer that the peer will not get.
-    pub(super) fn drop_answer(&mut self, asked: Asked, outcome: Outcome) {
+    pub(super) fn drop_answer(&mut self, asked: Asked, grant: Option<Grant>) {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
-        if let Outcome::Granted(grant) = outcome {
-            self.undelivered.push(grant);
-        }
+        self.undelivered.extend(grant);
         self.finish(u32::from(asked != Asked::Release));
     }
 
@@ -183,30 +189,35 @@ impl Delivery {
 pub(super) trait Service {
     /// Serves one that is to be served. Its answer may come at once or later.
     fn serve<'a, C: Codec>(&mut self, request: Request<'a, C::Set<'a>>, answers: &mut Answers<'_, C>);
+
+    /// Executes all complete extended requests in `input`, and returns whether there were any.
+    fn serve_extended(
+        &mut self,
+        session: &mut Session,
+        input: &[u8],
+        delivery: &mut Delivery,
+        scope: Option<&Credential>,
+    ) -> Result<bool, CloseReason>;
 }
 
 /// Where the answers to a connection's requests go while its input is read.
 pub(super) struct Answers<'a, C> {
     pub(super) delivery: &'a mut Delivery,
+    /// The connection's credential, unless it is the unrestricted shared secret.
+    pub(super) scope: Option<&'a Credential>,
     codec: PhantomData<C>,
 }
 
 impl<'a, C: Codec> Answers<'a, C> {
     #[inline]
-    pub(super) const fn new(delivery: &'a mut Delivery) -> Self {
-        Self { delivery, codec: PhantomData }
-    }
-
-    /// The request at hand is an acquire, and is in flight from now on.
-    #[inline]
-    pub(super) const fn acquire_received(&mut self) {
-        self.delivery.in_flight = self.delivery.in_flight.saturating_add(1);
+    pub(super) const fn new(delivery: &'a mut Delivery, scope: Option<&'a Credential>) -> Self {
+        Self { delivery, scope, codec: PhantomData }
     }
 
     /// The answer to the request at hand.
     #[inline(always)]
     pub(super) fn answer_at_once(&mut self, answered: &Answered<'_>) {
-        let frame = self.delivery.begin_answer_at_once(answered.asked, answered.outcome);
+        let frame = self.delivery.begin_answer_at_once(answered.asked, revocable(answered.outcome));
         C::answer(answered, frame.bytes);
         frame.end();
     }
@@ -218,14 +229,14 @@ impl<'a, C: Codec> Answers<'a, C> {
 
     /// The answer to a request that was deferred.
     pub(super) fn answer(&mut self, answered: &Answered<'_>) {
-        let frame = self.delivery.begin_answer(answered.asked, answered.outcome);
+        let frame = self.delivery.begin_answer(answered.asked, revocable(answered.outcome));
         C::answer(answered, frame.bytes);
         frame.end();
     }
 
     /// The request at hand is not served, and is told why.
-    pub(super) fn refuse(&mut self, asked: Asked, id: u64, why: Refusal) {
-        self.delivery.say(|out| C::refuse(&Refused { why, asked, id, key: &[] }, out));
+    pub(super) fn refuse(&mut self, asked: Asked, id: u64, key: &[u8], why: Refusal) {
+        self.delivery.say(|out| C::refuse(&Refused { why, asked, id, key }, out));
     }
 
     /// This connection's acquires in flight, the one at hand included (`AD-1`, `AD-4`).

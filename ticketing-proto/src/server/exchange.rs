@@ -8,7 +8,7 @@ use super::close::CloseReason;
 use super::role::Role;
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
-use crate::lock::{Answer, Asked, Keys, Outcome};
+use crate::lock::{Answer, Asked, Grant, Keys, Outcome};
 use crate::wire::{Reason, is_address};
 
 /// One wire: it cuts requests out of a peer's bytes, and makes bytes of answers.
@@ -114,6 +114,12 @@ impl<'a> From<&'a Answer> for Answered<'a> {
     }
 }
 
+/// Returns the grant to revoke if the reply is not delivered.
+#[inline(always)]
+pub(super) const fn revocable(outcome: Outcome) -> Option<Grant> {
+    if let Outcome::Granted(grant) = outcome { Some(grant) } else { None }
+}
+
 /// A request that is not served: nothing of it was done, nor will be.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refused<'a> {
@@ -133,6 +139,8 @@ pub(super) enum Refusal {
     LongLease(LeaseSecs),
     BadKeySet,
     BadToken,
+    /// The connection's credential does not cover a key.
+    Forbidden,
     NotActive,
     NoLeader,
     /// Another node leads: that of this number.
@@ -148,7 +156,7 @@ impl Refusal {
             Self::BadToken => Some(Reason::BadRequest),
             Self::NotActive => Some(Reason::NotActive),
             Self::NoLeader => Some(Reason::NoLeader),
-            Self::Moved(_) => None,
+            Self::Forbidden | Self::Moved(_) => None,
         }
     }
 }

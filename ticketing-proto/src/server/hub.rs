@@ -1,25 +1,29 @@
+mod executing;
 mod look;
+mod policy;
 mod serving;
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::codec::Handshake;
 use super::config::{Refused, ServerConfig};
 use super::connection::{Connection, Opened, Report};
+use super::credentials::Keyring;
 use super::exchange::{Refusal, Standing};
-use super::peers::Peers;
+use super::extended::Session;
+use super::peers::{Deferred, Peers};
 use super::role::Role;
 use super::stats::Statistics;
 use super::wires::{Wire, Wires};
 use crate::id::{ConnectionId, Token};
 use crate::limits::{Limits, ZeroLimit};
-use crate::lock::{Answer, Asked, Locks, Notice, Outcome, Table};
+use crate::lock::{Asked, Locks, Notice, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
-use crate::wire::auth::{NONCE_LEN, Secret};
+use crate::wire::auth::NONCE_LEN;
 
-use serving::Serving;
+use serving::{Extension, Serving};
 
 /// The state shared by all connections of a node: locks, connection limits and deferred replies.
 ///
@@ -44,7 +48,10 @@ use serving::Serving;
 #[derive(Debug)]
 pub struct Hub<L = Table> {
     now: Instant,
-    secret: Arc<Secret>,
+    keyring: Keyring,
+    extension: Extension<L>,
+    /// Counts the changes of `keyring` and `extension` that affect existing connections.
+    policy_version: u16,
     tls: Option<ServerTls>,
     limits: Limits,
     wires: Wires,
@@ -89,7 +96,9 @@ impl<L: Locks> Hub<L> {
         limits.check()?;
         Ok(Self {
             now,
-            secret: Arc::new(secret),
+            keyring: Keyring::new(secret, None),
+            extension: Extension { is_offered: false, serve: None },
+            policy_version: 0,
             tls,
             limits,
             wires: Wires::default(),
@@ -125,6 +134,27 @@ impl<L: Locks> Hub<L> {
         wire: Wire,
         nonce: [u8; NONCE_LEN],
     ) -> Result<Connection, Refused> {
+        self.open(now, wire, &nonce, false)
+    }
+
+    /// Accepts a text-protocol connection from a gateway in the same process.
+    ///
+    /// It authenticates like any other, but never uses TLS. Because it carries the requests of many callers, its
+    /// extended acquires are exempt from [`Limits::acquires_per_connection`].
+    ///
+    /// # Errors
+    /// Returns [`Refused`] like [`accept`](Self::accept).
+    pub fn accept_local(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<Connection, Refused> {
+        self.open(now, Wire::Text, &nonce, true)
+    }
+
+    fn open(
+        &mut self,
+        now: Instant,
+        wire: Wire,
+        nonce: &[u8; NONCE_LEN],
+        is_local: bool,
+    ) -> Result<Connection, Refused> {
         let now = self.advance_clock(now);
         self.admit().inspect_err(|&refused| self.statistics.count_refused(refused))?;
         self.statistics.accepted += 1;
@@ -133,10 +163,13 @@ impl<L: Locks> Hub<L> {
         self.next_id += 1;
         self.peers.open(id);
         let place = self.wires.place(self.address.as_deref());
-        let connection = Connection::accepted(now, id, wire, Arc::clone(&self.secret), &nonce, place);
+        let is_offered = self.extension.is_offered && self.locks.supports_extension();
+        let offer = is_offered.then(|| Session::new(self.locks.horizon(), is_local));
+        let handshake = Handshake::new(wire, self.keyring.clone(), nonce, place, offer);
+        let connection = Connection::accepted(now, id, wire, handshake, self.policy_version);
         Ok(match &self.tls {
-            None => connection,
-            Some(tls) => connection.with_tls(tls),
+            Some(tls) if !is_local => connection.with_tls(tls),
+            _ => connection,
         })
     }
 
@@ -160,11 +193,6 @@ impl<L: Locks> Hub<L> {
         self.tls = tls;
     }
 
-    /// Sets the secret for new connections. Existing ones are unaffected, even if not yet authenticated.
-    pub fn set_secret(&mut self, secret: Secret) {
-        self.secret = Arc::new(secret);
-    }
-
     /// Sets the `host:port` that this cluster node announces while it is the leader (`RD-3`). Call it before
     /// accepting connections.
     pub fn set_address(&mut self, address: Box<str>) {
@@ -182,7 +210,9 @@ impl<L: Locks> Hub<L> {
     /// pending requests receive their in-flight replies, then a redirect, and close. Idle connections are
     /// notified of the new leader (`RD-3`) and redirected on their next request.
     ///
-    /// An [`Outcome::Unknown`] closes its connection without a reply (`CL-10`).
+    /// An [`Outcome::Unknown`](crate::lock::Outcome::Unknown) closes its connection without a reply (`CL-10`).
+    ///
+    /// Extended and V3 connections stay open in all these cases, and get one reply per request.
     pub fn set_role(&mut self, now: Instant, role: Role) {
         let now = self.advance_clock(now);
         self.quarantined_until = None;
@@ -219,7 +249,7 @@ impl<L: Locks> Hub<L> {
         let now = self.take_input(now, connection);
         let id = connection.id();
         let was_authenticated = connection.is_authenticated();
-        let frames_before = self.statistics.frames_in;
+        let (frames_before, forbidden_before) = (self.statistics.frames_in, self.statistics.forbidden);
         self.statistics.bytes_in += opened.len() as u64;
         let wire = connection.wire();
         let mut serving = Serving {
@@ -227,6 +257,7 @@ impl<L: Locks> Hub<L> {
             connection: id,
             locks: &mut self.locks,
             peers: &mut self.peers,
+            extension: &self.extension,
             limits: &self.limits,
             statistics: &mut self.statistics,
             standing: self.wires.standing(wire, &self.role),
@@ -239,9 +270,16 @@ impl<L: Locks> Hub<L> {
         if connection.is_authenticated() && !was_authenticated {
             self.statistics.frames_in += 1;
             self.peers.authenticated(id);
+            self.statistics.extended_connections += u64::from(connection.is_extended());
+            if connection.is_extended() && !self.extension.is_offered {
+                self.apply_policy(now, connection);
+            }
             self.tell_role(now, connection);
         }
         self.statistics.wires[wire as usize].frames_in += self.statistics.frames_in - frames_before;
+        if self.statistics.forbidden != forbidden_before {
+            connection.note_forbidden();
+        }
         if is_turned_away {
             connection.turn_away(now, self.wires.standing(wire, &self.role));
         }
@@ -363,6 +401,9 @@ impl<L: Locks> Hub<L> {
     fn catch_up(&mut self, now: Instant, connection: &mut Connection) -> Instant {
         let now = self.advance_clock(now);
         self.deliver_answers(now, connection);
+        if !connection.knows_policy(self.policy_version) {
+            self.apply_policy(now, connection);
+        }
         self.tell_role(now, connection);
         now
     }
@@ -419,19 +460,23 @@ impl<L: Locks> Hub<L> {
 
     fn deliver_answers(&mut self, now: Instant, connection: &mut Connection) {
         let left = self.peers.deliver(connection.id(), |answer| connection.answer(now, answer));
-        if left.is_empty() {
-            return;
+        if !left.is_empty() {
+            self.reject_waiters(now, connection, &left);
         }
+    }
+
+    #[cold]
+    fn reject_waiters(&mut self, now: Instant, connection: &mut Connection, left: &[u64]) {
         // Those who waited are told, also where the node serves again since.
         let standing = match self.wires.standing(connection.wire(), &self.role) {
             Standing::Active if self.is_shutting_down() => Standing::NotActive,
             Standing::Active => Standing::NoLeader,
             standing => standing,
         };
-        if connection.wire().refuses_singly() {
+        if connection.refuses_singly() {
             let why = standing.refusal().unwrap_or(Refusal::NoLeader);
             left.iter().for_each(|_| self.statistics.count_refusal(why));
-            connection.refuse_waiters(now, &left, why);
+            connection.refuse_waiters(now, left, standing);
         } else if !self.is_shutting_down() {
             connection.turn_away(now, standing);
         }
@@ -440,7 +485,10 @@ impl<L: Locks> Hub<L> {
 
     fn keep_answers(&mut self, now: Instant) {
         while let Some(answer) = self.locks.poll_answer() {
-            keep(&mut self.locks, &mut self.peers, &mut self.statistics, now, answer);
+            keep(&mut self.locks, &mut self.peers, &mut self.statistics, now, Deferred::Base(answer));
+        }
+        while let Some(completion) = self.locks.poll_completion() {
+            keep(&mut self.locks, &mut self.peers, &mut self.statistics, now, Deferred::Extended(completion));
         }
     }
 }
@@ -451,11 +499,15 @@ fn keep<L: Locks>(
     peers: &mut Peers,
     statistics: &mut Statistics,
     now: Instant,
-    answer: Answer,
+    answer: Deferred,
 ) {
-    statistics.count(answer.asked, answer.outcome);
-    if let Err(Answer { asked, outcome, .. }) = peers.keep(answer) {
-        if let Outcome::Granted(grant) = outcome {
+    match &answer {
+        Deferred::Base(answer) => statistics.count(answer.asked, answer.outcome),
+        Deferred::Extended(completion) => statistics.count_status(completion.kind, &completion.status),
+    }
+    if let Err(answer) = peers.keep(answer) {
+        let (asked, grant) = answer.accounting();
+        if let Some(grant) = grant {
             statistics.grants_taken_back += 1;
             locks.take_back(now, grant);
         }

@@ -19,6 +19,9 @@
 //! Each [`Wire`] has its own codec. The request loop is monomorphized per codec and selected once per batch,
 //! so one variant adds no cost to another.
 //!
+//! A text-protocol client may select the [extended protocol](crate::wire::extended) during the handshake, once
+//! [`Hub::offer_extension`] has enabled it. [`Hub::set_credentials`] limits clients to key prefixes.
+//!
 //! # Delivery
 //!
 //! | Output state | Since | Can be withdrawn |
@@ -53,8 +56,10 @@ mod codec;
 mod compat;
 mod config;
 mod connection;
+mod credentials;
 mod delivery;
 mod exchange;
+mod extended;
 mod hub;
 mod ignored;
 mod outbox;
@@ -84,6 +89,7 @@ pub use config::{NotReady, Refused, ServerConfig};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use connection::standalone::{Farewell, Replies};
 pub use connection::{Connection, Opened};
+pub use credentials::{Credential, Credentials, InvalidCredential, Keyring};
 pub use hub::Hub;
 pub use role::Role;
 pub use stats::{HandshakeFailure, Statistics, WireStatistics};
@@ -128,6 +134,9 @@ pub enum ServerEvent {
         /// buffered output (`AD-6`).
         reason: CloseReason,
     },
+    /// The server rejected a request outside the prefixes of the connection's [credential](Server::credential).
+    /// Emitted once per connection, for logging.
+    Forbidden(ConnectionId),
 }
 
 /// The reason for a server's next timeout.
@@ -269,6 +278,12 @@ impl<L: Locks> Server<L> {
         if let Some(due) = self.peers.get_mut(&id).and_then(|peer| peer.overdue.take()) {
             self.with(now, id, |hub, connection| hub.handle_connection_timeout(due, connection));
         }
+    }
+
+    /// Returns the credential of an open connection.
+    #[must_use]
+    pub fn credential(&self, id: ConnectionId) -> Option<&Credential> {
+        self.peers.get(&id)?.connection.credential()
     }
 
     /// Returns the number of bytes buffered for sending.
@@ -426,6 +441,9 @@ impl<L: Locks> Server<L> {
         }
         if let Some(lease) = connection.poll_long_lease() {
             self.events.push_back(ServerEvent::LongLease { connection: id, lease });
+        }
+        if connection.poll_forbidden() {
+            self.events.push_back(ServerEvent::Forbidden(id));
         }
         if connection.poll_shutdown_write() {
             self.events.push_back(ServerEvent::ShutdownWrite(id));

@@ -4,8 +4,36 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::{exchange, extended};
 use crate::id::ConnectionId;
-use crate::lock::Answer;
+use crate::lock::{Answer, Asked, Completion, Grant};
+
+/// The deferred result of a request.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Deferred {
+    Base(Answer),
+    Extended(Completion),
+}
+
+impl Deferred {
+    const fn connection(&self) -> ConnectionId {
+        match self {
+            Self::Base(answer) => answer.connection,
+            Self::Extended(completion) => completion.connection,
+        }
+    }
+
+    /// Returns the kind of request, and the grant to revoke if the reply is not delivered.
+    #[inline]
+    pub(super) const fn accounting(&self) -> (Asked, Option<Grant>) {
+        match self {
+            Self::Base(answer) => (answer.asked, exchange::revocable(answer.outcome)),
+            Self::Extended(completion) => {
+                (extended::asked(completion.kind), extended::revocable(&completion.status))
+            }
+        }
+    }
+}
 
 /// No slot: the end of a list.
 const NONE: u32 = u32::MAX;
@@ -47,7 +75,7 @@ struct Waiting {
 
 #[derive(Debug)]
 struct Slot {
-    answer: Option<Answer>,
+    answer: Option<Deferred>,
     next: u32,
 }
 
@@ -87,8 +115,8 @@ impl Peers {
     }
 
     /// Keeps the answer for its connection, and wakes that. Gives it back if there is no such connection.
-    pub(super) fn keep(&mut self, answer: Answer) -> Result<(), Answer> {
-        let id = answer.connection;
+    pub(super) fn keep(&mut self, answer: Deferred) -> Result<(), Deferred> {
+        let id = answer.connection();
         let Some(peer) = self.peers.get_mut(&id) else { return Err(answer) };
         if !core::mem::replace(&mut peer.is_to_wake, true) {
             self.to_wake += 1;
@@ -106,7 +134,7 @@ impl Peers {
 
     /// Gives each answer that waits for the connection to `give`, and the ids of its waiters that
     /// [have left](Self::waiters_leave) since. It needs no waking then.
-    pub(super) fn deliver(&mut self, id: ConnectionId, mut give: impl FnMut(&Answer)) -> Vec<u64> {
+    pub(super) fn deliver(&mut self, id: ConnectionId, mut give: impl FnMut(&Deferred)) -> Vec<u64> {
         // Mostly nobody has any: looking for the connection costs more than serving a request.
         if self.to_wake == 0 {
             return Vec::new();
@@ -159,7 +187,7 @@ impl Peers {
 }
 
 impl Waiting {
-    fn insert(&mut self, answer: Answer) -> u32 {
+    fn insert(&mut self, answer: Deferred) -> u32 {
         self.len += 1;
         let slot = Slot { answer: Some(answer), next: NONE };
         match self.free {
@@ -180,7 +208,7 @@ impl Waiting {
     }
 
     /// The answer in a slot, and the slot that follows it.
-    fn remove(&mut self, at: u32) -> Option<(Answer, u32)> {
+    fn remove(&mut self, at: u32) -> Option<(Deferred, u32)> {
         let slot = self.slots.get_mut(at as usize)?;
         let answer = slot.answer.take()?;
         let following = core::mem::replace(&mut slot.next, self.free.unwrap_or(NONE));
@@ -203,20 +231,24 @@ mod tests {
     use crate::lock::{Asked, Outcome};
     use alloc::vec;
 
-    fn answer(connection: u64, id: u64) -> Answer {
-        Answer {
+    fn answer(connection: u64, id: u64) -> Deferred {
+        Deferred::Base(Answer {
             connection: ConnectionId::new(connection),
             asked: Asked::Waiter,
             id,
             key: Key::new(b"k").unwrap(),
             is_set: false,
             outcome: Outcome::TimedOut,
-        }
+        })
     }
 
     fn delivered(peers: &mut Peers, connection: u64) -> Vec<u64> {
         let mut delivered = Vec::new();
-        peers.deliver(ConnectionId::new(connection), |answer| delivered.push(answer.id));
+        peers.deliver(ConnectionId::new(connection), |answer| match answer {
+            Deferred::Base(Answer { id, .. }) | Deferred::Extended(Completion { id, .. }) => {
+                delivered.push(*id)
+            }
+        });
         delivered
     }
 

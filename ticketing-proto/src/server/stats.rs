@@ -6,8 +6,8 @@ use super::exchange::Refusal;
 use super::wires::Wire;
 use crate::histogram::Histogram;
 use crate::limits::LeaseSecs;
-use crate::lock::{Asked, LockStatistics, Outcome};
-use crate::wire::Reason;
+use crate::lock::{Asked, Cancelled, LockStatistics, OperationKind, Outcome, Status};
+use crate::wire::{Reason, extended};
 
 /// Cumulative server statistics.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -43,7 +43,7 @@ pub struct Statistics {
     /// Durations of holds that were released, revoked or expired.
     pub holds: Histogram,
     /// Errors sent to clients, indexed like [`Reason::ALL`]. A fatal error is counted when its connection
-    /// closes.
+    /// closes. An error of the extended protocol counts under the closest base reason, except for `forbidden`.
     pub errors: [u64; Reason::ALL.len()],
     /// Failed handshakes, indexed like [`HandshakeFailure::ALL`]. Excludes those interrupted by a shutdown.
     pub handshake_failures: [u64; HandshakeFailure::ALL.len()],
@@ -66,6 +66,22 @@ pub struct Statistics {
     pub bytes_out: u64,
     /// Statistics per protocol variant, indexed like [`Wire::ALL`].
     pub wires: [WireStatistics; Wire::ALL.len()],
+    /// Connections that authenticated and selected the extended protocol. They also count as [`Wire::Text`].
+    pub extended_connections: u64,
+    /// Renewals that were executed (`XR-1`).
+    pub renewals: u64,
+    /// Renewals that were refused.
+    pub renewals_refused: u64,
+    /// Acquires that found their hold (`XA-2`). They do not count as granted.
+    pub resumed_holds: u64,
+    /// Acquires that resumed waiting (`XA-2`, `XA-7`).
+    pub resumed_waiters: u64,
+    /// Cancels and withdrawals that removed a waiter or released a hold (`XA-3`, `XA-5`).
+    pub cancelled: u64,
+    /// Acquires that were returned for a current stamp (`XA-4`).
+    pub stale_stamps: u64,
+    /// Requests on any protocol that were rejected because the credential does not cover their keys.
+    pub forbidden: u64,
 }
 
 /// Statistics for one protocol variant.
@@ -187,12 +203,15 @@ impl Statistics {
 
     /// With what only the table knows.
     pub(super) fn with_locks(&self, locks: &LockStatistics) -> Self {
-        let LockStatistics { expired, broken, waits, holds, .. } = locks;
         Self {
-            expired: *expired,
-            broken: *broken,
-            waits: waits.clone(),
-            holds: holds.clone(),
+            expired: locks.expired,
+            broken: locks.broken,
+            renewals: locks.renewals,
+            renewals_refused: locks.renewals_refused,
+            resumed_holds: locks.resumed_holds,
+            resumed_waiters: locks.resumed_waiters,
+            waits: locks.waits.clone(),
+            holds: locks.holds.clone(),
             ..self.clone()
         }
     }
@@ -219,6 +238,33 @@ impl Statistics {
             (Outcome::TakenOver, _) => &mut self.taken_over,
         };
         *count += 1;
+    }
+
+    /// Counts the result of an extended request. The lock table counts renewals and resumes.
+    #[inline]
+    pub(super) const fn count_status(&mut self, kind: OperationKind, status: &Status) {
+        let count = match (status, kind) {
+            (Status::Granted { .. }, OperationKind::Waiter) => &mut self.granted_waiters,
+            (Status::Granted { .. }, _) => &mut self.granted_at_once,
+            (Status::TimedOut, _) => &mut self.timed_out,
+            (Status::Busy, OperationKind::Acquire | OperationKind::Waiter) => &mut self.busy,
+            (Status::Released, _) => &mut self.released,
+            (Status::NotHeld, OperationKind::Release) => &mut self.not_held,
+            (Status::Cancelled(Cancelled::Waiter | Cancelled::Hold), _) => &mut self.cancelled,
+            (Status::Unknown, _) => &mut self.unknown,
+            (Status::Forbidden, _) => &mut self.forbidden,
+            (Status::Mismatch, _) => &mut self.errors[Reason::BadRequest as usize],
+            (Status::Unavailable, _) => &mut self.errors[Reason::NotActive as usize],
+            _ => return,
+        };
+        *count += 1;
+    }
+
+    pub(super) const fn count_error(&mut self, reason: extended::Reason) {
+        match reason {
+            extended::Reason::Forbidden => self.forbidden += 1,
+            _ => self.errors[reason.base() as usize] += 1,
+        }
     }
 
     /// A request was told that the node does not serve it.

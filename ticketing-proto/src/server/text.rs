@@ -1,13 +1,14 @@
 //! The text wire as a server speaks it: handshake, requests, answers.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::convert::Infallible;
 
 use super::close::CloseReason;
+use super::credentials::{Credential, Keyring};
 use super::exchange::{Answered, Codec, Notice, Refusal, Refused, Request};
 use crate::lock::{Asked, Outcome};
-use crate::wire::auth::{self, LineDecoder, NONCE_LEN, Secret, TEXT_LEN, Verdict};
+use crate::wire::auth::{self, LineDecoder, NONCE_LEN, TEXT_LEN, Verdict};
+use crate::wire::extended::{self, Features};
 use crate::wire::{self, Decoder, FromClient, Reason, Reply};
 
 /// What TLS begins with: a handshake record, of a version 3.x.
@@ -15,14 +16,22 @@ pub(super) const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
 
 /// The way from the challenge to the first request (`AU`).
 pub(super) struct Handshake {
-    secret: Arc<Secret>,
+    offered: Features,
+    selected: Features,
     nonce: [u8; TEXT_LEN],
     line: LineDecoder,
 }
 
 impl Handshake {
-    pub(super) fn new(secret: Arc<Secret>, nonce: &[u8; NONCE_LEN]) -> Self {
-        Self { secret, nonce: auth::nonce_text(nonce), line: LineDecoder::new() }
+    pub(super) fn new(nonce: &[u8; NONCE_LEN], offered: Features) -> Self {
+        let mut nonce = auth::nonce_text(nonce);
+        extended::offer(offered, &mut nonce);
+        Self { offered, selected: Features::NONE, nonce, line: LineDecoder::new() }
+    }
+
+    /// Returns whether a well-formed response selected the extension, even with a wrong secret (`XN-2`).
+    pub(super) const fn is_extended(&self) -> bool {
+        self.selected.contains(Features::EXTENDED)
     }
 
     /// Appends what the server says first (`AU-1`).
@@ -30,8 +39,12 @@ impl Handshake {
         auth::encode_challenge(&self.nonce, out);
     }
 
-    /// Reads the response, and takes it off the input. Whether it has come, and is good.
-    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<bool, CloseReason> {
+    /// Consumes the response and returns its credential, or `None` if more input is needed.
+    pub(super) fn read(
+        &mut self,
+        input: &mut &[u8],
+        keyring: &Keyring,
+    ) -> Result<Option<Credential>, CloseReason> {
         let Ok(line) = self.line.next(input) else {
             let is_tls = self.line.part().starts_with(&TLS_HANDSHAKE);
             return Err(if is_tls {
@@ -40,15 +53,19 @@ impl Handshake {
                 CloseReason::ResponseTooLong
             });
         };
-        let Some(line) = line else { return Ok(false) };
-        match auth::judge(&self.secret, &self.nonce, line) {
-            Verdict::Accepted => Ok(true),
-            Verdict::Wrong => Err(CloseReason::AuthFailed),
-            Verdict::Malformed if line.starts_with(&TLS_HANDSHAKE) => {
-                Err(CloseReason::UnexpectedTls(Reason::BadRequest))
-            }
-            Verdict::Malformed => Err(CloseReason::MalformedResponse),
+        let Some(line) = line else { return Ok(None) };
+        let (response, selected) = extended::split_selection(line, self.offered);
+        if !auth::is_response(response) {
+            return Err(if line.starts_with(&TLS_HANDSHAKE) {
+                CloseReason::UnexpectedTls(Reason::BadRequest)
+            } else {
+                CloseReason::MalformedResponse
+            });
         }
+        self.selected = selected;
+        let credential =
+            keyring.select(&mut |secret| auth::judge(secret, &self.nonce, response) == Verdict::Accepted);
+        credential.cloned().map(Some).ok_or(CloseReason::AuthFailed)
     }
 }
 
@@ -116,7 +133,13 @@ impl Codec for Requests {
     }
 
     fn refuse(refused: &Refused<'_>, out: &mut Vec<u8>) {
-        if let Some(reason) = refused.why.reason() {
+        if refused.why == Refusal::Forbidden {
+            // An `E` names no request, so a client would report all its pending acquires as indeterminate.
+            match refused.asked {
+                Asked::Release => wire::not_held(refused.id, refused.key, out),
+                Asked::Acquire | Asked::Waiter => wire::busy(refused.id, refused.key, out),
+            }
+        } else if let Some(reason) = refused.why.reason() {
             Reply::Error(reason).encode(out);
         }
     }

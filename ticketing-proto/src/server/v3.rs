@@ -12,22 +12,21 @@
 //! | a wait that is over | `T`, a little early | at the end itself they close the connection, with all that is under way on it |
 //! | what can't be cut into frames any further | nothing | there is no word for it |
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::close::CloseReason;
+use super::credentials::{Credential, Keyring};
 use super::exchange::{Answered, Codec, Notice, Refusal, Refused, Request};
 use super::text::TLS_HANDSHAKE;
 use crate::limits::Wait;
 use crate::lock::{Asked, Keys, Outcome};
 use crate::wire::Reason;
-use crate::wire::auth::{NONCE_LEN, Secret};
+use crate::wire::auth::NONCE_LEN;
 use crate::wire::v3::{self, Decoder, ErrorCode, Greeting, NO_SLOT, PROOF_LEN, Place, REJECTION, Reply};
 
 /// The way from the greeting to the first request.
 pub(super) struct Handshake {
-    secret: Arc<Secret>,
     greeting: Greeting,
     proof: [u8; PROOF_LEN],
     /// How much of it has come.
@@ -35,9 +34,9 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    pub(super) fn new(secret: Arc<Secret>, nonce: &[u8; NONCE_LEN], place: Place) -> Self {
+    pub(super) fn new(nonce: &[u8; NONCE_LEN], place: Place) -> Self {
         let nonce = *nonce.first_chunk().expect("it is longer than this wire's");
-        Self { secret, greeting: Greeting::new(place, nonce), proof: [0; PROOF_LEN], len: 0 }
+        Self { greeting: Greeting::new(place, nonce), proof: [0; PROOF_LEN], len: 0 }
     }
 
     /// Appends what the server says first.
@@ -45,23 +44,27 @@ impl Handshake {
         self.greeting.encode(out);
     }
 
-    /// Reads the proof, and takes it off the input. Whether it has come, and is right.
-    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<bool, CloseReason> {
+    /// Consumes the proof and returns its credential, or `None` if more input is needed.
+    pub(super) fn read(
+        &mut self,
+        input: &mut &[u8],
+        keyring: &Keyring,
+    ) -> Result<Option<Credential>, CloseReason> {
         let (front, rest) = input.split_at(input.len().min(PROOF_LEN - self.len));
         self.proof[self.len..][..front.len()].copy_from_slice(front);
         self.len += front.len();
         *input = rest;
         if self.len < PROOF_LEN {
-            return Ok(false);
+            return Ok(None);
         }
-        match self.greeting.accepts(&self.secret, &self.proof) {
-            true => Ok(true),
-            false if self.proof.starts_with(&TLS_HANDSHAKE) => {
+        match keyring.select(&mut |secret| self.greeting.accepts(secret, &self.proof)) {
+            Some(credential) => Ok(Some(credential.clone())),
+            None if self.proof.starts_with(&TLS_HANDSHAKE) => {
                 Err(CloseReason::UnexpectedTls(Reason::BadRequest))
             }
             // Whoever is told so never comes back. It may know the secret, and the nodes of before a change.
-            false if self.greeting.is_of_node() => Err(CloseReason::OtherCluster),
-            false => Err(CloseReason::AuthFailed),
+            None if self.greeting.is_of_node() => Err(CloseReason::OtherCluster),
+            None => Err(CloseReason::AuthFailed),
         }
     }
 }
@@ -150,7 +153,7 @@ impl Codec for Requests {
     fn refuse(refused: &Refused<'_>, out: &mut Vec<u8>) {
         let id = refused.id;
         let code = match refused.why {
-            Refusal::BadKey => ErrorCode::BadKey,
+            Refusal::BadKey | Refusal::Forbidden => ErrorCode::BadKey,
             Refusal::BadLease | Refusal::LongLease(_) => ErrorCode::BadLease,
             Refusal::BadKeySet => ErrorCode::BadKeySet,
             Refusal::BadToken => ErrorCode::BadToken,

@@ -101,7 +101,7 @@ pub enum Verdict {
 /// Verifies a response line, without its LF, in constant time (`AU-4`, `AU-5`).
 #[must_use]
 pub fn judge(secret: &Secret, nonce_text: &[u8], line: &[u8]) -> Verdict {
-    if line.len() != TEXT_LEN || !line.iter().all(|&byte| is_base64url(byte)) {
+    if !is_response(line) {
         Verdict::Malformed
     } else if secret.is_empty() || bool::from(respond(secret, nonce_text).as_slice().ct_eq(line)) {
         Verdict::Accepted
@@ -199,6 +199,11 @@ impl Default for LineDecoder {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Returns whether `line` is a well-formed response.
+pub(crate) fn is_response(line: &[u8]) -> bool {
+    line.len() == TEXT_LEN && line.iter().all(|&byte| is_base64url(byte))
 }
 
 const fn is_base64url(byte: u8) -> bool {

@@ -3,12 +3,11 @@
 use alloc::boxed::Box;
 
 use super::super::close::CloseReason;
-use super::super::exchange::{Notice, Refusal, Refused, Standing};
+use super::super::exchange::{Notice, Standing};
 use super::super::role::Role;
 use super::Connection;
 use super::phase::{LastWord, Phase};
 use crate::limits::{FLUSH_TIMEOUT, LINGER_TIMEOUT, MAX_OWED};
-use crate::lock::Asked;
 use crate::time::Instant;
 use crate::tls::TlsError;
 use crate::wire::Reason;
@@ -86,28 +85,27 @@ impl Connection {
     }
 
     /// These requests waited, and are not served after all. They still count as [waiters](Self::waiters_left).
-    pub(in crate::server) fn refuse_waiters(&mut self, now: Instant, ids: &[u64], why: Refusal) {
-        let (now, wire) = (self.advance_clock(now), self.wire);
+    pub(in crate::server) fn refuse_waiters(&mut self, now: Instant, ids: &[u64], standing: Standing<'_>) {
+        let (now, protocol) = (self.advance_clock(now), self.protocol);
         if !self.is_open() {
             return;
         }
         for &id in ids {
-            let refused = Refused { why, asked: Asked::Waiter, id, key: &[] };
-            self.delivery.say(|out| wire.refuse(&refused, out));
+            self.delivery.say(|out| protocol.refuse_waiter(id, standing, out));
         }
         self.refresh(now);
     }
 
     /// What the peer is told of its end for that reason.
     pub(in crate::server) fn told(&self, cause: CloseReason) -> Option<Reason> {
-        cause.error().filter(|&reason| self.wire.ends_with(Notice::Error(reason)))
+        cause.error().filter(|&reason| self.protocol.ends_with(Notice::Error(reason)))
     }
 
     /// Tells the peer why its connection ends, if its wire says so.
     pub(super) fn say_last(&mut self, notice: Notice<'_>) {
-        let wire = self.wire;
-        if wire.ends_with(notice) {
-            self.delivery.say(|out| wire.notify(notice, out));
+        let protocol = self.protocol;
+        if protocol.ends_with(notice) {
+            self.delivery.say(|out| protocol.notify(notice, out));
         }
     }
 

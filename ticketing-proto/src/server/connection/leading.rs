@@ -26,7 +26,7 @@ impl Connection {
         match standing {
             Standing::Active if this.is_none() => {}
             Standing::Active => self.notify_leader(now, this),
-            _ if self.delivery.has_unanswered() && !self.wire.refuses_singly() => {
+            _ if self.delivery.has_unanswered() && !self.protocol.refuses_singly() => {
                 self.turn_away(now, standing);
             }
             Standing::NotActive => {}
@@ -37,8 +37,8 @@ impl Connection {
 
     pub(super) fn notify_leader(&mut self, now: Instant, leader: Option<Leader<'_>>) {
         let now = self.advance_clock(now);
-        let (wire, notice) = (self.wire, Notice::leader_changed(leader));
-        self.delivery.announce_leader(|out| wire.notify(notice, out));
+        let (protocol, notice) = (self.protocol, Notice::leader_changed(leader));
+        self.delivery.announce_leader(|out| protocol.notify(notice, out));
         self.refresh(now);
     }
 }

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::super::close::{CloseReason, TimeoutReason};
 use super::super::codec::{Handshake, Requests};
+use super::super::credentials::Credential;
 use super::super::delivery::{Answers, Delivery, Service};
 use super::super::exchange::{Codec, Request};
 use super::super::role::Role;
@@ -40,6 +41,7 @@ pub(super) enum LastWord {
 
 pub(super) struct Open {
     pub(super) requests: Requests,
+    pub(super) credential: Credential,
     pub(super) clock: FrameClock,
     /// `TR-8`: since when it is to end with `Enot_active`, as soon as what has come before is read.
     pub(super) shut_down_at: Option<Instant>,
@@ -101,10 +103,12 @@ impl Open {
         refusals: &mut Refusals,
     ) -> Result<(), CloseReason> {
         let was_inside_request = self.requests.is_inside_request();
+        let scope = self.credential.scope();
         let is_any_read = match &mut self.requests {
-            Requests::Text(requests) => serve(requests, input, delivery, service, refusals),
-            Requests::T2(requests) => serve(requests, input, delivery, service, refusals),
-            Requests::V3(requests) => serve(requests, input, delivery, service, refusals),
+            Requests::Text(requests) => serve(requests, input, delivery, scope, service, refusals),
+            Requests::T2(requests) => serve(requests, input, delivery, scope, service, refusals),
+            Requests::V3(requests) => serve(requests, input, delivery, scope, service, refusals),
+            Requests::Extended(session) => service.serve_extended(session, input, delivery, scope),
         }?;
         if !self.requests.is_inside_request() {
             self.clock = FrameClock::Off;
@@ -120,6 +124,7 @@ fn serve<C: Codec>(
     requests: &mut C,
     mut input: &[u8],
     delivery: &mut Delivery,
+    scope: Option<&Credential>,
     service: &mut impl Service,
     refusals: &mut Refusals,
 ) -> Result<bool, CloseReason> {
@@ -130,7 +135,7 @@ fn serve<C: Codec>(
             refusals.count(refused.why);
             delivery.say(|out| C::refuse(&refused, out));
         } else {
-            service.serve(request, &mut Answers::<C>::new(delivery));
+            service.serve(request, &mut Answers::<C>::new(delivery, scope));
         }
     }
     Ok(is_any)

@@ -11,10 +11,12 @@ use super::{Connection, Opened};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::limits::{Lease, MAX_BATCH, Wait};
-use crate::lock::{Asked, Grant, Outcome};
+use crate::lock::{Asked, Grant};
+use crate::server::codec::Handshake;
 use crate::server::delivery::{Answers, Delivery, Service};
 use crate::server::exchange::{self, Codec, Leader, Notice};
-use crate::server::{CloseReason, Wire, Wires};
+use crate::server::extended::Session;
+use crate::server::{CloseReason, Credential, Keyring, Wire, Wires};
 use crate::time::Instant;
 use crate::wire::auth::{NONCE_LEN, Secret};
 use crate::wire::{self, Reason, Reply, Request, is_address};
@@ -66,22 +68,21 @@ impl Replies<'_> {
     }
 
     fn push(&mut self, reply: Reply<'_>, acquire: Asked, is_deliverable: bool) {
-        let (asked, outcome) = match reply {
+        let (asked, grant) = match reply {
             Reply::Acquired { token, key, .. } => {
                 self.forget_delivered_keys();
                 self.keys.0.insert(token, key.to_key());
-                (acquire, Outcome::Granted(Grant { token, place: 0 }))
+                (acquire, Some(Grant { token, place: 0 }))
             }
-            Reply::TimedOut { .. } => (acquire, Outcome::TimedOut),
-            Reply::Busy { .. } => (acquire, Outcome::Busy),
-            _ => (Asked::Release, Outcome::NotHeld),
+            Reply::TimedOut { .. } | Reply::Busy { .. } => (acquire, None),
+            _ => (Asked::Release, None),
         };
         if is_deliverable {
-            let frame = self.delivery.begin_answer(asked, outcome);
+            let frame = self.delivery.begin_answer(asked, grant);
             reply.encode(frame.bytes);
             frame.end();
         } else {
-            self.delivery.drop_answer(asked, outcome);
+            self.delivery.drop_answer(asked, grant);
         }
     }
 
@@ -101,6 +102,17 @@ struct Callback<'a, F> {
 }
 
 impl<F: FnMut(Request<'_>, &mut Replies<'_>)> Service for Callback<'_, F> {
+    /// Only a hub can serve the extension.
+    fn serve_extended(
+        &mut self,
+        _: &mut Session,
+        _: &[u8],
+        _: &mut Delivery,
+        _: Option<&Credential>,
+    ) -> Result<bool, CloseReason> {
+        Err(CloseReason::NotActive)
+    }
+
     fn serve<'a, C: Codec>(
         &mut self,
         request: exchange::Request<'a, C::Set<'a>>,
@@ -108,7 +120,7 @@ impl<F: FnMut(Request<'_>, &mut Replies<'_>)> Service for Callback<'_, F> {
     ) {
         let request = text_request(&request).expect("the connection uses the text protocol");
         if let Request::Acquire(_) = request {
-            answers.acquire_received();
+            answers.delivery.acquire_received();
             answers.defer(Asked::Acquire);
         } else {
             answers.defer(Asked::Release);
@@ -133,7 +145,9 @@ impl Connection {
     #[deprecated(note = "use `Hub::accept`")]
     #[must_use]
     pub fn new(now: Instant, id: ConnectionId, secret: Arc<Secret>, nonce: [u8; NONCE_LEN]) -> Self {
-        Self::accepted(now, id, Wire::Text, secret, &nonce, Wires::default().place(None))
+        let keyring = Keyring::new(Arc::unwrap_or_clone(secret), None);
+        let handshake = Handshake::new(Wire::Text, keyring, &nonce, Wires::default().place(None), None);
+        Self::accepted(now, id, Wire::Text, handshake, 0)
     }
 
     /// Decodes `data` and passes each complete request to `serve`, in order.
@@ -162,7 +176,7 @@ impl Connection {
         opened: Opened<'_>,
         serve: impl FnMut(Request<'_>, &mut Replies<'_>),
     ) {
-        assert_eq!(self.wire, Wire::Text, "other protocol variants require `Hub::receive`");
+        assert_eq!(self.wire(), Wire::Text, "other protocol variants require `Hub::receive`");
         self.handle_timeout(now);
         let mut keys: Box<GrantKeys> = self.grant_keys.take().unwrap_or_default();
         self.receive(now, opened, &Wires::default(), &mut Callback { serve, keys: &mut keys });

@@ -5,11 +5,30 @@ use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::limits::Limits;
 use crate::lock::{Acquire, Answer, Asked, Locks, Outcome, Release};
-use crate::server::delivery::{Answers, Service};
+use crate::server::close::CloseReason;
+use crate::server::credentials::Credential;
+use crate::server::delivery::{Answers, Delivery, Service};
 use crate::server::exchange::{Answered, AsKeys as _, Codec, Refusal, Request, Standing};
-use crate::server::peers::Peers;
+use crate::server::extended::Session;
+use crate::server::peers::{Deferred, Peers};
 use crate::server::stats::Statistics;
 use crate::time::Instant;
+
+type ServeExtended<L> = fn(
+    &mut Serving<'_, L>,
+    &mut Session,
+    &[u8],
+    &mut Delivery,
+    Option<&Credential>,
+) -> Result<bool, CloseReason>;
+
+/// A hub's support for the extended protocol.
+#[derive(Debug)]
+pub(super) struct Extension<L> {
+    pub(super) is_offered: bool,
+    /// Set by `Hub::offer_extension`, so that the linker drops the code from a program that never calls it.
+    pub(super) serve: Option<ServeExtended<L>>,
+}
 
 /// Serves the requests that one connection has sent.
 pub(super) struct Serving<'a, L> {
@@ -17,6 +36,7 @@ pub(super) struct Serving<'a, L> {
     pub(super) connection: ConnectionId,
     pub(super) locks: &'a mut L,
     pub(super) peers: &'a mut Peers,
+    pub(super) extension: &'a Extension<L>,
     pub(super) limits: &'a Limits,
     pub(super) statistics: &'a mut Statistics,
     pub(super) standing: Standing<'a>,
@@ -26,6 +46,16 @@ pub(super) struct Serving<'a, L> {
 }
 
 impl<L: Locks> Service for Serving<'_, L> {
+    fn serve_extended(
+        &mut self,
+        session: &mut Session,
+        input: &[u8],
+        delivery: &mut Delivery,
+        scope: Option<&Credential>,
+    ) -> Result<bool, CloseReason> {
+        self.extension.serve.ok_or(CloseReason::NotActive)?(self, session, input, delivery, scope)
+    }
+
     #[inline(always)]
     fn serve<'a, C: Codec>(&mut self, request: Request<'a, C::Set<'a>>, answers: &mut Answers<'_, C>) {
         self.statistics.frames_in += 1;
@@ -39,8 +69,15 @@ impl<L: Locks> Service for Serving<'_, L> {
             Request::Release { id, .. } | Request::ReleaseSet { id, .. } if !is_active => {
                 self.turn_away(Asked::Release, id, answers);
             }
+            Request::Acquire { id, key, .. } if forbids(answers, key) => {
+                self.forbid(Asked::Acquire, id, key, answers)
+            }
+            // Token 0 is the leader probe, and releases nothing (`CC-7`).
+            Request::Release { id, token, key } if forbids(answers, key) && token != 0 => {
+                self.forbid(Asked::Release, id, key, answers)
+            }
             Request::Acquire { id, wait, lease, key } => {
-                answers.acquire_received();
+                answers.delivery.acquire_received();
                 let outcome = self.admit(answers).unwrap_or_else(|| {
                     let acquire = Acquire { connection: self.connection, id, wait, lease };
                     match C::ASKS_AGAIN {
@@ -57,7 +94,10 @@ impl<L: Locks> Service for Serving<'_, L> {
             }
             Request::AcquireSet { id, wait, lease, keys } => {
                 let keys = keys.as_keys();
-                answers.acquire_received();
+                if let Some(&key) = keys.as_slice().iter().find(|&&key| forbids(answers, key)) {
+                    return self.forbid(Asked::Acquire, id, key, answers);
+                }
+                answers.delivery.acquire_received();
                 let outcome = self.admit(answers).unwrap_or_else(|| {
                     let acquire = Acquire { connection: self.connection, id, wait, lease };
                     self.locks.acquire_set(self.now, acquire, keys)
@@ -66,6 +106,9 @@ impl<L: Locks> Service for Serving<'_, L> {
             }
             Request::ReleaseSet { id, token, keys } => {
                 let keys = keys.as_keys();
+                if let Some(&key) = keys.as_slice().iter().find(|&&key| forbids(answers, key)) {
+                    return self.forbid(Asked::Release, id, key, answers);
+                }
                 let release = Release { connection: self.connection, id, token };
                 let outcome = self.locks.release_set(self.now, release, keys);
                 self.answer(answers, Asked::Release, id, keys.as_slice()[0], true, outcome);
@@ -78,7 +121,18 @@ impl<L: Locks> Service for Serving<'_, L> {
     }
 }
 
+#[inline(always)]
+fn forbids<C>(answers: &Answers<'_, C>, key: KeyRef<'_>) -> bool {
+    answers.scope.is_some_and(|scope| !scope.covers(key))
+}
+
 impl<L: Locks> Serving<'_, L> {
+    #[cold]
+    fn forbid<C: Codec>(&mut self, asked: Asked, id: u64, key: KeyRef<'_>, answers: &mut Answers<'_, C>) {
+        self.statistics.forbidden += 1;
+        answers.refuse(asked, id, key.as_bytes(), Refusal::Forbidden);
+    }
+
     /// Brings the answers that have come of a request to those who waited for them.
     #[inline(never)]
     fn pass_on<C: Codec>(&mut self, first: Answer, answers: &mut Answers<'_, C>) {
@@ -88,7 +142,7 @@ impl<L: Locks> Serving<'_, L> {
                 self.statistics.count(answer.asked, answer.outcome);
                 answers.answer(&(&answer).into());
             } else {
-                keep(self.locks, self.peers, self.statistics, self.now, answer);
+                keep(self.locks, self.peers, self.statistics, self.now, Deferred::Base(answer));
             }
             next = self.locks.poll_answer();
         }
@@ -145,7 +199,7 @@ impl<L: Locks> Serving<'_, L> {
         if C::REFUSES_SINGLY {
             let why = why.unwrap_or(Refusal::NotActive);
             self.statistics.count_refusal(why);
-            answers.refuse(asked, id, why);
+            answers.refuse(asked, id, &[], why);
         } else {
             self.is_turned_away |= why.is_some();
         }

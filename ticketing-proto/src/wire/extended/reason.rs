@@ -1,5 +1,7 @@
 use core::fmt;
 
+use crate::wire::Reason as Base;
+
 /// The reason in an `E` frame (`XF-2`, `XF-3`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
@@ -69,6 +71,20 @@ impl Reason {
             Self::FrameTooLong => "frame_too_long",
             Self::BadRequest => "bad_request",
             Self::Unknown => "unknown",
+        }
+    }
+
+    /// Returns the closest reason of the base protocol.
+    pub(crate) const fn base(self) -> Base {
+        match self {
+            Self::BadLease => Base::BadLease,
+            Self::BadKey | Self::BadKeys => Base::BadKey,
+            Self::NotActive => Base::NotActive,
+            Self::NoLeader => Base::NoLeader,
+            Self::AuthFailed => Base::AuthFailed,
+            Self::BadOp => Base::BadOp,
+            Self::FrameTooLong => Base::LineTooLong,
+            _ => Base::BadRequest,
         }
     }
 

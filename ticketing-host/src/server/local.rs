@@ -1,0 +1,248 @@
+//! In-process connections, for gateways that run beside the server.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, Read as _};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use std::{fmt, mem};
+
+use ticketing_proto::limits::{MAX_UNSENT, READ_BUFFER_LEN};
+use ticketing_proto::lock::Locks;
+use ticketing_proto::server::Connection;
+
+use super::fresh_nonce;
+use super::shared::Shared;
+use crate::runtime::{Alarm, Runtime, Signal};
+
+/// The maximum number of connections that wait to be accepted.
+const BACKLOG: usize = 1024;
+/// The bytes buffered in each direction. As in a socket, buffered grants count as delivered (`OP-7`).
+const CAPACITY: usize = MAX_UNSENT;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// One direction of a connection.
+#[derive(Default)]
+struct Pipe {
+    bytes: VecDeque<u8>,
+    is_closed: bool,
+    /// The reader of an empty pipe, or the writer of a full one.
+    blocked: Option<Waker>,
+}
+
+fn unlock_and_wake(mut pipe: MutexGuard<'_, Pipe>) {
+    let blocked = pipe.blocked.take();
+    drop(pipe);
+    if let Some(waker) = blocked {
+        waker.wake();
+    }
+}
+
+fn close(pipe: &Mutex<Pipe>) {
+    let mut pipe = lock(pipe);
+    pipe.is_closed = true;
+    unlock_and_wake(pipe);
+}
+
+/// A byte stream from [`ServerHandle::connect_local`](super::ServerHandle::connect_local). It works on any
+/// runtime, and dropping it closes the connection.
+pub struct LocalStream {
+    input: Arc<Mutex<Pipe>>,
+    output: Arc<Mutex<Pipe>>,
+}
+
+impl LocalStream {
+    fn pair() -> (Self, Self) {
+        let (input, output) = (Arc::default(), Arc::default());
+        (Self { input: Arc::clone(&output), output: Arc::clone(&input) }, Self { input, output })
+    }
+
+    /// Reads once and returns the number of bytes read, or 0 at end of stream.
+    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let mut pipe = lock(&self.input);
+        if pipe.bytes.is_empty() && !pipe.is_closed {
+            pipe.blocked = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        let read = pipe.bytes.read(space);
+        unlock_and_wake(pipe);
+        Poll::Ready(read)
+    }
+
+    /// Writes once and returns the number of bytes written, or `BrokenPipe` after a close.
+    pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut pipe = lock(&self.output);
+        if pipe.is_closed {
+            return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
+        }
+        if pipe.bytes.len() == CAPACITY {
+            pipe.blocked = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        let len = bytes.len().min(CAPACITY - pipe.bytes.len());
+        pipe.bytes.extend(&bytes[..len]);
+        unlock_and_wake(pipe);
+        Poll::Ready(Ok(len))
+    }
+
+    /// Closes the write half. The other side reads the buffered bytes and then end of stream.
+    pub fn shut_down_write(&mut self) {
+        close(&self.output);
+    }
+}
+
+impl Drop for LocalStream {
+    fn drop(&mut self) {
+        close(&self.input);
+        close(&self.output);
+    }
+}
+
+impl fmt::Debug for LocalStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalStream").finish_non_exhaustive()
+    }
+}
+
+/// The connections that wait to be accepted.
+pub(super) struct Backlog {
+    /// `None` once the listener is dropped.
+    streams: Mutex<Option<Vec<LocalStream>>>,
+    added: Signal,
+}
+
+impl Backlog {
+    pub(super) fn connect(&self) -> io::Result<LocalStream> {
+        let (client, server) = LocalStream::pair();
+        match &mut *lock(&self.streams) {
+            Some(streams) if streams.len() < BACKLOG => streams.push(server),
+            _ => return Err(ErrorKind::ConnectionRefused.into()),
+        }
+        self.added.notify();
+        Ok(client)
+    }
+}
+
+/// Keeps a [`Backlog`] open.
+pub(super) struct LocalListener(Arc<Backlog>);
+
+impl LocalListener {
+    pub(super) fn backlog(&self) -> Arc<Backlog> {
+        Arc::clone(&self.0)
+    }
+}
+
+impl Default for LocalListener {
+    fn default() -> Self {
+        Self(Arc::new(Backlog { streams: Mutex::new(Some(Vec::new())), added: Signal::default() }))
+    }
+}
+
+impl Drop for LocalListener {
+    fn drop(&mut self) {
+        *lock(&self.0.streams) = None;
+    }
+}
+
+/// Accepts connections until it is dropped.
+pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
+    listener: LocalListener,
+    shared: Arc<Shared<L>>,
+) {
+    loop {
+        let streams = lock(&listener.0.streams).as_mut().map(mem::take).unwrap_or_default();
+        for stream in streams {
+            if let Ok(nonce) = fresh_nonce()
+                && let Ok(connection) = shared.call(|hub| hub.accept_local(shared.clock.now(), nonce))
+            {
+                let (shared, connection) = (Arc::clone(&shared), Some(connection));
+                let mut peer = Peer::<R, L> {
+                    shared,
+                    connection,
+                    stream,
+                    alarm: Alarm::new(),
+                    batch: Vec::new(),
+                    waker: None,
+                };
+                R::spawn(poll_fn(move |cx| peer.poll(cx).map(drop)));
+            }
+        }
+        listener.0.added.notified().await;
+    }
+}
+
+/// The server side of a local connection.
+struct Peer<R: Runtime, L: Locks> {
+    shared: Arc<Shared<L>>,
+    /// Taken on drop.
+    connection: Option<Connection>,
+    stream: LocalStream,
+    alarm: Alarm<R::Timer>,
+    batch: Vec<u8>,
+    /// The waker that is registered with the hub.
+    waker: Option<Waker>,
+}
+
+impl<R: Runtime, L: Locks> Peer<R, L> {
+    /// Runs one bounded turn: input, output, then timeouts.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { shared, connection: Some(connection), stream, alarm, batch, waker } = self else {
+            return Poll::Ready(Ok(()));
+        };
+        if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
+            shared.register(connection.id(), waker.insert(cx.waker().clone()).clone());
+        }
+        if shared.is_cut() {
+            return Poll::Ready(Ok(()));
+        }
+        let (clock, start) = (shared.clock, shared.clock.now());
+        let is_due = connection.poll_timeout().is_some_and(|deadline| deadline <= start);
+        let (mut space, mut is_drained) = ([0; READ_BUFFER_LEN], false);
+        // One more read than the capacity needs, because the ring buffer may wrap.
+        for _ in 0..=CAPACITY / READ_BUFFER_LEN {
+            if is_drained || !connection.wants_read() {
+                break;
+            }
+            match stream.poll_read(cx, &mut space)? {
+                Poll::Pending => is_drained = true,
+                Poll::Ready(0) => shared.call(|hub| hub.receive_eof(clock.now(), connection)),
+                Poll::Ready(len) => shared.call(|hub| hub.receive(clock.now(), connection, &space[..len])),
+            }
+        }
+        shared.call(|hub| hub.update(clock.now(), connection));
+        while connection.poll_transmit(batch) {
+            let written = if let Poll::Ready(len) = stream.poll_write(cx, batch)? { len } else { 0 };
+            batch.clear();
+            connection.handle_transmitted(clock.now(), written);
+            if written == 0 {
+                break;
+            }
+        }
+        if is_due {
+            shared.call(|hub| hub.handle_connection_timeout(start, connection));
+        }
+        if connection.poll_shutdown_write() {
+            stream.shut_down_write();
+        }
+        if connection.is_closed() {
+            return Poll::Ready(Ok(()));
+        }
+        if !is_due && !connection.wants_update() && (is_drained || !connection.wants_read()) {
+            let Some(deadline) = connection.poll_timeout() else { return Poll::Pending };
+            ready!(alarm.poll(cx, || clock.now(), deadline));
+        }
+        R::give_way(cx);
+        Poll::Pending
+    }
+}
+
+impl<R: Runtime, L: Locks> Drop for Peer<R, L> {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take() {
+            self.shared.end(connection);
+        }
+    }
+}

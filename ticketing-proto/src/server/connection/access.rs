@@ -1,0 +1,81 @@
+//! A connection's credential and negotiated protocol.
+
+use super::Connection;
+use super::phase::Phase;
+use crate::server::close::CloseReason;
+use crate::server::codec::Protocol;
+use crate::server::credentials::{Credential, Keyring};
+use crate::server::exchange::Standing;
+use crate::time::Instant;
+
+/// Whether the client has sent a request outside its credential's prefixes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Forbidden {
+    Never,
+    Unreported,
+    Reported,
+}
+
+impl Connection {
+    /// Returns whether the client selected the [extended protocol](crate::wire::extended).
+    #[must_use]
+    pub const fn is_extended(&self) -> bool {
+        matches!(self.protocol, Protocol::Extended)
+    }
+
+    /// Returns the client's credential while the connection [is open](Self::is_open).
+    #[must_use]
+    pub const fn credential(&self) -> Option<&Credential> {
+        if let Phase::Open(open) = &self.phase { Some(&open.credential) } else { None }
+    }
+
+    /// Returns `true` once after the first request outside the credential's prefixes, for logging.
+    #[must_use]
+    #[inline]
+    pub fn poll_forbidden(&mut self) -> bool {
+        let is_new = self.forbidden == Forbidden::Unreported;
+        if is_new {
+            self.forbidden = Forbidden::Reported;
+        }
+        is_new
+    }
+
+    pub(in crate::server) fn note_forbidden(&mut self) {
+        if self.forbidden == Forbidden::Never {
+            self.forbidden = Forbidden::Unreported;
+        }
+    }
+
+    pub(in crate::server) const fn knows_policy(&self, version: u16) -> bool {
+        self.known_policy == version
+    }
+
+    /// Records the hub's policy version. An unfinished handshake continues with `keyring`.
+    pub(in crate::server) fn learn_policy(&mut self, version: u16, keyring: &Keyring) {
+        self.known_policy = version;
+        if let Phase::Handshake(handshake) = &mut self.phase {
+            handshake.keyring = keyring.clone();
+        }
+    }
+
+    pub(in crate::server) fn set_credential(&mut self, credential: Credential) {
+        if let Phase::Open(open) = &mut self.phase {
+            open.credential = credential;
+        }
+    }
+
+    /// Closes an open connection with `not_active`, after the replies to its executed requests.
+    pub(in crate::server) fn dismiss(&mut self, now: Instant, cause: CloseReason) {
+        let now = self.advance_clock(now);
+        self.leave(now, cause, Standing::NotActive);
+        self.refresh(now);
+    }
+
+    pub(in crate::server) const fn refuses_singly(&self) -> bool {
+        self.protocol.refuses_singly()
+    }
+
+    pub(in crate::server) const fn has_unanswered(&self) -> bool {
+        self.delivery.has_unanswered()
+    }
+}

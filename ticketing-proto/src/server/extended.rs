@@ -1,0 +1,108 @@
+//! The server side of the extended protocol: per-connection state, and the encoding of results.
+
+use alloc::vec::Vec;
+
+use super::exchange::{Notice, Standing};
+use crate::lock::{self, Asked, Grant, Horizon, OperationKind, Status};
+use crate::wire::extended::{Cancelled, Decoder, Reason, Reply};
+use crate::wire::{self, FromClient, is_address};
+
+/// The state of a connection that was offered the extension.
+pub(super) struct Session {
+    pub(super) decoder: Decoder<FromClient>,
+    pub(super) stamp: Stamp,
+    /// Whether the connection is exempt from `acquires_per_connection`.
+    pub(super) is_local: bool,
+}
+
+impl Session {
+    /// Creates a session whose stamp 0 is issued at `horizon`.
+    pub(super) const fn new(horizon: Horizon, is_local: bool) -> Self {
+        Self { decoder: Decoder::new(), stamp: Stamp { latest: 0, mark: horizon.mark }, is_local }
+    }
+}
+
+/// A connection's latest stamp (`XA-4`).
+pub(super) struct Stamp {
+    latest: u32,
+    /// The [`Horizon::mark`] when the stamp was issued.
+    mark: u64,
+}
+
+impl Stamp {
+    /// Checks the stamp of an acquire. The error is the stamp to resend it with.
+    #[inline]
+    pub(super) const fn check(&mut self, presented: u32, horizon: Horizon) -> Result<(), u32> {
+        if self.mark < horizon.floor {
+            *self = Self { latest: self.latest.wrapping_add(1), mark: horizon.mark };
+            return Err(self.latest);
+        }
+        if presented == self.latest { Ok(()) } else { Err(self.latest) }
+    }
+}
+
+/// Returns how delivery accounts for an operation. Renewals and cancels share the back-pressure of releases.
+#[inline]
+pub(super) const fn asked(kind: OperationKind) -> Asked {
+    match kind {
+        OperationKind::Acquire => Asked::Acquire,
+        OperationKind::Waiter => Asked::Waiter,
+        _ => Asked::Release,
+    }
+}
+
+/// Returns the grant to revoke if the reply is not delivered. A hold that was found has none (`XA-5`).
+#[inline]
+pub(super) const fn revocable(status: &Status) -> Option<Grant> {
+    if let Status::Granted { grant, .. } = *status { Some(grant) } else { None }
+}
+
+#[inline]
+pub(super) fn reply(id: u64, status: &Status) -> Reply<'static> {
+    match *status {
+        Status::Granted { grant, queued } => {
+            let queued_ms = u32::try_from(queued.as_millis()).unwrap_or(u32::MAX);
+            Reply::Acquired { id, token: grant.token, queued_ms }
+        }
+        Status::Found(token) => Reply::Acquired { id, token, queued_ms: 0 },
+        Status::Queued(position) => Reply::Queued { id, position },
+        Status::TimedOut => Reply::TimedOut { id },
+        Status::Busy => Reply::Busy { id },
+        Status::Finished => Reply::Finished { id },
+        Status::Superseded => Reply::Superseded { id },
+        Status::Released => Reply::Released { id },
+        Status::Renewed => Reply::Renewed { id },
+        Status::NotHeld => Reply::NotHeld { id },
+        Status::Cancelled(lock::Cancelled::Nothing) => Reply::Cancelled { id, effect: Cancelled::Nothing },
+        Status::Cancelled(lock::Cancelled::Waiter) => Reply::Cancelled { id, effect: Cancelled::Waiter },
+        Status::Cancelled(lock::Cancelled::Hold) => Reply::Cancelled { id, effect: Cancelled::Hold },
+        Status::Mismatch => Reply::Error { id, reason: Reason::RequestMismatch },
+        Status::Forbidden => Reply::Error { id, reason: Reason::Forbidden },
+        Status::Unavailable => Reply::Error { id, reason: Reason::NotActive },
+        Status::Unknown => Reply::Unknown { id },
+    }
+}
+
+/// Returns the reply of a node that does not execute the request (`XF-2`).
+pub(super) fn redirect(id: u64, standing: Standing<'_>) -> Reply<'_> {
+    match standing {
+        Standing::Moved(leader) if is_address(leader.address) => Reply::Moved { id, leader: leader.address },
+        Standing::Moved(_) | Standing::NoLeader => Reply::Error { id, reason: Reason::NoLeader },
+        Standing::Active | Standing::NotActive => Reply::Error { id, reason: Reason::NotActive },
+    }
+}
+
+/// Appends a leader notification or a connection error (`XF-3`).
+pub(super) fn notify(notice: Notice<'_>, out: &mut Vec<u8>) {
+    let reason = match notice {
+        Notice::LeaderChanged { leader } => {
+            return Reply::LeaderChanged { leader: leader.map(|leader| leader.address) }.encode(out);
+        }
+        Notice::Error(wire::Reason::AuthFailed) => Reason::AuthFailed,
+        Notice::Error(wire::Reason::BadOp) => Reason::BadOp,
+        Notice::Error(wire::Reason::LineTooLong) => Reason::FrameTooLong,
+        Notice::Error(wire::Reason::BadRequest) => Reason::BadRequest,
+        Notice::Error(_) | Notice::Moved { .. } => Reason::NotActive,
+    };
+    Reply::Error { id: 0, reason }.encode(out);
+}
