@@ -1,6 +1,8 @@
 //! Random operations with random times, against a deliberately naive table: every outcome, every answer and every
 //! count must be the same (`OP`, `EX`, `AD`, `FI-6`).
 
+mod extended;
+mod extended_naive;
 mod judge;
 mod naive;
 mod reply;
@@ -71,6 +73,16 @@ fn tokens() -> impl Strategy<Value = TokenRange> {
 }
 
 proptest! {
+    #[test]
+    fn extended_requests_match_the_naive_model(data in prop::collection::vec(any::<u8>(), 0..1000)) {
+        extended::run(&data, true);
+    }
+
+    #[test]
+    fn extended_requests_are_safe_with_limits_and_delays(data in prop::collection::vec(any::<u8>(), 0..1000)) {
+        extended::run(&data, false);
+    }
+
     #[test]
     fn a_punctual_table_does_what_the_naive_one_does(
         limits in limits(), tokens in tokens(), steps in prop::collection::vec(step(), 1..150)

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use ticketing_proto::id::{ConnectionId, Token};
+use ticketing_proto::id::{ConnectionId, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::{LeaseSecs, Limits};
-use ticketing_proto::lock::{Acquire, Keys, Locks as _, Outcome, Release, Table, TableConfig, TokenRange};
+use ticketing_proto::lock::{
+    Acquire, Caller, Keys, Locks as _, MAX_FINISHED, Operation, Outcome, Release, Resumable, Status, Table,
+    TableConfig, TokenRange,
+};
 use ticketing_proto::time::Instant;
 
 use super::counting::{allocations, assert_as_recorded, live_bytes};
@@ -259,4 +262,83 @@ fn a_request_for_a_short_key_that_is_known_allocates_nothing() {
     let before = allocations();
     (0..10_000).for_each(|_| serve(&mut table));
     assert_eq!(allocations() - before, 0);
+}
+
+fn request_id(number: u64) -> RequestId {
+    RequestId::from_bytes(u128::from(number).to_be_bytes()).unwrap()
+}
+
+fn execute(table: &mut Table, operation: &Operation<'_>) -> Status {
+    table.execute(Instant::ORIGIN, Caller::new(ConnectionId::new(0), 1), operation).unwrap()
+}
+
+fn acquire_extended(table: &mut Table, number: u64, key: KeyRef<'_>) -> Status {
+    let lease = LeaseSecs::new(30).unwrap();
+    execute(
+        table,
+        &Operation::Acquire(Resumable::new(request_id(number), Keys::one(key), lease.duration(), lease)),
+    )
+}
+
+#[test]
+fn an_extended_hold_takes_at_most_64_more_bytes_and_returns_them() {
+    // The range includes a doubling of the index, where the cost per hold peaks.
+    let [base, extended] = [false, true].map(|is_extended| {
+        let mut samples = Vec::with_capacity(100);
+        let before = live_bytes();
+        let mut table = table();
+        for number in 1..=130_000 {
+            let key = key(16, number);
+            if is_extended {
+                assert!(matches!(
+                    acquire_extended(&mut table, number, key.as_key_ref()),
+                    Status::Granted { .. }
+                ));
+            } else {
+                take(&mut table, Instant::ORIGIN, 30, key.as_key_ref());
+            }
+            if number >= 60_000 && number % 1000 == 0 {
+                samples.push((live_bytes() - before) as f64 / number as f64);
+            }
+        }
+        pass(&mut table, Instant::ORIGIN + Duration::from_secs(60));
+        assert!(live_bytes() - before < KEPT);
+        samples
+    });
+    let most = extended.iter().zip(base).map(|(extended, base)| extended - base).fold(0.0, f64::max);
+    println!("an extended hold takes up to {most:.1} more bytes");
+    assert!(most <= 64.0);
+}
+
+#[test]
+fn extended_requests_for_one_key_do_not_allocate() {
+    let (mut table, key, lease) = (table(), key(16, 0), LeaseSecs::new(40).unwrap());
+    let key = key.as_key_ref();
+    let mut status = acquire_extended(&mut table, 1, key);
+    let [_warm_up, steady] = [1..2000, 2000..3000].map(|numbers| {
+        let before = allocations();
+        for number in numbers {
+            let Status::Granted { grant, .. } = status else { panic!("{status:?}") };
+            let (request, token) = (request_id(number), grant.token.value());
+            assert!(matches!(acquire_extended(&mut table, number + 1, key), Status::Queued(_)));
+            assert_eq!(
+                execute(&mut table, &Operation::Renew { request, token, lease, key }),
+                Status::Renewed
+            );
+            execute(&mut table, &Operation::Release { token, key });
+            status = table.poll_completion().unwrap().status;
+        }
+        allocations() - before
+    });
+    assert_eq!(steady, 0);
+}
+
+#[test]
+fn finished_request_ids_take_at_most_4_mib() {
+    let mut table = table();
+    let before = live_bytes();
+    for number in 1..4 * MAX_FINISHED as u64 {
+        execute(&mut table, &Operation::Cancel { request: request_id(number) });
+    }
+    assert!(live_bytes() - before <= 4 << 20);
 }

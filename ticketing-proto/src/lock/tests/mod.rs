@@ -1,5 +1,6 @@
 //! What the table must do, scene by scene, in virtual time.
 
+mod extended;
 mod gates;
 mod notices;
 mod oversight;

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use ticketing_proto::client::{AcquireOptions, Broker, BrokerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::{Lease, Limits, MAX_LEASE, MAX_WAIT, Wait, WorkBudget};
-use ticketing_proto::lock::{Command, Holds};
+use ticketing_proto::lock::{Change, Holds};
 use ticketing_proto::time::Instant;
 
 /// What is accepted lies in its range, what is refused is said with its value, and nothing panics.
@@ -69,11 +69,11 @@ fn commands(mut data: &[u8]) {
     let [mut one, mut other] = [[1, 2], [3, 4]].map(|seed| Holds::new(next, seed));
     loop {
         let before = data;
-        let Ok(command) = Command::read(&mut data) else { break };
+        let Ok(command) = Change::read(&mut data) else { break };
         let mut written = Vec::new();
         command.write(&mut written);
         assert_eq!(written, before[..before.len() - data.len()], "one written form");
-        assert_eq!(one.apply(&command), other.apply(&command));
+        assert_eq!(one.apply_change(&command), other.apply_change(&command));
     }
     let [one, other] = [one, other].map(|holds| {
         let mut written = Vec::new();

@@ -1,5 +1,9 @@
 //! The lock table beside the naive one.
 
+#[path = "../../lock_model/extended.rs"]
+mod extended;
+#[path = "../../lock_model/extended_naive.rs"]
+mod extended_naive;
 #[path = "../../lock_model/judge.rs"]
 mod judge;
 #[path = "../../lock_model/naive.rs"]
@@ -18,6 +22,7 @@ use ticketing_proto::lock::TokenRange;
 
 /// Every outcome, every answer and every count is the same.
 pub(crate) fn table(data: &[u8]) {
+    extended::run(data, data.len().is_multiple_of(2));
     // Bytes that end too soon make no case.
     let _ = case(&mut Unstructured::new(data));
 }

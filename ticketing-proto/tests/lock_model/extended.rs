@@ -1,0 +1,374 @@
+//! Runs extended and base requests on a `Leader` with one replica, through leader changes.
+//!
+//! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce tokens,
+//! late timers, late or lost commits and forged positions. All runs check that confirmed leases never overlap,
+//! that each request completes once, and that nothing leaks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ticketing_proto::id::{ConnectionId, Position, RequestId, Token};
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::label::Label;
+use ticketing_proto::limits::{LeaseSecs, Limits};
+use ticketing_proto::lock::{
+    Acquire, Caller, Change, Effect, Grant, Holds, Inheritance, Keys, Leader, Locks as _, Operation, Outcome,
+    Oversight as _, Resumable, Status, TableConfig, TokenRange,
+};
+use ticketing_proto::time::Instant;
+
+use super::extended_naive::{Model, Reply, Waiter};
+
+const KEYS: [&str; 3] = ["a", "b", "c-is-longer-than-22-bytes"];
+const CONNECTIONS: u64 = 3;
+
+/// Interprets `data` as four bytes of settings and five bytes per step.
+pub(crate) fn run(data: &[u8], is_exact: bool) {
+    let Some((&settings, steps)) = data.split_first_chunk() else { return };
+    let mut run = Run::new(settings, is_exact);
+    for &step in steps.as_chunks().0.iter().take(250) {
+        run.step(step);
+        if is_exact || step[4] < 160 {
+            run.settle();
+        }
+        run.drain();
+        if is_exact {
+            run.compare();
+        }
+    }
+    run.pass(Duration::from_secs(1000));
+    let usage = run.leader.usage();
+    assert_eq!((usage.acquires.used, usage.keys.used, usage.waiters.used), (0, 0, 0));
+    assert_eq!((run.leader.poll_timeout(), run.replica.len(), run.open.len()), (None, 0, 0));
+}
+
+struct Run {
+    is_exact: bool,
+    now: Duration,
+    leader: Leader,
+    replica: Holds,
+    /// When the replica's token counter reached each value.
+    applied: BTreeMap<u64, Duration>,
+    model: Model,
+    last_id: u64,
+    /// The unanswered requests, with their send times.
+    open: BTreeMap<u64, Duration>,
+    copies: BTreeMap<u64, Waiter>,
+    grants: BTreeMap<u64, Grant>,
+    /// The token, keys and lease of each renewal.
+    renewals: BTreeMap<u64, (u64, u8, Duration)>,
+    /// Each request's latest position in the table and in the model.
+    positions: BTreeMap<u8, (Position, u64)>,
+    replies: Vec<(u64, Reply)>,
+    /// The keys and the confirmed end of each token's lease.
+    promises: BTreeMap<u64, (u8, Duration)>,
+    /// The tokens that a client or operator has asked to end.
+    given_up: BTreeSet<u64>,
+}
+
+fn key(bits: u8) -> KeyRef<'static> {
+    KeyRef::new(KEYS[bits.trailing_zeros() as usize].as_bytes()).unwrap()
+}
+
+fn request_id(request: u8) -> RequestId {
+    RequestId::from_bytes([request; 16]).unwrap()
+}
+
+fn label(request: Option<u8>) -> Option<Label> {
+    request.filter(|request| request % 2 == 0).map(|request| Label::truncated(&request.to_string()))
+}
+
+impl Run {
+    fn new(settings: [u8; 4], is_exact: bool) -> Self {
+        let [keys, acquires, waiters, tokens] =
+            settings.map(|byte| if is_exact || byte < 160 { 1000 } else { u32::from(byte % 8) + 1 });
+        let limits = Limits { keys, acquires, waiters, ..Limits::default() };
+        let [next, last] =
+            [u64::MAX - 4 * u64::from(tokens), u64::MAX].map(|value| Token::new(value).unwrap());
+        let config = TableConfig { limits, tokens: TokenRange { next, last }, hash_seed: [1, 2] };
+        let mut run = Self {
+            is_exact,
+            now: Duration::ZERO,
+            leader: Leader::new(Instant::ORIGIN, config),
+            replica: Holds::new(next, [3, 4]),
+            applied: BTreeMap::new(),
+            model: Model::default(),
+            last_id: 0,
+            open: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            grants: BTreeMap::new(),
+            renewals: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            replies: Vec::new(),
+            promises: BTreeMap::new(),
+            given_up: BTreeSet::new(),
+        };
+        run.leader.enable_extension(true);
+        run.change_leader();
+        run
+    }
+
+    fn clock(&self) -> Instant {
+        Instant::from_origin(self.now)
+    }
+
+    fn step(&mut self, [op, a, b, c, d]: [u8; 5]) {
+        self.last_id += 1;
+        let (id, connection) = (self.last_id, u64::from(d) % CONNECTIONS);
+        let lease = LeaseSecs::new([1, 2, 3, 9][usize::from(b % 4)]).unwrap();
+        let wait = Duration::from_millis([0, 250, 1000, 3000, 9000, 9000][usize::from(b / 4 % 6)]);
+        let fresh = Waiter {
+            id,
+            connection,
+            request: Some(id as u8),
+            attempt: 0,
+            keys: [1, 1, 1, 2, 4, 3, 6, 7][usize::from(c % 8)],
+            lease: lease.duration(),
+            deadline: Some(self.now + wait),
+            position: id,
+        };
+        // Most steps refer to a recent acquire or a recent grant.
+        let target = match a % 2 {
+            0 => self.copies.keys().nth_back(usize::from(a / 2 % 6)),
+            _ => self.grants.keys().nth_back(usize::from(a / 2 % 2)),
+        };
+        let target = target.map_or(fresh, |id| self.copies[id]);
+        let grant = self.grants.get(&target.id).copied();
+        let token = grant.map_or(0, |grant| grant.token.value());
+        let number = target.request.filter(|_| c % 16 != 15).unwrap_or(id as u8);
+        let request = request_id(number);
+        let keys = if c < 224 { target.keys } else { fresh.keys };
+        let bit = 1 << keys.ilog2();
+        match op % 24 {
+            0..=3 => self.acquire(fresh, wait, lease, c),
+            4..=5 => self.acquire(Waiter { request: None, ..fresh }, wait, lease, c),
+            6..=10 => self.acquire(
+                Waiter { request: Some(number), attempt: (c % 3).into(), keys, ..fresh },
+                wait,
+                lease,
+                d,
+            ),
+            11..=12 => {
+                self.renewals.insert(id, (token, target.keys, lease.duration()));
+                let expected = self.model.renew(number, target.id, bit, lease.duration());
+                self.expect(connection, &Operation::Renew { request, token, lease, key: key(bit) }, expected);
+            }
+            13..=14 => {
+                self.given_up.insert(token);
+                let expected = self.model.release(target.id, bit);
+                self.expect(connection, &Operation::Release { token, key: key(bit) }, expected);
+            }
+            15 => {
+                // A cancel names no token, so any hold on the request's keys may end.
+                let copies = self.copies.values().filter(|copy| copy.request == Some(number));
+                let now = self.clock();
+                let holds = copies.filter_map(|copy| self.leader.inspect(now, key(copy.keys), 0));
+                self.given_up.extend(holds.map(|(hold, _)| hold.token.value()));
+                let expected = Status::Cancelled(self.model.cancel(number));
+                self.expect(connection, &Operation::Cancel { request }, expected);
+            }
+            16 => {
+                self.given_up.insert(token);
+                let expected = Status::Cancelled(self.model.withdraw(number, connection, target.id));
+                self.expect(
+                    connection,
+                    &Operation::Withdraw { request, acquire: target.id, token },
+                    expected,
+                );
+            }
+            17 => {
+                let Some(grant) = grant else { return };
+                self.given_up.insert(token);
+                if b % 2 == 0 {
+                    self.model.revoke(target.id);
+                    self.leader.take_back(self.clock(), grant);
+                } else {
+                    self.model.release(target.id, bit);
+                    self.leader.break_hold(self.clock(), key(bit), grant.token);
+                }
+            }
+            18 => self.disconnect(connection),
+            19 => self.change_leader(),
+            _ => {
+                let span = Duration::from_millis([1, 249, 250, 500, 1000, 2000][usize::from(b % 6)]);
+                if self.is_exact { self.pass(span) } else { self.now += span }
+            }
+        }
+    }
+
+    fn acquire(&mut self, mut copy: Waiter, wait: Duration, lease: LeaseSecs, choice: u8) {
+        let keys =
+            Keys::set([1, 2, 4].into_iter().filter(|bit| copy.keys & bit != 0).map(key).collect()).unwrap();
+        self.copies.insert(copy.id, copy);
+        let Some(request) = copy.request else {
+            self.model.acquire(copy);
+            self.open.insert(copy.id, self.now);
+            let acquire = Acquire {
+                connection: ConnectionId::new(copy.connection),
+                id: copy.id,
+                wait: Some(wait),
+                lease,
+            };
+            let outcome = match *keys.as_slice() {
+                [key] if choice < 200 => self.leader.acquire(self.clock(), acquire, key),
+                [key] => self.leader.acquire_once(self.clock(), acquire, key),
+                _ => self.leader.acquire_set(self.clock(), acquire, &keys),
+            };
+            return outcome.into_iter().for_each(|outcome| self.answer(copy.id, outcome));
+        };
+        let mut resumable = Resumable::new(request_id(request), keys, wait, lease);
+        (resumable.attempt, resumable.label) = (copy.attempt, label(copy.request));
+        if let Some(&(real, naive)) = self.positions.get(&request).filter(|_| choice % 8 < 7) {
+            (resumable.position, copy.position) = (Some(real), naive);
+        } else if !self.is_exact && choice > 128 {
+            resumable.position = Some(Position::new(u64::from(choice % 2) * u64::MAX, 1));
+        }
+        let expected = self.model.acquire(copy);
+        let position = self.execute(copy.connection, &Operation::Acquire(resumable));
+        assert!(!self.is_exact || position.is_some() == expected.is_some(), "{copy:?}");
+        self.positions.extend(position.map(|position| (request, (position, expected.unwrap_or(0)))));
+    }
+
+    fn expect(&mut self, connection: u64, operation: &Operation<'_>, expected: Status) {
+        self.model.replies.push((self.last_id, Reply::Other(expected)));
+        self.execute(connection, operation);
+    }
+
+    fn execute(&mut self, connection: u64, operation: &Operation<'_>) -> Option<Position> {
+        self.open.insert(self.last_id, self.now);
+        let caller = Caller::new(ConnectionId::new(connection), self.last_id);
+        match self.leader.execute(self.clock(), caller, operation)? {
+            Status::Queued(position) => return Some(position),
+            status => self.complete(self.last_id, status),
+        }
+        None
+    }
+
+    fn answer(&mut self, id: u64, outcome: Outcome) {
+        let status = match outcome {
+            Outcome::Granted(grant) => Status::Granted { grant, queued: Duration::ZERO },
+            Outcome::TimedOut => Status::TimedOut,
+            _ => Status::Unknown,
+        };
+        self.complete(id, status);
+    }
+
+    fn complete(&mut self, id: u64, status: Status) {
+        let sent = self.open.remove(&id).expect("a request completes once");
+        let copy = self.copies.get(&id).copied();
+        self.leader.answered(copy.iter().len());
+        let reply = match (status, copy) {
+            (Status::Granted { grant, queued }, Some(copy)) => {
+                assert!(!self.is_exact || copy.request.is_none() || sent + queued == self.now, "XA-6");
+                self.promise(grant.token.value(), copy.keys, sent + queued + copy.lease);
+                self.grants.insert(id, grant);
+                Reply::Granted
+            }
+            (Status::Found(token), Some(copy)) => {
+                self.promise(token.value(), copy.keys, sent + copy.lease);
+                Reply::Found(
+                    self.grants.iter().find(|(_, grant)| grant.token == token).map_or(0, |(&id, _)| id),
+                )
+            }
+            (Status::Renewed, _) => {
+                let (token, keys, lease) = self.renewals[&id];
+                self.promise(token, keys, sent + lease);
+                Reply::Other(status)
+            }
+            _ => Reply::Other(status),
+        };
+        self.replies.push((id, reply));
+    }
+
+    fn promise(&mut self, token: u64, keys: u8, until: Duration) {
+        self.promises.retain(|token, &mut (_, until)| until > self.now && !self.given_up.contains(token));
+        assert!(
+            self.promises.iter().all(|(&other, &(held, _))| other == token || held & keys == 0),
+            "two holders"
+        );
+        assert_eq!(self.replica.hold(key(keys)).map(|hold| hold.token.value()), Some(token), "not committed");
+        let (_, end) = self.promises.entry(token).or_insert((keys, until));
+        *end = until.max(*end);
+    }
+
+    fn disconnect(&mut self, connection: u64) {
+        self.model.waiters.retain(|waiter| waiter.connection != connection);
+        self.leader.disconnect(self.clock(), ConnectionId::new(connection), |id| {
+            self.open.remove(&id).expect("a waiter is unanswered");
+        });
+    }
+
+    /// Drops the uncommitted entry, and starts again from a snapshot of the replica.
+    fn change_leader(&mut self) {
+        self.leader.step_down();
+        (0..CONNECTIONS).for_each(|connection| self.disconnect(connection));
+        let mut snapshot = Vec::new();
+        self.replica.write(&mut snapshot);
+        self.replica = Holds::read(&snapshot, [5, self.last_id]).unwrap();
+        let age = |number: Token| self.now - self.applied[&number.value()];
+        let mut inheritance =
+            Inheritance::new(self.clock(), &self.replica, age, [6, 7]).with_epoch(self.last_id);
+        self.leader.lead(self.clock(), &mut inheritance);
+        self.model.change_leader();
+    }
+
+    fn pass(&mut self, span: Duration) {
+        let target = self.now + span;
+        self.settle();
+        while let Some(timeout) =
+            self.leader.poll_timeout().filter(|timeout| timeout.since_origin() <= target)
+        {
+            self.now = timeout.since_origin();
+            self.settle();
+        }
+        self.now = target;
+    }
+
+    /// Fires the due timers and commits all entries.
+    fn settle(&mut self) {
+        for _ in 0..1000 {
+            self.leader.handle_timeout(self.clock());
+            self.drain();
+            if let Some(entry) = self.leader.take_entry() {
+                let mut rest = &entry[..];
+                while !rest.is_empty() {
+                    let effect = self.replica.apply_change(&Change::read(&mut rest).unwrap());
+                    assert!(matches!(effect, Effect::Granted(_) | Effect::Ended), "the replica diverged");
+                    self.applied.entry(self.replica.last_given()).or_insert(self.now);
+                }
+                self.leader.handle_committed(self.clock());
+            } else if self.leader.poll_timeout().is_none_or(|timeout| timeout > self.clock()) {
+                return;
+            }
+        }
+        panic!("a timer is always due");
+    }
+
+    fn drain(&mut self) {
+        while let Some(answer) = self.leader.poll_answer() {
+            self.answer(answer.id, answer.outcome);
+        }
+        while let Some(completion) = self.leader.poll_completion() {
+            self.complete(completion.id, completion.status);
+        }
+    }
+
+    fn compare(&mut self) {
+        self.model.advance(self.now);
+        let [real, naive] = [&mut self.replies, &mut self.model.replies]
+            .map(|replies| BTreeMap::from_iter(replies.drain(..)));
+        assert_eq!(real, naive, "step {}", self.last_id);
+        assert_eq!(self.leader.usage().keys.used, u64::from(self.model.used().count_ones()));
+        for bit in [1, 2, 4] {
+            let real = self.leader.inspect(self.clock(), key(bit), 0);
+            let naive = self.model.holds.iter().find(|hold| hold.keys & bit != 0);
+            assert_eq!(
+                real.map(|(hold, _)| (hold.token, self.now + hold.lease_left, self.leader.hold_label(&hold))),
+                naive.map(|hold| (self.grants[&hold.id].token, hold.deadline, label(hold.request)))
+            );
+            let queue = self.model.waiters.iter().filter(|waiter| waiter.keys & bit != 0);
+            let labels: Vec<_> = queue.map(|waiter| label(waiter.request)).collect();
+            assert_eq!(self.leader.waiter_labels(key(bit), usize::MAX), labels);
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! A naive model of the extended protocol, with punctual timers and no admission limits.
+//!
+//! Keys are the bits of a byte. A hold is named by the ID of the acquire that it was granted to.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ticketing_proto::lock::{Cancelled, Status};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reply {
+    Granted,
+    /// Names the hold.
+    Found(u64),
+    Other(Status),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waiter {
+    pub(crate) id: u64,
+    pub(crate) connection: u64,
+    /// `None` in the base protocol.
+    pub(crate) request: Option<u8>,
+    pub(crate) attempt: u16,
+    pub(crate) keys: u8,
+    pub(crate) lease: Duration,
+    /// `None` while the timeout is postponed.
+    pub(crate) deadline: Option<Duration>,
+    pub(crate) position: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    pub(crate) id: u64,
+    pub(crate) request: Option<u8>,
+    pub(crate) keys: u8,
+    pub(crate) deadline: Duration,
+    /// The deadline that the log implies.
+    logged: Duration,
+    is_resumed: bool,
+    is_renewed: bool,
+    is_inherited: bool,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Model {
+    pub(crate) now: Duration,
+    pub(crate) holds: Vec<Hold>,
+    /// Sorted by position.
+    pub(crate) waiters: Vec<Waiter>,
+    pub(crate) replies: Vec<(u64, Reply)>,
+    finished: BTreeSet<u8>,
+    reserved: u8,
+    reserved_until: Option<Duration>,
+}
+
+impl Model {
+    /// Returns the position if the acquire queues.
+    pub(crate) fn acquire(&mut self, mut new: Waiter) -> Option<u64> {
+        let is_blocked = new.keys & self.used() != 0;
+        if let Some(request) = new.request {
+            let refusal = match (self.hold_of(request), self.waiter_of(request)) {
+                (Some(at), _) if self.holds[at].keys == new.keys => {
+                    self.holds[at].is_resumed |= new.attempt > 0;
+                    self.extend(at, new.lease);
+                    self.replies.push((new.id, Reply::Found(self.holds[at].id)));
+                    return None;
+                }
+                (Some(_), _) => Some(Status::Mismatch),
+                (_, Some(at)) if self.waiters[at].keys != new.keys => Some(Status::Mismatch),
+                (_, Some(at)) if self.waiters[at].attempt > new.attempt => Some(Status::Superseded),
+                (_, Some(at)) => {
+                    new.position = self.remove(at, Status::Superseded).position;
+                    None
+                }
+                _ => self.finished.contains(&request).then_some(Status::Finished),
+            };
+            if let Some(status) = refusal {
+                self.replies.push((new.id, Reply::Other(status)));
+                return None;
+            }
+        }
+        let at = self.waiters.partition_point(|other| other.position <= new.position);
+        self.waiters.insert(at, new);
+        if is_blocked && new.deadline == Some(self.now) && !self.awaits_reservation(new.keys) {
+            self.time_out(at);
+            return None;
+        }
+        is_blocked.then_some(new.position)
+    }
+
+    pub(crate) fn renew(&mut self, request: u8, hold: u64, key: u8, lease: Duration) -> Status {
+        let at = self.find(hold, key).filter(|&at| self.holds[at].request == Some(request));
+        at.map(|at| self.extend(at, lease)).map_or(Status::NotHeld, |()| Status::Renewed)
+    }
+
+    pub(crate) fn release(&mut self, hold: u64, key: u8) -> Status {
+        self.find(hold, key).map(|at| self.end(at)).map_or(Status::NotHeld, |()| Status::Released)
+    }
+
+    pub(crate) fn cancel(&mut self, request: u8) -> Cancelled {
+        self.finished.insert(request);
+        if let Some(at) = self.hold_of(request) {
+            self.end(at);
+            return Cancelled::Hold;
+        }
+        let Some(at) = self.waiter_of(request) else { return Cancelled::Nothing };
+        self.remove(at, Status::Finished);
+        Cancelled::Waiter
+    }
+
+    pub(crate) fn withdraw(&mut self, request: u8, connection: u64, id: u64) -> Cancelled {
+        if self.hold_of(request).is_some_and(|at| self.holds[at].id == id) && self.revoke(id) {
+            return Cancelled::Hold;
+        }
+        let is_named = |&at: &usize| (self.waiters[at].connection, self.waiters[at].id) == (connection, id);
+        let Some(at) = self.waiter_of(request).filter(is_named) else { return Cancelled::Nothing };
+        self.remove(at, Status::TimedOut);
+        Cancelled::Waiter
+    }
+
+    pub(crate) fn revoke(&mut self, id: u64) -> bool {
+        let count = self.holds.len();
+        self.holds.retain(|hold| hold.id != id || hold.is_renewed || hold.is_inherited);
+        self.holds.len() < count
+    }
+
+    pub(crate) fn change_leader(&mut self) {
+        for hold in self.holds.iter_mut().filter(|hold| hold.request.is_some()) {
+            (hold.deadline, hold.is_inherited) = (hold.logged, true);
+        }
+        (self.reserved, self.reserved_until) = (0, Some(self.now + Duration::from_secs(1)));
+    }
+
+    /// Processes all grants and deadlines up to `target`, each at its own time.
+    pub(crate) fn advance(&mut self, target: Duration) {
+        loop {
+            self.grant();
+            let expiries = self.holds.iter().enumerate().map(|(at, hold)| (hold.deadline, 1, hold.id, at));
+            let waiters = self.waiters.iter().enumerate();
+            let timeouts = waiters.filter_map(|(at, waiter)| Some((waiter.deadline?, 2, waiter.id, at)));
+            let next =
+                expiries.chain(timeouts).chain(self.reserved_until.map(|until| (until, 0, 0, 0))).min();
+            let Some((time, kind, _, at)) = next.filter(|next| next.0 <= target) else { break };
+            self.now = time;
+            match kind {
+                0 if self.reserved != 0 => self.reserved = 0,
+                0 => match self.waiters.iter().position(|waiter| waiter.deadline.is_none()) {
+                    Some(at) => self.time_out(at),
+                    None => self.reserved_until = None,
+                },
+                1 => self.end(at),
+                _ if self.awaits_reservation(self.waiters[at].keys) => self.waiters[at].deadline = None,
+                _ => self.time_out(at),
+            }
+        }
+        self.now = target;
+    }
+
+    /// Returns the keys that are held, reserved or waited for.
+    pub(crate) fn used(&self) -> u8 {
+        self.waiters.iter().fold(self.held() | self.reserved, |keys, waiter| keys | waiter.keys)
+    }
+
+    fn grant(&mut self) {
+        let mut taken = self.held() | self.reserved;
+        self.waiters.retain(|&Waiter { id, request, keys, lease, attempt, .. }| {
+            let is_blocked = taken & keys != 0;
+            taken |= keys;
+            if !is_blocked {
+                let (deadline, is_resumed) = (self.now + lease, attempt > 0);
+                self.holds.push(Hold {
+                    id,
+                    request,
+                    keys,
+                    deadline,
+                    logged: deadline,
+                    is_resumed,
+                    is_renewed: false,
+                    is_inherited: false,
+                });
+                self.replies.push((id, Reply::Granted));
+            }
+            is_blocked
+        });
+    }
+
+    fn extend(&mut self, at: usize, lease: Duration) {
+        let hold = &mut self.holds[at];
+        hold.deadline = hold.deadline.max(self.now + lease);
+        hold.logged =
+            self.now + Duration::from_secs((hold.deadline - self.now).as_millis().div_ceil(1000) as u64);
+        hold.is_renewed = true;
+    }
+
+    fn end(&mut self, at: usize) {
+        let hold = self.holds.remove(at);
+        self.finished.extend(hold.request.filter(|_| hold.is_resumed || hold.is_inherited));
+        if hold.is_inherited && self.reserved_until.is_some() {
+            self.reserved |= hold.keys;
+        }
+    }
+
+    fn time_out(&mut self, at: usize) {
+        let waiter = self.remove(at, Status::TimedOut);
+        self.finished.extend(waiter.request);
+    }
+
+    fn remove(&mut self, at: usize, status: Status) -> Waiter {
+        self.replies.push((self.waiters[at].id, Reply::Other(status)));
+        self.waiters.remove(at)
+    }
+
+    fn awaits_reservation(&self, keys: u8) -> bool {
+        keys & self.reserved != 0 && keys & self.held() == 0
+    }
+
+    fn held(&self) -> u8 {
+        self.holds.iter().fold(0, |keys, hold| keys | hold.keys)
+    }
+
+    fn find(&self, id: u64, key: u8) -> Option<usize> {
+        self.holds.iter().position(|hold| hold.id == id && hold.keys & key != 0)
+    }
+
+    fn hold_of(&self, request: u8) -> Option<usize> {
+        self.holds.iter().position(|hold| hold.request == Some(request))
+    }
+
+    fn waiter_of(&self, request: u8) -> Option<usize> {
+        self.waiters.iter().position(|waiter| waiter.request == Some(request))
+    }
+}
