@@ -63,3 +63,20 @@ fn pem() {
 fn wires() {
     replay("wires", targets::wires);
 }
+
+#[test]
+fn extended_frames() {
+    replay("extended_frames", targets::extended_frames);
+}
+
+#[test]
+fn extended_server() {
+    replay("extended_server", targets::extended_server);
+}
+
+proptest::proptest! {
+    #[test]
+    fn extended_server_with_random_steps(data in proptest::collection::vec(0..=u8::MAX, 0..400)) {
+        targets::extended_server(&data);
+    }
+}

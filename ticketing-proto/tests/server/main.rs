@@ -3,12 +3,17 @@
 mod acts;
 mod back_pressure;
 mod compat;
+mod credentials;
 mod delivery;
 mod errors;
+mod extended;
+mod extended_leader;
 mod framing;
 mod handshake;
 mod hub;
 mod later;
+#[path = "../support/extended.rs"]
+mod messages;
 mod pauses;
 mod properties;
 mod rig;

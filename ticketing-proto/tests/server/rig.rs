@@ -6,9 +6,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Owner, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, Limits, READ_BUFFER_LEN, Wait};
-use ticketing_proto::lock::TokenRange;
+use ticketing_proto::lock::{Locks, Table, TokenRange};
 use ticketing_proto::server::{
-    CloseReason, Refused, Server, ServerConfig, ServerEvent, ServerTimeoutReason, TimeoutReason, Wire,
+    CloseReason, Hub, Refused, Server, ServerConfig, ServerEvent, ServerTimeoutReason, TimeoutReason, Wire,
 };
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{self, Secret};
@@ -138,10 +138,11 @@ pub(crate) struct Socket {
 }
 
 /// The server, its peers and the time.
-pub(crate) struct Rig {
-    pub(crate) server: Server,
+pub(crate) struct Rig<L = Table> {
+    pub(crate) server: Server<L>,
     pub(crate) now: Instant,
-    secret: Secret,
+    /// The secret of later logins.
+    pub(crate) secret: Secret,
     nonces: u64,
     sockets: BTreeMap<ConnectionId, Socket>,
 }
@@ -157,8 +158,15 @@ impl Rig {
     }
 
     pub(crate) fn with(config: ServerConfig) -> Self {
+        let table = Table::new(START, config.table());
+        Self::with_locks(config, table)
+    }
+}
+
+impl<L: Locks> Rig<L> {
+    pub(crate) fn with_locks(config: ServerConfig, locks: L) -> Self {
         let secret = config.secret.clone();
-        let server = Server::new(START, config).expect("limits above 0");
+        let server = Server::with_hub(Hub::with_locks(START, config, locks).expect("limits above 0"));
         Self { server, now: START, secret, nonces: 0, sockets: BTreeMap::new() }
     }
 

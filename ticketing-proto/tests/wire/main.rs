@@ -1,9 +1,13 @@
 //! The wire: bytes to messages and back.
 
 mod decoder;
+mod extended;
 #[path = "../support/frames.rs"]
 mod frames;
 mod handshake;
+#[expect(dead_code, reason = "shared with other test binaries")]
+#[path = "../support/extended.rs"]
+mod messages;
 mod others;
 mod properties;
 mod replies;

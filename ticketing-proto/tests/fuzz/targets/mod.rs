@@ -4,8 +4,12 @@
 
 mod broker;
 mod config;
+mod extended;
 #[path = "../../support/frames.rs"]
 mod frames;
+#[expect(dead_code, reason = "shared with other test binaries")]
+#[path = "../../support/extended.rs"]
+mod messages;
 #[path = "../../support/ops.rs"]
 mod ops;
 mod pem;
@@ -16,6 +20,7 @@ mod wires;
 
 pub(crate) use broker::broker;
 pub(crate) use config::config;
+pub(crate) use extended::{extended_frames, extended_server};
 pub(crate) use pem::pem;
 pub(crate) use server::server;
 pub(crate) use table::table;

@@ -1,0 +1,185 @@
+//! The extended codec against `conformance/vectors/extension.txt`.
+
+use proptest::prelude::*;
+use ticketing_proto::id::{Position, Token};
+use ticketing_proto::label::Label;
+use ticketing_proto::wire::auth::{self, Secret, Verdict};
+use ticketing_proto::wire::extended::{
+    self, Acquire, Decoder, Features, Malformed, Reason, Refused, Reply, Request,
+};
+use ticketing_proto::wire::{FromClient, FromServer};
+
+use super::frames::hex;
+use super::messages;
+use super::text::{Case, cases};
+
+fn cases_with(field: &str) -> Vec<Case> {
+    let fields =
+        ["side", "frame", "end", "at", "secret", "offered", "answer", "nonce", "verdict", "selected"];
+    let mut cases = cases("extension.txt", &fields);
+    cases.retain(|case| case.field(field).is_some());
+    assert!(!cases.is_empty());
+    cases
+}
+
+fn describe(request: Request<'_>) -> String {
+    match request {
+        Request::Acquire(Acquire { id, stamp, request, attempt, wait, lease, label, keys, position }) => {
+            let keys: Vec<_> = keys.as_slice().iter().map(|key| hex(key.as_bytes())).collect();
+            let position = position.map(|position| hex(&position.to_bytes())).unwrap_or_default();
+            let (request, lease, label, keys) =
+                (request.expose_hex(), lease.secs(), hex(label.as_bytes()), keys.join(","));
+            format!(
+                "acquire id={id} stamp={stamp} request={request} attempt={attempt} wait={wait} \
+                 lease={lease} label={label} keys={keys} position={position}"
+            )
+        }
+        Request::Release { id, token, key } => {
+            format!("release id={id} token={token} key={}", hex(key.as_bytes()))
+        }
+        Request::Renew { id, request, token, lease, key } => format!(
+            "renew id={id} request={} token={token} lease={} key={}",
+            request.expose_hex(),
+            lease.secs(),
+            hex(key.as_bytes())
+        ),
+        Request::Cancel { id, request } => format!("cancel id={id} request={}", request.expose_hex()),
+        Request::Withdraw { id, request, acquire, token } => format!(
+            "withdraw id={id} request={} acquire={acquire} token={}",
+            request.expose_hex(),
+            token.map_or(0, Token::value)
+        ),
+        Request::Ping { id } => format!("ping id={id}"),
+        other => panic!("no notation for {other:?}"),
+    }
+}
+
+/// Returns the messages, the final state, and the valid messages encoded again.
+fn decode<'a>(is_client: bool, pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<String>, String, Vec<u8>) {
+    let (mut requests, mut replies) = (Decoder::<FromClient>::new(), Decoder::<FromServer>::new());
+    let (mut texts, mut encoded) = (Vec::new(), Vec::new());
+    let result = pieces.into_iter().try_for_each(|mut piece| {
+        while is_client && let Some(frame) = requests.next(&mut piece)? {
+            texts.push(match Request::parse(frame)? {
+                Ok(request) => {
+                    request.encode(&mut encoded);
+                    describe(request)
+                }
+                Err(Refused { id, reason, .. }) => format!("refused {reason} id={id}"),
+            });
+        }
+        while let Some(frame) = replies.next(&mut piece)? {
+            let reply = Reply::parse(frame)?;
+            reply.encode(&mut encoded);
+            texts.push(messages::describe(reply));
+        }
+        Ok::<(), Malformed>(())
+    });
+    let end = match result {
+        Err(error) if is_client => &format!("fatal {}", error.reason()),
+        Err(_) => "fatal malformed",
+        Ok(()) if requests.is_mid_frame() || replies.is_mid_frame() => "inside",
+        Ok(()) => "between",
+    };
+    (texts, end.to_owned(), encoded)
+}
+
+#[test]
+fn frames_match_the_vectors_however_they_are_split() {
+    for case in cases_with("end") {
+        let (name, stream, is_client) = (case.name(), case.stream(), case.field("side") == Some("client"));
+        let whole = decode(is_client, [&stream[..]]);
+        let (texts, end, encoded) = &whole;
+        assert_eq!(*texts, case.fields("frame").collect::<Vec<_>>(), "{name}");
+        assert_eq!(Some(&**end), case.field("end"), "{name}");
+        if end == "between" && !texts[0].starts_with("refused") {
+            assert_eq!(*encoded, stream, "{name}");
+        }
+        assert_eq!(decode(is_client, stream.chunks(1)), whole, "{name}");
+        for at in 0..stream.len().min(200) {
+            assert_eq!(decode(is_client, [&stream[..at], &stream[at..]]), whole, "{name}, split at {at}");
+        }
+        if let Some(at) = case.field("at") {
+            let at: usize = at.parse().unwrap();
+            assert_eq!(decode(is_client, [&stream[..at]]).1, *end, "{name}");
+            assert_ne!(decode(is_client, [&stream[..at - 1]]).1, *end, "{name}");
+        }
+    }
+}
+
+#[test]
+fn offers_match_the_vectors() {
+    for case in cases_with("offered") {
+        let stream = case.stream();
+        let nonce = auth::parse_challenge(stream.trim_ascii_end()).unwrap();
+        let offered = extended::offered(nonce);
+        assert_eq!(Some(&*offered.bits().to_string()), case.field("offered"), "{}", case.name());
+        let mut answer = auth::respond(&Secret::new(case.secret()), nonce).to_vec();
+        if offered.contains(Features::EXTENDED) {
+            extended::encode_selection(Features::EXTENDED, &mut answer);
+        }
+        assert_eq!(str::from_utf8(&answer).ok(), case.field("answer"), "{}", case.name());
+    }
+}
+
+#[test]
+fn selections_match_the_vectors() {
+    for case in cases_with("verdict") {
+        let (stream, nonce) = (case.stream(), case.field("nonce").unwrap().as_bytes());
+        let (response, selected) =
+            extended::split_selection(stream.strip_suffix(b"\n").unwrap(), extended::offered(nonce));
+        let verdict = match auth::judge(&Secret::new(case.secret()), nonce, response) {
+            Verdict::Accepted => "accepted",
+            Verdict::Wrong => "auth_failed",
+            Verdict::Malformed => "bad_request",
+        };
+        assert_eq!(Some(verdict), case.field("verdict"), "{}", case.name());
+        assert_eq!(Some(&*selected.bits().to_string()), case.field("selected"), "{}", case.name());
+    }
+}
+
+#[test]
+fn a_future_reason_is_not_a_protocol_violation() {
+    assert_eq!(Reason::from_bytes(b"over_quota"), Reason::Unknown);
+}
+
+#[test]
+fn debug_output_omits_request_ids() {
+    let (bytes, mut decoder) = (messages::cancel(1, 0xdede), Decoder::<FromClient>::new());
+    let (mut front, mut back) = bytes.split_at(bytes.len() - 1);
+    assert_eq!(decoder.next(&mut front), Ok(None));
+    let buffered = format!("{decoder:?}");
+    let frame = decoder.next(&mut back).unwrap().unwrap();
+    let text = format!("{buffered} {frame:?} {:?}", Request::parse(frame));
+    assert!(!text.contains("222") && !text.contains("dede"), "{text}");
+}
+
+proptest! {
+    #[test]
+    fn an_offer_is_a_valid_nonce_and_keeps_its_random_tail(random: [u8; 32], bits in 1..4096_u16) {
+        let mut nonce = auth::nonce_text(&random);
+        extended::offer(Features::from_bits(bits).unwrap(), &mut nonce);
+        prop_assert_eq!(&nonce[10..], &auth::nonce_text(&random)[10..]);
+        let line = [b"sha256 ", &nonce[..]].concat();
+        prop_assert_eq!(extended::offered(auth::parse_challenge(&line).unwrap()).bits(), bits);
+    }
+
+    #[test]
+    fn acquires_round_trip(
+        (id, request) in (1..=u64::MAX, 1..=u64::MAX),
+        numbers: (u32, u16, u16),
+        position: Option<[u8; 16]>,
+        label in ".{0,130}",
+        keys in prop::collection::btree_set("[^ ,\n]{1,32}", 1..=16),
+        piece in 1..100_usize,
+    ) {
+        let mut sent = Vec::new();
+        let bytes = messages::acquire_with(id, request, &Vec::from_iter(keys).join(","), |acquire| {
+            (acquire.stamp, acquire.attempt, acquire.wait) = numbers;
+            acquire.position = position.map(Position::from_bytes);
+            acquire.label = Label::truncated(&label);
+            sent.push(describe(Request::Acquire(acquire.clone())));
+        });
+        prop_assert_eq!(decode(true, bytes.chunks(piece)), (sent, "between".to_owned(), bytes));
+    }
+}
