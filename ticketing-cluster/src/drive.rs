@@ -7,7 +7,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use ticketing_host::server::LeadHandle;
-use ticketing_proto::lock::Command;
+use ticketing_proto::lock::Change;
 use ticketing_proto::server;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -48,6 +48,18 @@ pub async fn drive_frontend(
     server: &impl Frontend,
     leaves: impl Future<Output = ()>,
 ) -> Result<(), String> {
+    tokio::select! {
+        biased;
+        never = node.watch_extension(|is_offered| server.offer_extension(is_offered)) => match never {},
+        driven = follow_role(node, server, leaves) => driven,
+    }
+}
+
+async fn follow_role(
+    node: &Node,
+    server: &impl Frontend,
+    leaves: impl Future<Output = ()>,
+) -> Result<(), String> {
     let mut leaves = std::pin::pin!(leaves);
     // Where nobody else drives, a leader hands over also if it is to leave at once.
     let mut handovers = tokio::select! {
@@ -65,12 +77,13 @@ pub async fn drive_frontend(
                 let inheritance = node.study(move |holds, ages| {
                     // One moment for all of them, before the server looks at its clock: no lease may end early (`CL-8`).
                     let seen = Instant::now();
-                    heir.inherit(holds, |token| ages.age(token, seen))
+                    heir.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
                 });
                 let inheritance = inheritance.await;
                 if *role.borrow() != now {
                     continue;
                 }
+                server.offer_extension(node.offers_extension());
                 let old = server.lead(inheritance);
                 drop(node.environment().blocking.spawn(Box::new(move || drop(old))));
                 let mut driven = Driven { node, server, leadership, is_over: false };
@@ -267,7 +280,7 @@ fn part_len(entry: &[u8]) -> usize {
     }
     let mut rest = entry;
     let mut len = 0;
-    while Command::read(&mut rest).is_ok() && entry.len() - rest.len() <= PART_LEN {
+    while Change::read(&mut rest).is_ok() && entry.len() - rest.len() <= PART_LEN {
         len = entry.len() - rest.len();
     }
     len
@@ -277,7 +290,7 @@ fn part_len(entry: &[u8]) -> usize {
 mod tests {
     use ticketing_proto::key::KeyRef;
     use ticketing_proto::limits::LeaseSecs;
-    use ticketing_proto::lock::Keys;
+    use ticketing_proto::lock::{Command, Keys};
 
     use super::*;
 

@@ -21,6 +21,9 @@ pub trait Frontend: Clone + Send + Sync + 'static {
     /// See [`LeadHandle::inherit`].
     fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance;
 
+    /// See [`LeadHandle::offer_extension`].
+    fn offer_extension(&self, is_offered: bool);
+
     /// See [`LeadHandle::lead`].
     fn lead(&self, with: Inheritance) -> Inheritance;
 
@@ -50,6 +53,10 @@ impl Frontend for LeadHandle {
 
     fn lead(&self, with: Inheritance) -> Inheritance {
         Self::lead(self, with)
+    }
+
+    fn offer_extension(&self, is_offered: bool) {
+        Self::offer_extension(self, is_offered);
     }
 
     fn hand_over(&self, role: Role) {

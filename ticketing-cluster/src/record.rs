@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 /// The feature level at which every cluster starts. All releases can read its log and snapshot formats.
 pub(crate) const BASE_LEVEL: u16 = 1;
 
+/// The feature level that adds the extended protocol's commands and holds format (`XN-4`).
+pub(crate) const EXTENSION_LEVEL: u16 = 3;
+
 /// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = 2;
+pub(crate) const MAX_LEVEL: u16 = EXTENSION_LEVEL;
 
 /// Returns the error for data written by a newer release.
 pub(crate) fn unsupported(what: &str, version: u16) -> io::Error {

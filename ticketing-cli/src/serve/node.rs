@@ -232,6 +232,8 @@ pub(super) async fn serve(
     let (server, lead) = bound.map_err(|error| system(&error))?;
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;
     let node = node.map_err(not_started)?;
+    // The server may accept a connection before `drive` first runs.
+    lead.offer_extension(node.offers_extension());
     if let Some(path) = reloaded_file {
         secrets::reload_on_hangup(path, node.handle())?;
     }

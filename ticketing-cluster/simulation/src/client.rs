@@ -10,13 +10,14 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ticketing_proto::client::{
-    AcquireError, AcquireId, AcquireOptions, Broker, BrokerConfig, Event, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, BrokerConfig, Event, LockOptions, ReleaseId, Released,
 };
-use ticketing_proto::id::ConnectionId;
+use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
 use tokio::time::{sleep, timeout};
 
 use super::clock::Clock;
+use super::job::{Job, Timeline};
 use super::oracle;
 use super::pipe::Pipe;
 use super::random::Random;
@@ -29,6 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(200);
 /// How many leases a client has, one after the other.
 const LEASES: u64 = 6;
+/// The longest time that a random client keeps renewing.
+const LONGEST_JOB: Duration = Duration::from_secs(12);
 const SHORTEST_LEASE: u64 = 2;
 
 /// What the clients of a run have in common.
@@ -39,6 +42,7 @@ pub(crate) struct Service {
     /// All nodes, future ones included (`CL-19`).
     pub(crate) addresses: Vec<String>,
     pub(crate) clients: u64,
+    pub(crate) extended_clients: u64,
     pub(crate) keys: u64,
     pub(crate) abandon_percent: u64,
     pub(crate) is_patient: bool,
@@ -48,10 +52,16 @@ pub(crate) struct Service {
 
 struct Client {
     number: u64,
+    job: Option<Job>,
+    is_extended: bool,
+    /// Whether the current lock is renewed automatically.
+    renews: bool,
     service: Service,
     random: Random,
     broker: Broker,
     pipes: BTreeMap<ConnectionId, Pipe>,
+    /// Connections that a [`Job::outage`] has broken.
+    silenced: Vec<ConnectionId>,
     dialling: FuturesUnordered<BoxFuture<'static, (ConnectionId, io::Result<Pipe>)>>,
     turn: u64,
     state: State,
@@ -67,23 +77,44 @@ enum State {
 }
 
 /// Takes locks until all is done.
-pub(crate) async fn run(number: u64, service: Service, mut random: Random) {
+pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut random: Random) {
     let config = BrokerConfig {
         response_grace: Duration::from_millis(random.pick(&[0, 1000, 1000])),
         ..BrokerConfig::new(service.addresses.iter().map(|address| &**address), random.next())
     };
-    let broker = Broker::new(service.clock.now(), config).expect("the addresses are right");
-    let until = service.clock.time() + Duration::from_millis(random.below(3000));
-    let (pipes, dialling, state) = (BTreeMap::new(), FuturesUnordered::new(), State::Pausing { until });
-    Client { number, service, random, broker, pipes, dialling, turn: 0, state }.run().await;
+    let is_extended = job.is_some() || number < service.extended_clients;
+    let broker = match is_extended {
+        true => Broker::with_extension(service.clock.now(), config, [(); 32].map(|()| random.next() as u8)),
+        false => Broker::new(service.clock.now(), config),
+    };
+    let until = job.as_ref().map_or(Duration::from_millis(random.below(3000)), |job| job.starts);
+    let mut client = Client {
+        number,
+        job,
+        is_extended,
+        renews: false,
+        service,
+        random,
+        broker: broker.expect("the addresses are right"),
+        pipes: BTreeMap::new(),
+        silenced: Vec::new(),
+        dialling: FuturesUnordered::new(),
+        turn: 0,
+        state: State::Pausing { until },
+    };
+    client.run().await;
+    oracle::with(|oracle| oracle.tally.resumes += client.broker.stats().resumes);
 }
 
 impl Client {
     async fn run(&mut self) {
         let mut space = [0; 4096];
-        while !matches!(self.state, State::Done) {
+        loop {
             self.act();
             self.turn();
+            if matches!(self.state, State::Done) {
+                return;
+            }
             let Self { broker, pipes, dialling, service, state, .. } = self;
             let core = service.clock.now();
             let acts = match state {
@@ -118,6 +149,7 @@ impl Client {
         let now = self.service.clock.now();
         match read {
             Ok(0) => self.broker.handle_eof(now, id),
+            Ok(_) if self.silenced.contains(&id) => return,
             Ok(len) => return self.broker.handle_data(now, id, &space[..len]),
             Err(_) => self.broker.handle_disconnected(now, id),
         }
@@ -147,7 +179,10 @@ impl Client {
             for (&id, pipe) in &self.pipes {
                 while self.broker.poll_transmit(now, id, &mut batch) {
                     had_any = true;
-                    let is_taken = pipe.write(&batch).is_ok();
+                    if self.job.as_ref().is_some_and(|job| job.outage.contains(&self.service.clock.time())) {
+                        self.silenced.push(id);
+                    }
+                    let is_taken = self.silenced.contains(&id) || pipe.write(&batch).is_ok();
                     self.broker.handle_transmitted(now, id, if is_taken { batch.len() } else { 0 });
                     batch.clear();
                     if !is_taken {
@@ -175,6 +210,18 @@ impl Client {
             Event::Disconnect { connection, .. } => drop(self.pipes.remove(&connection)),
             Event::AcquireEnded(id) => self.claim(id),
             Event::ReleaseEnded(id) => self.claim_release(id),
+            Event::Renewed { token, valid_until, .. } if self.holds(token) => {
+                let clock = self.service.clock;
+                oracle::with(|oracle| oracle.renewed(token.value(), clock.time_of_core(valid_until)));
+                self.timeline(|timeline| timeline.renewed.push(clock.time()));
+            }
+            Event::Lost { token, .. } if self.holds(token) => {
+                let time = self.service.clock.time();
+                self.timeline(|timeline| timeline.lost = Some(time));
+                if let State::Holding { until, .. } = &mut self.state {
+                    *until = time;
+                }
+            }
             _ => {}
         }
     }
@@ -186,16 +233,37 @@ impl Client {
             State::Pausing { until } if until <= time => self.acquire(time),
             State::Holding { key, token, until, releases, is_last } if until <= time => {
                 oracle::with(|oracle| oracle.lets_go(token));
+                let of = Token::new(token).expect("no token is 0");
                 if releases {
-                    let of = ticketing_proto::id::Token::new(token).expect("no token is 0");
                     self.broker.release(self.service.clock.now(), &key, of);
                     self.state = State::Releasing { key, token, began: time, is_last };
                 } else {
+                    self.broker.detach(self.service.clock.now(), &key, of);
                     self.pause(is_last);
                 }
             }
             state => self.state = state,
         }
+    }
+
+    fn holds(&self, held: Token) -> bool {
+        matches!(self.state, State::Holding { token, .. } if token == held.value())
+    }
+
+    fn timeline(&self, update: impl FnOnce(&mut Timeline)) {
+        oracle::with(|oracle| update(oracle.timelines.entry(self.number).or_default()));
+    }
+
+    /// Decides whether to release a lock that is valid for `left`, and how long to use it.
+    fn plan_hold(&mut self, left: Duration, is_last: bool) -> (bool, Duration) {
+        if let Some(job) = &self.job {
+            return (job.releases, job.lasts);
+        }
+        let releases = is_last || !self.random.chance(self.service.abandon_percent);
+        let left = if self.renews { LONGEST_JOB } else { left }.as_micros() as u64;
+        let is_short = is_last || self.service.is_patient || self.random.chance(70);
+        let most = if is_short { left.min(300_000) } else { left };
+        (releases, Duration::from_micros(if releases { self.random.below(most + 1) } else { left }))
     }
 
     fn pause(&mut self, is_last: bool) {
@@ -204,17 +272,25 @@ impl Client {
     }
 
     fn acquire(&mut self, time: Duration) {
-        let is_last = time >= self.service.calm_from;
-        let key = format!("key-{}", self.random.below(self.service.keys));
-        let lease = SHORTEST_LEASE + self.number + self.turn % LEASES * self.service.clients;
+        let is_last = self.job.is_some() || time >= self.service.calm_from;
+        let (key, lease) = match &self.job {
+            Some(job) => (job.key.to_owned(), job.lease),
+            None => (
+                format!("key-{}", self.random.below(self.service.keys)),
+                SHORTEST_LEASE + self.number + self.turn % LEASES * self.service.clients,
+            ),
+        };
         self.turn += 1;
         let wait = Duration::from_secs(self.random.pick(&[0, 1, 3, 10, 30]));
-        let options = AcquireOptions::new(Duration::from_millis(self.random.below(1500)))
-            .wait(if is_last || self.service.is_patient { PATIENCE } else { wait })
-            .lease(Duration::from_secs(lease));
         // Who has to wait for long can't vouch for a short lease any more: that is no failure of the service.
         let asked = oracle::with(|oracle| oracle.asks(self.number, &key, lease as u16));
-        self.broker.acquire(self.service.clock.now(), &key, options).expect("the options are right");
+        let options = LockOptions::new(Duration::from_millis(self.random.below(1500)))
+            .wait(if is_last || self.service.is_patient { PATIENCE } else { wait })
+            .lease(Duration::from_secs(lease))
+            .label_if_supported(asked.to_string());
+        self.renews = self.job.is_some() || (self.is_extended && !is_last && self.random.chance(60));
+        let options = if self.renews { options.auto_renew() } else { options };
+        self.broker.acquire_with(self.service.clock.now(), &[&key], &options).expect("the options are right");
         self.state = State::Acquiring { asked, key, lease, began: time, is_last };
     }
 
@@ -234,12 +310,9 @@ impl Client {
                     (grant.token.value(), self.service.clock.time_of_core(grant.valid_until));
                 self.record(&key, began, Outcome::Granted { lease, token });
                 oracle::with(|oracle| oracle.ticket(self.number, &key, token, valid_until));
-                let releases = is_last || !self.random.chance(self.service.abandon_percent);
-                let left = valid_until.saturating_sub(time).as_micros() as u64;
-                let is_short = is_last || self.service.is_patient || self.random.chance(70);
-                let most = if is_short { left.min(300_000) } else { left };
-                let used = if releases { self.random.below(most + 1) } else { left };
-                let until = time + Duration::from_micros(used);
+                self.timeline(|timeline| timeline.granted = Some(time));
+                let (releases, used) = self.plan_hold(valid_until.saturating_sub(time), is_last);
+                let until = time + used;
                 self.state = State::Holding { key: grant.key, token, until, releases, is_last };
             }
             Err(AcquireError::InsufficientLease { granted: Some(token), .. }) => {

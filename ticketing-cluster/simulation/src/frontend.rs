@@ -6,7 +6,7 @@ use std::time::Duration;
 use ticketing_cluster::inject::Frontend;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Command, Holds, Inheritance, Keys, Leader};
+use ticketing_proto::lock::{Change, Command, Holds, Inheritance, Keys, Leader};
 use ticketing_proto::server::Role;
 
 use crate::shared::Shared;
@@ -24,7 +24,7 @@ impl Frontend for Server {
     }
 
     fn take_entry(&self) -> Option<Vec<u8>> {
-        self.0.call(|hub| hub.with(self.0.clock.now(), Leader::take_entry)).map(pad)
+        self.0.call(|hub| hub.with(self.0.clock.now(), Leader::take_entry)).map(add_stale_expiries).map(pad)
     }
 
     fn handle_committed(&self) {
@@ -43,6 +43,13 @@ impl Frontend for Server {
             hub.set_role(now, Role::Active);
         });
         with
+    }
+
+    fn offer_extension(&self, is_offered: bool) {
+        self.0.call(|hub| {
+            hub.with(self.0.clock.now(), |leader| leader.enable_extension(is_offered));
+            hub.offer_extension(is_offered);
+        });
     }
 
     fn hand_over(&self, role: Role) {
@@ -72,4 +79,23 @@ fn pad(mut entry: Vec<u8>) -> Vec<u8> {
         command.write(&mut entry);
     }
     entry
+}
+
+/// Injects [`Fault::StaleExpiries`](crate::plan::Fault::StaleExpiries).
+fn add_stale_expiries(entry: Vec<u8>) -> Vec<u8> {
+    let (mut rest, mut stale) = (&entry[..], Vec::new());
+    oracle::with(|oracle| {
+        while oracle.stale_expiries > 0
+            && let Ok(change) = Change::read(&mut rest)
+        {
+            let Change::Renew { key, token, .. } = change else { continue };
+            let keys = Keys::one(key);
+            oracle.stale_expiries -= 1;
+            match oracle.last_renewal(key.as_bytes()) {
+                Some(renewal) => Change::Expire { keys, token, renewal }.write(&mut stale),
+                None => Command::Expire { keys, token }.write(&mut stale),
+            }
+        }
+    });
+    [entry, stale].concat()
 }

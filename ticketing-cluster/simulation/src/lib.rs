@@ -12,6 +12,7 @@ mod frontend;
 #[path = "../../../ticketing-testkit/src/history/mod.rs"]
 pub mod history;
 mod host;
+pub mod job;
 mod model;
 mod node;
 mod operator;

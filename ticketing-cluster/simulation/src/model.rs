@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ticketing_cluster::inject::{Change, Content, Record};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Command, Holds};
+use ticketing_proto::lock::{self, Command, Holds, Keys};
 
 /// The replicated state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -13,16 +13,44 @@ pub(crate) struct Model {
     leadership: (u64, u64),
     /// The last token.
     given: u64,
-    /// Token and lease in seconds by key.
-    pub(crate) holds: BTreeMap<Vec<u8>, (u64, u16)>,
+    pub(crate) holds: BTreeMap<Vec<u8>, Hold>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Hold {
+    pub(crate) token: u64,
+    /// In seconds.
+    pub(crate) lease: u16,
+    /// The number that the last renewal took from the token counter.
+    pub(crate) renewal: Option<u64>,
+}
+
+impl Hold {
+    /// Returns the number of the grant or renewal that started the current lease.
+    pub(crate) fn since(self) -> u64 {
+        self.renewal.unwrap_or(self.token)
+    }
 }
 
 /// What an entry has done to a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
-    Granted { key: Vec<u8>, token: u64, lease: u16 },
-    Released { key: Vec<u8>, token: u64 },
-    Expired { key: Vec<u8>, token: u64, lease: u16 },
+    /// An extended grant's label is the oracle's number for its `acquire`.
+    Granted {
+        key: Vec<u8>,
+        token: u64,
+        lease: u16,
+        acquire: Option<usize>,
+    },
+    Renewed(Hold),
+    Released {
+        key: Vec<u8>,
+        token: u64,
+    },
+    Expired {
+        key: Vec<u8>,
+        hold: Hold,
+    },
 }
 
 impl Model {
@@ -41,25 +69,8 @@ impl Model {
             {
                 self.leadership.1 += 1;
                 let mut rest = &commands[..];
-                while let Ok(command) = Command::read(&mut rest) {
-                    let key = command.keys().as_slice()[0].as_bytes().to_vec();
-                    let held = self.holds.get(&key).copied();
-                    match (command, held) {
-                        (Command::Grant { lease, .. }, None) => {
-                            self.given += 1;
-                            self.holds.insert(key.clone(), (self.given, lease.secs()));
-                            done.push(Done::Granted { key, token: self.given, lease: lease.secs() });
-                        }
-                        (Command::Release { token, .. }, Some((held, _))) if held == token.value() => {
-                            self.holds.remove(&key);
-                            done.push(Done::Released { key, token: held });
-                        }
-                        (Command::Expire { token, .. }, Some((held, lease))) if held == token.value() => {
-                            self.holds.remove(&key);
-                            done.push(Done::Expired { key, token: held, lease });
-                        }
-                        _ => {}
-                    }
+                while let Ok(change) = lock::Change::read(&mut rest) {
+                    done.extend(self.execute(change));
                 }
             }
             _ => {}
@@ -67,11 +78,57 @@ impl Model {
         done
     }
 
+    fn execute(&mut self, change: lock::Change<'_>) -> Option<Done> {
+        let first = |keys: Keys<'_>| keys.as_slice()[0].as_bytes().to_vec();
+        match change {
+            lock::Change::Base(Command::Grant { keys, lease }) => self.grant(first(keys), lease.secs(), None),
+            lock::Change::Grant { keys, lease, label, .. } => {
+                self.grant(first(keys), lease.secs(), label.and_then(|label| label.as_str().parse().ok()))
+            }
+            lock::Change::Renew { key, token, lease, .. } => {
+                let hold = self.holds.get_mut(key.as_bytes()).filter(|hold| hold.token == token.value())?;
+                self.given += 1;
+                (hold.lease, hold.renewal) = (lease.secs(), Some(self.given));
+                Some(Done::Renewed(*hold))
+            }
+            lock::Change::Base(Command::Release { keys, token }) => {
+                let (key, token) = (first(keys), token.value());
+                self.holds.get(&key).filter(|hold| hold.token == token)?;
+                self.holds.remove(&key);
+                Some(Done::Released { key, token })
+            }
+            lock::Change::Base(Command::Expire { keys, token }) => {
+                self.expire(first(keys), token.value(), None)
+            }
+            lock::Change::Expire { keys, token, renewal } => {
+                self.expire(first(keys), token.value(), Some(renewal.value()))
+            }
+            other => panic!("the model does not know {other:?}"),
+        }
+    }
+
+    fn grant(&mut self, key: Vec<u8>, lease: u16, acquire: Option<usize>) -> Option<Done> {
+        if self.holds.contains_key(&key) {
+            return None;
+        }
+        self.given += 1;
+        self.holds.insert(key.clone(), Hold { token: self.given, lease, renewal: None });
+        Some(Done::Granted { key, token: self.given, lease, acquire })
+    }
+
+    fn expire(&mut self, key: Vec<u8>, token: u64, renewal: Option<u64>) -> Option<Done> {
+        self.holds.get(&key).filter(|hold| (hold.token, hold.renewal) == (token, renewal))?;
+        self.holds.remove(&key).map(|hold| Done::Expired { key, hold })
+    }
+
     /// Whether a node has the same.
     pub(crate) fn is_that_of(&self, node: &Holds) -> bool {
-        let is_there = |(key, &(token, lease)): (&Vec<u8>, &(u64, u16))| {
-            let hold = KeyRef::new(key).ok().and_then(|key| node.hold(key));
-            hold.is_some_and(|hold| (hold.token.value(), hold.lease.secs()) == (token, lease))
+        let is_there = |(key, &expected): (&Vec<u8>, &Hold)| {
+            let key = KeyRef::new(key).expect("the key is from a command");
+            let renewal = node.last_renewal(key).map(|number| number.value());
+            node.hold(key).is_some_and(|hold| {
+                Hold { token: hold.token.value(), lease: hold.lease.secs(), renewal } == expected
+            })
         };
         self.given == node.last_given() && self.holds.len() == node.len() && self.holds.iter().all(is_there)
     }

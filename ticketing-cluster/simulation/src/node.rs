@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ticketing_cluster::inject::{Environment, drive_frontend};
+use ticketing_cluster::inject::{Environment, Frontend as _, drive_frontend};
 use ticketing_cluster::{ClusterConfig, Node, NodeAddresses, NodeConfig, NodeHandle, Security, Storage};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
@@ -70,7 +70,7 @@ pub(crate) async fn live(
     }
     let NodeAddresses { client, .. } = addresses(id);
     let shared = Shared::new(clock, &client);
-    tokio::spawn(Arc::clone(&shared).serve(Calls::to(&net, &client)));
+    let calls = Calls::to(&net, &client);
     let lead = Server(Arc::clone(&shared));
 
     let security = Security::Secret(Secret::new(*b"correct horse battery staple"));
@@ -93,6 +93,8 @@ pub(crate) async fn live(
         Err(error) => return process.end(Err(error.to_string())),
     };
     process.0.lock().expect("nothing panics that has it").node = Some(node.handle());
+    lead.offer_extension(node.offers_extension());
+    tokio::spawn(Arc::clone(&shared).serve(calls));
     let driven = drive_frontend(&node, &lead, async { drop(leaves.await) }).await;
     shared.call(|hub| hub.shut_down(clock.now()));
     process.0.lock().expect("nothing panics that has it").node = None;

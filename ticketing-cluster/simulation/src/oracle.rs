@@ -1,5 +1,7 @@
 //! What must hold in each run, whatever fails. It sees the log as nodes apply it, and what clients are told.
 
+mod extension;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +12,8 @@ use ticketing_proto::lock::Holds;
 
 use super::clock::Clock;
 use super::disk::Disk;
-use super::model::{Done, Model};
+use super::job::Timeline;
+use super::model::{Done, Hold, Model};
 use super::tally::Tally;
 use crate::history::Operation;
 
@@ -51,14 +54,12 @@ pub(crate) struct Oracle {
     log: BTreeMap<u64, (Record, Model)>,
     acquires: Vec<Acquire>,
     tickets: BTreeMap<String, Ticket>,
-    /// Tokens of leases that ran out, and when.
-    expired: BTreeMap<u64, Duration>,
-    /// When each host has learned of each token.
+    /// When each host has learned of each grant or renewal.
     learned: BTreeMap<(u64, u64), Duration>,
     /// When a key was last free, by the rule of how long leases may last.
     free_since: BTreeMap<Vec<u8>, Duration>,
-    /// When each token's grant was first applied.
-    granted: BTreeMap<u64, Duration>,
+    /// When each token's lease ends, counted from when its last grant or renewal was first applied.
+    deadlines: BTreeMap<u64, Duration>,
     /// The last index that each node has applied.
     progress: BTreeMap<u64, u64>,
     /// The voters' disks. Empty once the membership may have changed.
@@ -67,6 +68,12 @@ pub(crate) struct Oracle {
     slack: Duration,
     /// Bytes that the leader has yet to add to its entries.
     pub(crate) padding: usize,
+    /// How many stale expiries the leader has yet to inject.
+    pub(crate) stale_expiries: u64,
+    /// How long the next write of a grant blocks.
+    pub(crate) grant_stall: Option<Duration>,
+    pub(crate) keeps_order: bool,
+    pub(crate) timelines: BTreeMap<u64, Timeline>,
     pub(crate) longest_overrun: Duration,
     /// Since when nothing fails.
     pub(crate) calm_since: Option<Duration>,
@@ -85,6 +92,8 @@ struct Acquire {
     lease: u16,
     began: Duration,
     token: Option<u64>,
+    /// Whether the grant was extended. It can then be revoked or cancelled, and a resumed acquire granted again.
+    is_extended: bool,
     /// It has ended, and its caller relies on it that nothing is held.
     refusal: Option<String>,
 }
@@ -160,8 +169,8 @@ impl Oracle {
             done.into_iter().for_each(|done| self.judge(now, done));
         }
         let Some((_, model)) = self.log.get(&index) else { return };
-        for &(token, _) in model.holds.values() {
-            self.learned.entry((host, token)).or_insert(now);
+        for hold in model.holds.values() {
+            self.learned.entry((host, hold.since())).or_insert(now);
         }
     }
 
@@ -191,8 +200,8 @@ impl Oracle {
         self.tally.snapshots += 1;
         match self.log.get(&place.index) {
             Some((_, model)) if model.is_that_of(holds) => {
-                for &(token, _) in model.holds.values() {
-                    self.learned.insert((host, token), now);
+                for hold in model.holds.values() {
+                    self.learned.insert((host, hold.since()), now);
                 }
             }
             _ => self.fail(format_args!("the snapshot up to {} has other holds than the log", place.index)),
@@ -202,26 +211,29 @@ impl Oracle {
     /// Judges what was agreed on.
     fn judge(&mut self, now: Duration, done: Done) {
         match done {
-            Done::Granted { key, token, lease } => {
+            Done::Granted { key, token, lease, acquire: labelled } => {
                 self.tally.grants += 1;
-                self.granted.insert(token, now);
+                self.deadlines.insert(token, now + Duration::from_secs(lease.into()));
                 let is_asked = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
                 // What nobody knows the outcome of may be carried out late, and comes before others that look the same.
                 let is_open = |acquire: &Acquire| acquire.token.is_none() && acquire.refusal.is_none();
                 let open = self.acquires.iter().position(|acquire| is_asked(acquire) && is_open(acquire));
-                let Some(acquire) = open.or_else(|| self.acquires.iter().rposition(is_asked)) else {
+                let Some(acquire) = labelled.or(open).or_else(|| self.acquires.iter().rposition(is_asked))
+                else {
                     return self.fail(format_args!("token {token} was granted, and nobody had asked"));
                 };
                 let began =
                     self.acquires.iter().rev().find(|acquire| is_asked(acquire)).map(|last| last.began);
                 let began = began.unwrap_or_default();
+                self.check_order(acquire);
                 let acquire = &mut self.acquires[acquire];
+                acquire.is_extended = labelled.is_some();
                 let client = acquire.client;
                 let earlier = acquire.token.replace(token);
                 if let Some(refusal) = acquire.refusal.clone() {
                     self.fail(format_args!("client {client} was told {refusal}, and then got token {token}"));
                 }
-                if let Some(earlier) = earlier {
+                if let Some(earlier) = earlier.filter(|_| labelled.is_none()) {
                     self.fail(format_args!(
                         "one acquire of client {client} got tokens {earlier} and {token}"
                     ));
@@ -235,17 +247,21 @@ impl Oracle {
                     }
                 }
             }
+            Done::Renewed(Hold { token, lease, .. }) => {
+                self.tally.renewals += 1;
+                let deadline = self.deadlines.entry(token).or_default();
+                *deadline = (*deadline).max(now + Duration::from_secs(lease.into()));
+            }
             Done::Released { key, token } => {
                 self.free_since.insert(key, now);
                 self.check_reliance(now, token);
             }
-            Done::Expired { key, token, lease } => {
+            Done::Expired { key, hold: hold @ Hold { token, lease, .. } } => {
                 self.tally.expiries += 1;
-                let due = self.granted[&token] + Duration::from_secs(lease.into());
+                let due = self.deadlines[&token];
                 self.longest_overrun = self.longest_overrun.max(now.saturating_sub(due));
-                self.expired.insert(token, now);
                 let learned =
-                    self.learned.iter().filter(|&(&(_, of), _)| of == token).map(|(_, &at)| at).max();
+                    self.learned.iter().filter(|&(&(_, of), _)| of == hold.since()).map(|(_, &at)| at).max();
                 let over = learned.map_or(now, |at| at + Duration::from_secs(lease.into()));
                 self.free_since.insert(key, over.min(now));
                 self.check_reliance(now, token);
@@ -263,14 +279,22 @@ impl Oracle {
     /// A client asks. The number by which to tell of the outcome.
     pub(crate) fn asks(&mut self, client: u64, key: &str, lease: u16) -> usize {
         let (key, began) = (key.as_bytes().to_vec(), self.now());
-        self.acquires.push(Acquire { client, key, lease, began, token: None, refusal: None });
+        self.acquires.push(Acquire {
+            client,
+            key,
+            lease,
+            began,
+            token: None,
+            is_extended: false,
+            refusal: None,
+        });
         self.acquires.len() - 1
     }
 
     /// A client was told that it has nothing, for certain (`CL-10`).
     pub(crate) fn refused(&mut self, acquire: usize, refusal: String) {
-        let Acquire { client, token, .. } = self.acquires[acquire];
-        if let Some(token) = token {
+        let Acquire { client, token, is_extended, .. } = self.acquires[acquire];
+        if let Some(token) = token.filter(|&token| !is_extended || self.is_held(token)) {
             self.fail(format_args!("client {client} was told {refusal}, and had got token {token}"));
         }
         self.acquires[acquire].refusal = Some(refusal);
@@ -280,11 +304,7 @@ impl Oracle {
     pub(crate) fn ticket(&mut self, client: u64, key: &str, token: u64, until: Duration) {
         let now = self.now();
         self.tally.tickets += 1;
-        if let Some(ended) = self.expired.get(&token).copied().filter(|_| now < until) {
-            self.fail(format_args!(
-                "client {client} gets token {token}, which ended at {ended:?}, until {until:?}"
-            ));
-        }
+        self.check_validity(token, until);
         let other = self.tickets.insert(key.to_owned(), Ticket { client, token, until });
         if let Some(other) = other.filter(|other| other.until > now) {
             let Ticket { client: holder, token: held, until } = other;

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::job::Job;
 use super::random::Random;
 
 /// What a run is made of.
@@ -12,6 +13,12 @@ pub struct Plan {
     /// The nodes that found the cluster.
     pub nodes: u64,
     pub clients: u64,
+    /// How many of the clients use the extended protocol.
+    pub extended_clients: u64,
+    /// If not empty, these replace the random clients.
+    pub jobs: Vec<Job>,
+    /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires (`XA-7`).
+    pub keeps_order: bool,
     pub keys: u64,
     /// By how much messages take longer at some times than at others.
     pub jitter: Duration,
@@ -50,6 +57,10 @@ pub enum Fault {
     Throttle { bytes_per_second: u64, lasts: Duration },
     /// Adds this many bytes to the next log entries, as heavy load would.
     Burst { bytes: usize },
+    /// The leader follows each of the next renewals with an expiry of the lease that it replaced (`XR-3`).
+    StaleExpiries { count: u64 },
+    /// The next write of a grant to a client blocks and then fails (`XA-5`).
+    StallGrant { lasts: Duration },
     /// A process is killed, or its host loses its power.
     Crash { node: u64, has_power: bool, lasts: Duration },
     /// The power goes with one of the next writes to the disk.
@@ -78,6 +89,9 @@ impl Plan {
             seed: 0,
             nodes: 3,
             clients: 3,
+            extended_clients: 0,
+            jobs: Vec::new(),
+            keeps_order: false,
             keys: 8,
             jitter: Duration::from_millis(1),
             latency: Duration::ZERO,
@@ -124,6 +138,7 @@ impl Plan {
             nodes,
             clients: random.between(2, 6),
             keys: random.between(1, 3),
+            extended_clients: random.pick(&[0, 1, 2, 6]),
             jitter,
             // What is told to nodes that are far from each other.
             election_timeout: if jitter > Duration::from_millis(10) { 3 } else { 1 } * Duration::from_secs(1),
@@ -144,7 +159,7 @@ impl Fault {
         let from = random.between(1, nodes);
         let to = if from == node { node % nodes + 1 } else { node };
         let lasts = Duration::from_millis(random.pick(&[50, 500, 3000, 8000]) + random.below(2000));
-        match random.below(23) {
+        match random.below(25) {
             0..=1 => Self::Cut { from, to, lasts },
             2..=4 => {
                 let side = (1..=nodes).filter(|_| random.chance(40)).collect();
@@ -163,6 +178,8 @@ impl Fault {
             19 => Self::Throttle { bytes_per_second: random.pick(&[20_000, 500_000]), lasts },
             20 => Self::Burst { bytes: random.pick(&[10_000, 100_000]) },
             21 => Self::Crash { node, has_power: true, lasts: Duration::from_millis(50) },
+            22 => Self::StaleExpiries { count: 3 },
+            23 => Self::StallGrant { lasts },
             _ => Self::Replace { node },
         }
     }

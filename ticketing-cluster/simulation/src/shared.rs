@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::clock::Clock;
 use super::pipe::{Calls, Pipe};
-use super::random;
+use super::{oracle, random};
 
 /// What the tasks of a server share.
 pub(crate) struct Shared<L = Leader> {
@@ -79,10 +79,18 @@ impl Shared {
         let wake = Arc::new(Notify::new());
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
         let (mut batch, mut space) = (Vec::new(), [0; 4096]);
+        let mut is_challenge_sent = false;
         loop {
             self.call(|hub| hub.update(self.clock.now(), &mut connection));
             while connection.poll_transmit(&mut batch) {
-                let taken = if pipe.write(&batch).is_ok() { batch.len() } else { 0 };
+                let stall = oracle::with(|oracle| {
+                    oracle.grant_stall.take_if(|_| is_challenge_sent && batch.starts_with(b"A"))
+                });
+                is_challenge_sent = true;
+                if let Some(stall) = stall {
+                    sleep(stall).await;
+                }
+                let taken = if stall.is_none() && pipe.write(&batch).is_ok() { batch.len() } else { 0 };
                 batch.clear();
                 connection.handle_transmitted(self.clock.now(), taken);
                 if taken == 0 {

@@ -9,6 +9,10 @@ pub struct Tally {
     pub entries: u64,
     /// Locks that were granted.
     pub grants: u64,
+    /// Committed renewals, including holds found by a resumed acquire.
+    pub renewals: u64,
+    /// Acquires that clients sent again.
+    pub resumes: u64,
     /// Leases that ran out.
     pub expiries: u64,
     /// Locks that clients relied on.
@@ -33,6 +37,8 @@ impl AddAssign for Tally {
     fn add_assign(&mut self, other: Self) {
         self.entries += other.entries;
         self.grants += other.grants;
+        self.renewals += other.renewals;
+        self.resumes += other.resumes;
         self.expiries += other.expiries;
         self.tickets += other.tickets;
         self.unknown += other.unknown;

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::client;
 use super::disk::Disk;
 use super::host::Host;
+use super::job::Timeline;
 use super::node::{self, Process};
 use super::operator::{NEWCOMERS, Operator};
 use super::oracle::{self, Oracle};
@@ -27,6 +28,8 @@ pub struct Report {
     /// What should never have happened.
     pub violation: Option<String>,
     pub tally: Tally,
+    /// By client, or by index in [`Plan::jobs`].
+    pub timelines: BTreeMap<u64, Timeline>,
     /// A number that two runs have in common if the same has happened in both.
     pub trace: u64,
     /// The longest time that a hold outlived its lease.
@@ -82,7 +85,10 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
     let net = Net::new(random.split(), plan.jitter, plan.latency);
     let disks: BTreeMap<_, _> =
         (1..=plan.nodes).map(|id| (id, Disk::new(random.split(), plan.sync_time.clone()))).collect();
-    oracle::with(|oracle| oracle.voters = disks.values().cloned().collect());
+    oracle::with(|oracle| {
+        oracle.voters = disks.values().cloned().collect();
+        oracle.keeps_order = plan.keeps_order;
+    });
     let mut world = World {
         plan: plan.clone(),
         now: Duration::ZERO,
@@ -104,6 +110,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
         Report {
             violation: oracle.violation.take(),
             tally: oracle.tally,
+            timelines: std::mem::take(&mut oracle.timelines),
             trace: oracle.trace,
             longest_overrun: oracle.longest_overrun,
             lag_when_calm: world.lag_when_calm,
@@ -120,14 +127,17 @@ impl World {
             clock: clients.clock,
             addresses: (1..=self.plan.nodes + NEWCOMERS).map(|id| node::addresses(id).client).collect(),
             clients: self.plan.clients,
+            extended_clients: self.plan.extended_clients,
             keys: self.plan.keys,
             abandon_percent: self.plan.abandon_percent,
             is_patient: self.plan.is_patient,
             calm_from: self.plan.calm_from + Duration::from_secs(1),
         };
-        let tasks: Vec<_> = (0..self.plan.clients)
+        let count = if self.plan.jobs.is_empty() { self.plan.clients } else { self.plan.jobs.len() as u64 };
+        let tasks: Vec<_> = (0..count)
             .map(|number| {
-                let client = client::run(number, service.clone(), self.random.split());
+                let job = self.plan.jobs.get(number as usize).cloned();
+                let client = client::run(number, job, service.clone(), self.random.split());
                 clients.inside(|runtime| runtime.spawn(client))
             })
             .collect();
@@ -255,6 +265,8 @@ impl World {
                 self.ends.push((self.now + lasts, End::Unthrottle));
             }
             Fault::Burst { bytes } => oracle::with(|oracle| oracle.padding += bytes),
+            Fault::StaleExpiries { count } => oracle::with(|oracle| oracle.stale_expiries += count),
+            Fault::StallGrant { lasts } => oracle::with(|oracle| oracle.grant_stall = Some(lasts)),
             Fault::Crash { node, has_power, lasts } => self.crash(node, has_power, lasts),
             Fault::CrashWriting { node, writes, lasts } => {
                 if let Some(running) = self.running.get_mut(&node) {
@@ -334,6 +346,7 @@ impl World {
         oracle::with(|oracle| {
             oracle.note(now, format_args!("nothing fails from now on"));
             oracle.calm_since = Some(now);
+            oracle.grant_stall = None;
             self.lag_when_calm = oracle.lag();
         });
     }

@@ -271,7 +271,7 @@ async fn catches_up(entries: usize, grants_each: usize, bytes_per_second: u32, f
     }
     if from_snapshot {
         leader.steward.raft.trigger().snapshot().await.unwrap();
-        until("a snapshot", SECOND, || leader.status().snapshot.is_some()).await;
+        until("a snapshot", SECOND, || leader.status().snapshot > Some(entries as u64)).await;
         leader.steward.raft.trigger().purge_log(leader.status().applied).await.unwrap();
         until("the purge", 5 * SECOND, || leader.status().dropped.is_some()).await;
     }
@@ -324,9 +324,21 @@ async fn the_feature_level_rises_only_when_all_members_respond() {
     cluster.network.isolate(peer(3));
     cluster.serves().await;
     let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
-    assert!(all_at(1));
+    assert!(all_at(1) && !cluster.leader().await.0.offers_extension());
     cluster.network.heal();
-    until("level 2", 15 * SECOND, || all_at(2)).await;
+    until("level 3", 15 * SECOND, || all_at(3)).await;
+    assert!(cluster.nodes.values().all(Node::offers_extension));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_offers_the_extension_from_the_start() {
+    let cluster = Cluster::start(100 * MS, MS, SECOND).await;
+    until("readiness", 30 * SECOND, || {
+        assert!(cluster.nodes.values().all(Node::offers_extension));
+        cluster.nodes.values().all(|node| node.steward.state.has_epoch())
+    })
+    .await;
+    assert_eq!(cluster.leader().await.0.status().feature_level, 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,10 +12,11 @@ use tokio::time::{Duration, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 
 use super::proposals::{Leadership, Proposals};
+use super::steward::Steward;
 use crate::engine::Types;
 use crate::peer::{Acquaintance, Heard};
 use crate::record::{Change, Member};
-use crate::state::{Machine, View};
+use crate::state::Machine;
 
 /// A node's role in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,7 +75,8 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    pub(super) async fn run(mut self, state: View) {
+    pub(super) async fn run(mut self, steward: Arc<Steward>) {
+        let state = &steward.state;
         let mut server = self.raft.server_metrics();
         let mut data = self.raft.data_metrics();
         let mut look = interval(self.lease.min(BEAT) / 4);
@@ -95,10 +97,11 @@ impl Observer {
                 }
                 // The first word of a majority, or what comes with it.
                 _ = data.changed(), if is_elected => {}
+                () = state.features_changed() => {}
                 _ = look.tick() => {}
             }
             self.acquaintance.require_level(state.level());
-            is_elected = self.look().await;
+            is_elected = self.look(&steward).await;
             let term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
             if state.wants_snapshot() {
                 drop(self.raft.trigger().snapshot().await);
@@ -119,7 +122,7 @@ impl Observer {
     }
 
     /// Whether this node is elected and does not lead yet.
-    async fn look(&mut self) -> bool {
+    async fn look(&mut self, steward: &Steward) -> bool {
         let server = self.raft.server_metrics().borrow_watched().clone();
         let term = server.vote.leader_id.term;
         if server.vote.committed && term != self.last_term {
@@ -136,7 +139,7 @@ impl Observer {
                 first_token: brought.max().unwrap_or_default(),
                 least_token: self.least_token.map_or(0, Token::value),
             };
-            if !is_leading && let Some(leadership) = self.begin_epoch(term, change).await {
+            if !is_leading && let Some(leadership) = self.begin_epoch(steward, term, change).await {
                 self.tell(Role::Leading { leadership });
             }
             return false;
@@ -163,15 +166,19 @@ impl Observer {
     }
 
     /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the next leader promptly.
-    async fn begin_epoch(&self, term: u64, change: Change) -> Option<Leadership> {
+    async fn begin_epoch(&self, steward: &Steward, term: u64, change: Change) -> Option<Leadership> {
         let mut server = self.raft.server_metrics();
+        let begin = async {
+            steward.set_initial_level(term).await;
+            self.proposals.lead(term, change).await
+        };
         let deposed = async {
             while server.borrow_watched().vote.leader_id.term == term && server.changed().await.is_ok() {}
         };
         tokio::select! {
             biased;
             () = deposed => None,
-            leadership = self.proposals.lead(term, change) => leadership,
+            leadership = begin => leadership,
         }
     }
 

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
+use ticketing_host::input::check_address;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::steward::Steward;
@@ -38,6 +39,7 @@ impl Steward {
         }
         let refused =
             |why: &dyn std::fmt::Display| MembersError::Refused(format!("node {id} at {peer}: {why}"));
+        check_address(peer).map_err(|why| refused(&why))?;
         // An epoch starts only after all earlier entries are applied, including any that raise the level.
         if !matches!(*self.role.borrow(), Role::Leading { .. }) {
             return Err(MembersError::NotLeading { leader: None });

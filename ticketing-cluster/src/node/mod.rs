@@ -160,6 +160,7 @@ impl Node {
             state: state.clone(),
             outside: Arc::clone(&outside),
             peers,
+            started_empty: members.nodes().next().is_none(),
             proposals: Arc::clone(&proposals),
             role: told,
             limit: config.proposal_timeout,
@@ -233,7 +234,7 @@ impl Node {
             is_removed: false,
             role,
         };
-        tasks.spawn(observer.run(state));
+        tasks.spawn(observer.run(Arc::clone(&steward)));
         Ok(Self { steward, handovers: tokio::sync::Mutex::new(Handovers(handovers)), closed, tasks })
     }
 

@@ -24,7 +24,7 @@ pub const MAX_ENTRY: usize = 4 << 20;
 /// A leader epoch: one uninterrupted period in which a node serves as leader. Later epochs compare greater,
 /// across all nodes. A Raft term may contain several.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Leadership(pub(super) u64);
+pub struct Leadership(pub(crate) u64);
 
 /// The outcome of a proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]

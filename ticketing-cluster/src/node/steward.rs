@@ -36,6 +36,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Steward {
     pub(super) raft: Raft<Types, Machine>,
     pub(super) state: View,
+    /// Whether the node started without a log.
+    pub(super) started_empty: bool,
     pub(super) outside: Arc<Outside>,
     /// Where the other nodes are that the cluster's file has.
     pub(super) peers: Vec<String>,

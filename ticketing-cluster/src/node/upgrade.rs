@@ -3,19 +3,65 @@
 //! Until then the cluster writes only the formats of its current level, so any node can be rolled back. To change a log
 //! or snapshot format, increase [`MAX_LEVEL`] and propose the new entries only once that level is applied.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::steward::Steward;
-use super::{Role, Status};
+use super::{Node, Role, Status};
 use crate::peer::{Answer, Request};
-use crate::record::{Change, MAX_LEVEL};
+use crate::record::{Change, EXTENSION_LEVEL, MAX_LEVEL};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Node {
+    /// Returns whether this node's server may offer the extended protocol (`XN-4`).
+    ///
+    /// That requires feature level 3. A new node also offers it until it learns the cluster's level, so that clients
+    /// can wait for a bootstrap. [`drive`](crate::drive) keeps the server up to date.
+    #[must_use]
+    pub fn offers_extension(&self) -> bool {
+        self.steward.is_new() || self.steward.state.level() >= EXTENSION_LEVEL
+    }
+
+    /// Calls `update` with [`offers_extension`](Self::offers_extension), now and whenever that may have changed.
+    pub(crate) async fn watch_extension(&self, update: impl Fn(bool)) -> Infallible {
+        loop {
+            let changed = self.steward.state.features_changed();
+            update(self.offers_extension());
+            changed.await;
+        }
+    }
+}
 
 impl Steward {
+    fn is_new(&self) -> bool {
+        self.started_empty && !self.state.has_epoch()
+    }
+
+    /// Raises a new cluster's level before its first epoch, unless a member does not respond.
+    ///
+    /// This needs no membership lock, because nodes are added only during an epoch.
+    pub(super) async fn set_initial_level(&self, term: u64) {
+        let agreed = async {
+            loop {
+                match self.supported_level().await {
+                    Some(level) => return level,
+                    None => sleep(INITIAL_CHECK_INTERVAL).await,
+                }
+            }
+        };
+        if self.is_new()
+            && let Ok(level) = timeout(self.query_timeout(), agreed).await
+            && level > self.state.level()
+        {
+            self.proposals.commit(term, Change::Level { level }).await;
+        }
+    }
+
     /// Runs until the cluster is at the highest level that this binary supports.
     pub(super) async fn raise_level(&self) {
         while self.state.level() < MAX_LEVEL {
@@ -52,6 +98,11 @@ impl Steward {
     /// Returns the level that all members support right now, if this node is the leader and that level is an increase.
     async fn next_level(&self) -> Option<u16> {
         self.check_leading().ok()?;
+        self.supported_level().await.filter(|&level| level > self.state.level())
+    }
+
+    /// Returns the highest level that all members support, or `None` if one does not respond.
+    async fn supported_level(&self) -> Option<u16> {
         let links = self.links();
         let answers = join_all(links.values().map(|link| link.ask(Request::Report)));
         let mut level = MAX_LEVEL;
@@ -59,6 +110,6 @@ impl Steward {
             let Ok(Answer::Report(report)) = answer else { return None };
             level = level.min(u16::try_from(report.max_feature_level).unwrap_or(u16::MAX));
         }
-        (level > self.state.level()).then_some(level)
+        Some(level)
     }
 }

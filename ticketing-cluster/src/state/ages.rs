@@ -32,6 +32,8 @@ pub(crate) struct AgeReport(Vec<(u64, u32)>);
 /// A node times a hold from when it applied the grant, or from an earlier time learned from a peer. Ages are not
 /// persisted: if all nodes are down at the same time, every lease starts again.
 ///
+/// A renewal takes the next number from the token counter, so the same marks give its age (`XR-3`).
+///
 /// Tokens increase, so the node stores only a series of marks, each a time and the last token granted by then.
 /// To bound memory, it drops marks older than the longest lease and merges old marks into later ones. Merging can
 /// extend a lease but never shortens one.

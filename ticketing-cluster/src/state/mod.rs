@@ -16,6 +16,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{RaftSnapshotBuilder, SnapshotMeta, StoredMembership};
 use ticketing_proto::lock::Holds;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(crate) use self::ages::AgeReport;
@@ -49,6 +50,10 @@ struct Progress {
     /// The last token that was given, or the one before the first.
     last_given: u64,
     level: u16,
+    /// The feature level in the latest snapshot.
+    snapshot_level: u16,
+    /// Whether a leader epoch has begun.
+    has_epoch: bool,
     /// How many bytes of the log were applied since the latest snapshot, and how long that is.
     since_snapshot: usize,
     snapshot_len: usize,
@@ -62,6 +67,7 @@ pub(crate) struct View {
     ages: Arc<Mutex<Arc<Ages>>>,
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
+    features_changed: Arc<Notify>,
     /// Held while entries are applied, and while somebody takes his time with the state: so neither has a thread wait for
     /// the other.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -79,7 +85,7 @@ impl View {
     fn new(state: State, progress: Progress, environment: Environment) -> Self {
         let ages = Arc::new(Mutex::new(Arc::new(Ages::starting_with(progress.last_given))));
         let (state, progress) = (Arc::new(Mutex::new(state)), Arc::new(Mutex::new(progress)));
-        Self { environment, ages, state, progress, turn: Arc::default() }
+        Self { environment, ages, state, progress, features_changed: Arc::default(), turn: Arc::default() }
     }
 
     pub(crate) const fn environment(&self) -> &Environment {
@@ -89,6 +95,16 @@ impl View {
     /// Returns the feature level as of the last applied entry.
     pub(crate) fn level(&self) -> u16 {
         self.progress().level
+    }
+
+    /// Returns whether the start of any leader epoch has been applied.
+    pub(crate) fn has_epoch(&self) -> bool {
+        self.progress().has_epoch
+    }
+
+    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this call.
+    pub(crate) fn features_changed(&self) -> impl Future<Output = ()> {
+        self.features_changed.notified()
     }
 
     /// Returns lower bounds on the ages of all grants, for a peer.
@@ -144,10 +160,13 @@ impl View {
         interval.saturating_mul(8).saturating_add(2 * self.progress().snapshot_len) as u64
     }
 
-    /// Whether the log has grown enough for a snapshot.
+    /// Returns whether the log has grown enough for a snapshot, or the feature level has risen.
+    ///
+    /// A restarted node applies its log only once it has a leader, so it takes its level from the snapshot.
     pub(crate) fn wants_snapshot(&self) -> bool {
         let progress = self.progress();
-        progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
+        progress.level > progress.snapshot_level
+            || progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
     }
 
     /// The last token that was given, or the one before the first.
@@ -183,9 +202,13 @@ impl View {
         }
         let (last_given, level) = (state.replica.holds().last_given(), state.replica.level());
         Arc::make_mut(&mut self.ages()).mark(last_given);
+        let has_epoch = state.replica.leadership() > 0;
         drop(state);
         let mut progress = self.progress();
-        progress.level = level;
+        if (progress.level, progress.has_epoch) != (level, has_epoch) {
+            (progress.level, progress.has_epoch) = (level, has_epoch);
+            self.features_changed.notify_waiters();
+        }
         progress.last_given = last_given;
         progress.applied = Some(record.place);
         progress.applied_at = Instant::now();
@@ -220,7 +243,16 @@ fn read(bytes: &[u8], environment: &Environment) -> io::Result<(State, Progress)
 impl Progress {
     fn new(applied: Option<Place>, replica: &Replica, snapshot_len: usize) -> Self {
         let (last_given, level) = (replica.holds().last_given(), replica.level());
-        Self { applied, applied_at: Instant::now(), last_given, level, since_snapshot: 0, snapshot_len }
+        Self {
+            applied,
+            applied_at: Instant::now(),
+            last_given,
+            level,
+            snapshot_level: level,
+            has_epoch: replica.leadership() > 0,
+            since_snapshot: 0,
+            snapshot_len,
+        }
     }
 }
 
@@ -283,7 +315,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.archive.add(std::mem::take(&mut self.recent));
-        self.view.progress().since_snapshot = 0;
+        let mut progress = self.view.progress();
+        (progress.since_snapshot, progress.snapshot_level) = (0, progress.level);
         Builder { archive: Arc::clone(&self.archive), view: self.view() }
     }
 
@@ -301,6 +334,7 @@ impl RaftStateMachine<Types> for Machine {
         // The snapshot extends the same committed history, so the known ages remain valid.
         Arc::make_mut(&mut self.view.ages()).mark(progress.last_given);
         *self.view.progress() = progress;
+        self.view.features_changed.notify_waiters();
         self.view.notify_restored();
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::io;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Command, Holds, Malformed};
+use ticketing_proto::lock::{self, Holds, Malformed};
 
 use crate::record::{BASE_LEVEL, Change, check_level};
 
@@ -75,11 +75,11 @@ impl Replica {
                 }
                 let mut rest = &commands[..];
                 while !rest.is_empty() {
-                    let command = Command::read(&mut rest).map_err(|error| {
+                    let command = lock::Change::read(&mut rest).map_err(|error| {
                         let message = format!("invalid command in Raft log entry {index}: {error}");
                         io::Error::new(io::ErrorKind::InvalidData, message)
                     })?;
-                    self.holds.apply(&command);
+                    self.holds.apply_change(&command);
                 }
                 self.batches += 1;
                 Ok(true)
@@ -112,7 +112,7 @@ fn first(token: u64) -> Token {
 mod tests {
     use ticketing_proto::key::KeyRef;
     use ticketing_proto::limits::LeaseSecs;
-    use ticketing_proto::lock::Keys;
+    use ticketing_proto::lock::{Command, Keys};
 
     use super::*;
 

@@ -196,3 +196,15 @@ async fn inside_tls_a_node_with_another_authority_s_certificate_has_no_part() {
     world.start(stranger).await;
     assert_eq!(world.agreed(&[1, 2, 3]).await, 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_knows_its_feature_level_without_peers() {
+    let mut world = World::new(3).await;
+    world.until(|world| world.nodes[&2].status().snapshot.is_some()).await;
+    for id in 1..=3 {
+        world.stop(id).await;
+    }
+    world.start(2).await;
+    assert_eq!(world.nodes[&2].status().feature_level, 3);
+    assert!(world.nodes[&2].offers_extension());
+}

@@ -42,6 +42,8 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
     let other = left.iter().copied().find(|&id| id != leader && id != 4).unwrap();
     let why = world.refusal(leader, Order::Replace { old: 4, new: other }).await;
     assert!(why.starts_with(&format!("node {other} is already a voter")), "{why}");
+    let why = world.refusal(leader, Order::Add { id: 9, peer: "node-9".to_owned() }).await;
+    assert!(why.contains("port"), "{why}");
     world.stop(5).await;
     for order in [Order::Replace { old: 4, new: 5 }, Order::Promote { id: 5 }] {
         let why = world.refusal(leader, order).await;

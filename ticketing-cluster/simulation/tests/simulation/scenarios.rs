@@ -6,7 +6,7 @@ use ticketing_simulation::plan::{Fault, Plan};
 
 use crate::run_traced;
 
-const fn ms(millis: u64) -> Duration {
+pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 

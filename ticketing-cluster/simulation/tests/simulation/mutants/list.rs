@@ -5,6 +5,7 @@ use crate::planting::{Edit, edit};
 
 const SEEDS: &str = "many_seeds";
 const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
+const RENEWED: &str = "extension::a_new_leader_times_each_lease_from_its_last_renewal";
 
 #[derive(Clone, Copy)]
 pub(super) struct Mutant {
@@ -18,13 +19,16 @@ pub(super) struct Mutant {
 pub(super) fn all() -> Vec<Mutant> {
     // The core's first mutant expires a hold by key instead of by token.
     let core = REPLICATED.iter().chain(&BUGS[..1]);
-    let core =
-        core.map(|bug| Mutant { name: bug.name, test: SEEDS, package: "ticketing-proto", edits: bug.edits });
+    let core = core.map(|bug| in_core(bug.name, SEEDS, bug.edits));
     CLUSTER.iter().copied().chain(core).collect()
 }
 
 const fn mutant(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
     Mutant { name, test, package: "ticketing-cluster", edits }
+}
+
+const fn in_core(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
+    Mutant { name, test, package: "ticketing-proto", edits }
 }
 
 const CLUSTER: &[Mutant] = &[
@@ -42,22 +46,22 @@ const CLUSTER: &[Mutant] = &[
         SEEDS,
         &[edit(
             "state/replica.rs",
-            "self.holds.apply(&command);",
+            "self.holds.apply_change(&command);",
             "if PLANTED {
                 type Deadlines = std::collections::BTreeMap<([u64; 2], u64), tokio::time::Instant>;
                 static DEADLINES: std::sync::Mutex<Deadlines> = std::sync::Mutex::new(Deadlines::new());
                 let (mut deadlines, now) = (DEADLINES.lock().unwrap(), tokio::time::Instant::now());
                 match &command {
-                    Command::Grant { lease, .. } => {
+                    lock::Change::Base(lock::Command::Grant { lease, .. }) => {
                         let deadline = now + std::time::Duration::from_secs(lease.secs().into());
                         deadlines.insert((self.hash_seed, self.holds.last_given() + 1), deadline);
                     }
-                    Command::Expire { token, .. }
+                    lock::Change::Base(lock::Command::Expire { token, .. })
                         if deadlines.get(&(self.hash_seed, token.value())) > Some(&now) => continue,
                     _ => {}
                 }
             }
-            self.holds.apply(&command);",
+            self.holds.apply_change(&command);",
         )],
     ),
     mutant(
@@ -94,14 +98,50 @@ const CLUSTER: &[Mutant] = &[
         RESTARTS,
         &[edit("state/ages.rs", "millis.into()", "u64::from(millis) + if PLANTED { 500 } else { 0 }")],
     ),
-    Mutant {
-        name: "hold ages are capped at the leader's uptime",
-        test: RESTARTS,
-        package: "ticketing-proto",
-        edits: &[edit(
-            "lock/leases.rs",
-            "youngest.min(age(token))",
-            "youngest.min(age(token)).min(if PLANTED { now.since_origin() } else { Duration::MAX })",
+    in_core(
+        "hold ages are capped at the leader's uptime",
+        RESTARTS,
+        &[edit(
+            "lock/leases/inheritance.rs",
+            "youngest.min(age(since))",
+            "youngest.min(age(since)).min(if PLANTED { now.since_origin() } else { Duration::MAX })",
         )],
-    },
+    ),
+    in_core(
+        "XR-3: a renewed lease is timed from its grant",
+        RENEWED,
+        &[edit(
+            "lock/leases/inheritance.rs",
+            "renewal.unwrap_or(token)",
+            "renewal.filter(|_| !PLANTED).unwrap_or(token)",
+        )],
+    ),
+    in_core(
+        "XR-3: later tokens are assumed to have younger leases",
+        RENEWED,
+        &[edit(
+            "lock/leases/inheritance.rs",
+            "starts.sort_unstable();",
+            "if !PLANTED { starts.sort_unstable(); }",
+        )],
+    ),
+    in_core(
+        "XR-3: an expiry ends a hold that was renewed since",
+        "extension::an_expiry_has_no_effect_after_a_renewal",
+        &[edit("lock/holds/extended.rs", "!= Some(renewal)", "!= Some(renewal) && !PLANTED")],
+    ),
+    in_core(
+        "XA-5: an undelivered grant is revoked after it was resumed",
+        "extension::an_undelivered_grant_is_not_revoked_after_a_resume",
+        &[edit(
+            "lock/table/lifecycle.rs",
+            "self.leases.is_revocable(slot)",
+            "(PLANTED || self.leases.is_revocable(slot))",
+        )],
+    ),
+    mutant(
+        "XA-7: queue positions ignore the leader epoch",
+        "extension::twelve_waiters_keep_their_order_through_two_failovers",
+        &[edit("drive.rs", "with_epoch(leadership.0)", "with_epoch(if PLANTED { 1 } else { leadership.0 })")],
+    ),
 ];
