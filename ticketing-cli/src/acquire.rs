@@ -79,7 +79,7 @@ Assign the output first: `eval \"$(...)\"` succeeds if `ticketing` fails to star
 Exit codes:
   0      the lock was acquired and its token printed
   64     invalid arguments or environment, or waiting used up too much of the
-         lease because --lease is less than --wait plus --budget
+         lease (base protocol, with --lease less than --wait plus --budget)
   69     no server was reachable or granting locks before the deadline; the
          lock may be free or held
   70     internal error

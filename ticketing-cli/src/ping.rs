@@ -190,7 +190,9 @@ impl Connection {
 fn unexpected(reply: &Reply<'_>) -> String {
     match reply {
         Reply::TimedOut { .. } => "the key is already held".to_owned(),
-        Reply::Busy { .. } => "the server is busy".to_owned(),
+        Reply::Busy { .. } => {
+            "the server is busy, or the secret does not cover the key (see --key-prefix)".to_owned()
+        }
         Reply::NotHeld { .. } => "the lock was not held".to_owned(),
         Reply::Error(Reason::NotActive) => {
             "the server is shutting down, or is waiting for leases to expire after a restart".to_owned()

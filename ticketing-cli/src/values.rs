@@ -74,7 +74,7 @@ mod tests {
     fn a_step_takes_some_time_and_an_hour_at_most() {
         assert_eq!(step_timeout("3600"), Ok(Duration::from_secs(3600)));
         assert_eq!(step_timeout("0.5"), Ok(Duration::from_millis(500)));
-        for wrong in ["0", "0.0", "3600.5", "10000000000000000000"] {
+        for wrong in ["0", "0.0", "3600.5", "2h"] {
             let why = step_timeout(wrong).expect_err(wrong);
             assert!(why.contains(wrong) && why.contains("3600 s"), "{why}");
         }

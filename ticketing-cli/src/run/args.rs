@@ -183,7 +183,7 @@ TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
 Exit codes:
   The command's exit code, or 128+n if signal n ended the command or the wait.
   64   invalid arguments or environment, or waiting used up too much of the
-       lease because --lease is less than --wait plus --budget
+       lease (base protocol, with --lease less than --wait plus --budget)
   69   no server was reachable or granting locks before the deadline; the lock
        may be free or held
   70   internal error
@@ -196,9 +196,9 @@ Exit codes:
   78   --renew, --key or --label needs the extended protocol, which the server
        does not offer
   79   the command was stopped because the lease expired, --max-hold was
-       reached or the lock was lost, or it left processes of
-       another user running. A command that exited on its own keeps its code,
-       even if the exit was noticed after expiry (-v reports this)
+       reached or the lock was lost. Also used if it left processes of another
+       user running. A command that exited on its own keeps its code, even if
+       the exit was noticed after expiry (-v reports this)
   80   the command succeeded, but the server lost the lock or an operator broke
        it, so another client may have held it. A failed command keeps its code
   126  the command cannot be executed

@@ -102,7 +102,7 @@ fn the_exit_code_says_which_step_failed() {
         ticketing("ping").arg("--no-such-flag").env("TICKETING_SERVERS", "a:1").output().expect("it starts");
     assert_eq!(unknown.status.code(), Some(64));
     assert!(stderr(&unknown).contains("Usage: ticketing ping [OPTIONS]\n"), "{}", stderr(&unknown));
-    for wrong in ["0", "3601", "10000000000000000000"] {
+    for wrong in ["0", "3601", "2h"] {
         let output = ping(&["--timeout", wrong]);
         assert_eq!(output.status.code(), Some(64), "{wrong}");
         let said = stderr(&output);

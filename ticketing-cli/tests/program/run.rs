@@ -409,12 +409,13 @@ fn verbose_says_what_happened_and_quiet_does_not() {
 }
 
 #[test]
-fn help_says_when_a_command_is_stopped_and_that_there_is_no_renewal() {
+fn help_says_when_a_command_is_stopped_and_how_to_renew() {
     let help = stdout(&ticketing("run").arg("--help").output().expect("it starts"));
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    let first = help.find("IS STOPPED AFTER 250 S").expect("when a command is stopped");
+    let first =
+        help.find("WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S").expect("when a command is stopped");
     assert!(first < 150, "in the first lines");
-    for said in ["no renewal", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
+    for said in ["--renew", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
         assert!(help.contains(said), "{said} is missing in:\n{help}");
     }
 }
