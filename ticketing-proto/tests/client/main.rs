@@ -3,6 +3,7 @@
 mod carriers;
 mod certainty;
 mod deadline;
+mod extended;
 mod failover;
 mod links;
 mod release;

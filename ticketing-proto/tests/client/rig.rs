@@ -73,6 +73,8 @@ pub(crate) struct Peer {
     response_left: usize,
     decoder: Decoder<FromClient>,
     pub(crate) seen: Vec<Seen>,
+    /// The unread bytes of an extended connection, or `None` for a base connection.
+    pub(crate) extended: Option<Vec<u8>>,
 }
 
 pub(crate) struct Rig {
@@ -83,6 +85,8 @@ pub(crate) struct Rig {
     pub(crate) is_closed: bool,
     /// How many bytes each transport takes per turn.
     pub(crate) takes: usize,
+    /// The events that do not concern connections.
+    pub(crate) events: Vec<Event>,
 }
 
 impl Rig {
@@ -91,9 +95,14 @@ impl Rig {
     }
 
     pub(crate) fn with(config: BrokerConfig) -> Self {
+        Self::around(|now| Broker::new(now, config).expect("a good configuration"))
+    }
+
+    pub(crate) fn around(broker: impl FnOnce(Instant) -> Broker) -> Self {
         let now = Instant::ORIGIN + secs(1000);
-        let broker = Broker::new(now, config).expect("a good configuration");
-        let mut rig = Self { broker, now, peers: Vec::new(), is_closed: false, takes: usize::MAX };
+        let broker = broker(now);
+        let mut rig =
+            Self { broker, now, peers: Vec::new(), is_closed: false, takes: usize::MAX, events: Vec::new() };
         rig.pump();
         rig
     }
@@ -205,6 +214,7 @@ impl Rig {
                     response_left: RESPONSE_LEN,
                     decoder: Decoder::new(),
                     seen: Vec::new(),
+                    extended: None,
                 }),
                 Event::ShutdownWrite { connection } => self.peer(connection).is_write_shut = true,
                 Event::Disconnect { connection, failure, was_useful, wants_reset } => {
@@ -213,7 +223,7 @@ impl Rig {
                         (Some(failure), was_useful, wants_reset);
                 }
                 Event::Closed => self.is_closed = true,
-                _ => {}
+                _ => self.events.push(event),
             }
         }
     }
@@ -294,6 +304,9 @@ impl Peer {
         let response = self.response_left.min(bytes.len());
         self.response_left -= response;
         bytes = &bytes[response..];
+        if let Some(unread) = &mut self.extended {
+            return unread.extend_from_slice(bytes);
+        }
         while let Some(frame) = self.decoder.next(&mut bytes).expect("well-formed frames") {
             self.seen.push(match Request::parse(frame).expect("a legal request") {
                 Request::Acquire(it) => Seen::Acquire {

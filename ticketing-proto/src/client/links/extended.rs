@@ -67,9 +67,10 @@ impl Links {
     pub(in crate::client) fn set_extended(&mut self, now: Instant, link: usize) {
         self.links[link].is_extended = true;
         self.links[link].probe.set_extended();
-        self.was_extension_offered = true;
         self.have_routes_changed = true;
-        self.retire_base(now, Duration::ZERO);
+        // A node that forces the base protocol must not be reconnected in a loop.
+        let is_first_offer = !mem::replace(&mut self.was_extension_offered, true);
+        self.retire_base(now, if is_first_offer { Duration::ZERO } else { FRESH_FOR });
     }
 
     fn retire_base(&mut self, now: Instant, min_age: Duration) {
@@ -207,7 +208,11 @@ impl Links {
     }
 
     /// Shortens the reconnect backoff while requests lack the leader, or a second node to announce a new one.
-    pub(in crate::client) fn hurry(&mut self) {
+    /// Base connections are renegotiated too, since one of them may lead to the leader.
+    pub(in crate::client) fn hurry(&mut self, now: Instant) {
+        if self.was_extension_offered && !self.reaches_leader() {
+            self.retire_base(now, FRESH_FOR);
+        }
         for link in 0..self.links.len() {
             if let (Phase::Waiting { until }, Some(at)) =
                 (self.links[link].phase, self.links[link].urgent_retry_at)

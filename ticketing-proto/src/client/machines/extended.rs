@@ -99,12 +99,10 @@ impl Machines {
             if !links.allows_extension {
                 return;
             }
-            let Some((link, failure)) = links.next_to_replace(now) else {
-                if !extension.is_idle() || releases.has_extended() {
-                    links.hurry();
-                }
-                return;
-            };
+            if !extension.is_idle() || releases.has_extended() {
+                links.hurry(now);
+            }
+            let Some((link, failure)) = links.next_to_replace(now) else { return };
             self.end_session(now, link, failure);
         }
     }

@@ -1,0 +1,149 @@
+//! Finding the leader and detecting dead connections (`XA-7`, `XF-2`, `XF-4`).
+
+use ticketing_proto::client::{Failure, Released};
+use ticketing_proto::wire::extended::Reason;
+
+use super::*;
+use crate::rig::millis;
+
+#[test]
+fn a_hint_moves_everything_away_from_a_frozen_leader_immediately() {
+    let (mut rig, [a, b, c]) = Rig::cluster();
+    let [renewed, released] = [7, 8].map(|value| rig.hold(a, &options(1), value));
+    for sequence in 0..3 {
+        let (_, copy) = rig.lock_on(a, &options(60));
+        rig.answer(a, queued(&copy, sequence));
+    }
+    rig.broker.renew(rig.now, &renewed.key, renewed.token, None);
+    rig.release(&released);
+    rig.announce(c, "b:1");
+    let moved: Vec<_> = rig.frames(b).iter().map(|it| (it.op, it.position.map(|at| at.sequence))).collect();
+    assert_eq!(moved, [('R', None), ('K', None), ('A', Some(0)), ('A', Some(1)), ('A', Some(2))]);
+    rig.announce(b, "b:1");
+    assert_eq!(rig.ops(b), "");
+}
+
+#[test]
+fn a_hint_renegotiates_a_base_connection_to_the_new_leader() {
+    let (mut rig, [a, b, c]) = Rig::cluster();
+    rig.lock_on(a, &options(60));
+    rig.reset(b);
+    rig.pass(millis(200));
+    rig.greet(rig.newest(1));
+    rig.pass(secs(1));
+    rig.announce(c, "b:1");
+    let b = rig.offer(rig.newest(1));
+    rig.only(b, 'A');
+}
+
+#[test]
+fn a_hint_overrides_the_reconnect_backoff() {
+    let (mut rig, [a, _, c]) = Rig::cluster();
+    rig.lock_on(a, &options(255));
+    for _ in 0..7 {
+        rig.serve(a, millis(if rig.peers.len() == 3 { 0 } else { 5000 }), |_| None);
+        rig.reset(rig.newest(1));
+        rig.pass(millis(150));
+    }
+    assert_eq!(rig.open(), 2);
+    rig.announce(c, "b:1");
+    let b = rig.offer(rig.newest(1));
+    rig.only(b, 'A');
+}
+
+#[test]
+fn a_renewal_reaches_a_restarted_server_promptly() {
+    let (mut rig, a) = Rig::standalone();
+    rig.hold(a, &options(1).auto_renew(), 7);
+    for _ in 0..290 {
+        rig.pass(millis(100));
+        (0..rig.peers.len()).rev().take(3).for_each(|index| rig.reset(rig.peers[index].id));
+    }
+    rig.pass(millis(300));
+    let a = rig.offer(rig.newest(0));
+    rig.only(a, 'K');
+}
+
+#[test]
+fn a_single_address_is_reconnected_until_it_reaches_the_leader() {
+    for redirect in [
+        |id| Reply::Moved { id, leader: "node-2:1" },
+        |id| Reply::Moved { id, leader: "a:1" },
+        |id| Reply::Error { id, reason: Reason::NoLeader },
+    ] {
+        let (mut rig, follower) = Rig::standalone();
+        let copies = [0; 2].map(|_| rig.lock_on(follower, &options(9)));
+        for (_, copy) in &copies {
+            assert_eq!(rig.peer(follower).failure, None, "closing now would leave a copy in doubt");
+            rig.answer(follower, redirect(copy.id));
+        }
+        assert_eq!(
+            (rig.peer(follower).failure, rig.peer(follower).was_useful),
+            (Some(Failure::Redirected), false)
+        );
+        rig.pass(millis(150));
+        let leader = rig.offer(rig.newest(0));
+        rig.serve(leader, secs(0), |frame| Some(Reply::Busy { id: frame.id }));
+        copies.into_iter().for_each(|(id, _)| assert_eq!(rig.error(id), AcquireError::Busy));
+    }
+}
+
+#[test]
+fn behind_a_load_balancer_requests_follow_the_serving_connection() {
+    let (mut rig, old) = Rig::standalone();
+    rig.announce(old, "node-1:1");
+    rig.hold(old, &options(1), 7);
+    let new = rig.offer(rig.peers[1].id);
+    rig.announce(new, "node-1:1");
+    (0..2).for_each(|_| _ = rig.lock_on(old, &options(9)));
+    rig.announce(new, "node-2:1");
+    assert_eq!(rig.ops(new), "AA");
+}
+
+#[test]
+fn a_release_follows_a_redirect_on_an_open_connection() {
+    let (mut rig, [a, b, _]) = Rig::cluster();
+    let grant = rig.hold(a, &options(1), 7);
+    let release = rig.release(&grant);
+    for reply in [|id| Reply::Unknown { id }, |id| Reply::Moved { id, leader: "b:1" }] {
+        let Frame { id, .. } = rig.only(a, 'R');
+        rig.answer(a, reply(id));
+        rig.pass(millis(20));
+    }
+    let Frame { id, .. } = rig.only(b, 'R');
+    rig.answer(b, Reply::NotHeld { id });
+    assert_eq!((rig.claim_release(release), rig.open()), (Some(Ok(Released::Over)), 3));
+}
+
+#[test]
+fn a_timeout_without_a_leader_is_definite_and_names_the_cause() {
+    let mut rig = Rig::extended(&NODES);
+    let a = rig.offer(rig.newest(0));
+    let id = rig.lock(&options(2));
+    let frames = rig.serve(a, secs(2), |frame| Some(Reply::Error { id: frame.id, reason: Reason::NoLeader }));
+    assert!(frames.len() < 30 && frames.iter().all(|frame| frame.op == 'A'));
+    assert!(rig.error(id).unreached().expect("no node served").is_unserved());
+}
+
+#[test]
+fn a_silent_connection_is_pinged_and_then_abandoned() {
+    let (mut rig, [a, b, _]) = Rig::cluster();
+    rig.pass(secs(60));
+    rig.lock_on(a, &options(60));
+    rig.pass(secs(2));
+    rig.only(a, 'P');
+    rig.pass(millis(2999));
+    assert_eq!(rig.peer(a).failure, None);
+    rig.pass(millis(1));
+    assert_eq!(rig.peer(a).failure, Some(Failure::PingTimeout));
+    rig.only(b, 'A');
+}
+
+#[test]
+fn a_local_pause_is_not_blamed_on_the_server() {
+    let (mut rig, a) = Rig::standalone();
+    rig.lock_on(a, &options(60));
+    rig.pause(secs(20));
+    rig.pass(secs(1));
+    assert_eq!((rig.ops(a), rig.peer(a).failure), ("P".into(), None));
+}
