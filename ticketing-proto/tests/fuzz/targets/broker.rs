@@ -10,19 +10,27 @@ use ticketing_proto::client::{
 use ticketing_proto::id::{ConnectionId, Owner, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::time::Instant;
-use ticketing_proto::wire::auth::LineDecoder;
+use ticketing_proto::wire::auth::{LineDecoder, parse_challenge};
+use ticketing_proto::wire::extended::{Features, offered};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
+
+mod extended;
 
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_g\n";
 const RESPONSE_LEN: usize = 44;
 const KEYS: [&str; 3] = ["k", "l", "a-key-that-does-not-fit-in-place"];
 
 /// Whatever the server sends and whenever: no panic, no ticket that nobody granted or that came late, every owner
-/// is sent once, every call ends.
+/// is sent once, every call ends. Each input runs against a base-only client and an extended one.
 pub(crate) fn broker(data: &[u8]) {
+    run(data, false);
+    run(data, true);
+}
+
+fn run(data: &[u8], allows_extension: bool) {
     let mut u = Unstructured::new(data);
     let addresses: &[&str] = if u.arbitrary().unwrap_or(false) { &["a:1"] } else { &["a:1", "b:2", "c:3"] };
-    let mut run = Run::new(addresses);
+    let mut run = Run::new(addresses, allows_extension);
     while !u.is_empty() && run.act(&mut u).is_ok() {
         run.turn();
     }
@@ -46,6 +54,7 @@ struct Peer {
     challenge: LineDecoder,
     was_challenge: bool,
     said: Decoder<FromServer>,
+    extended: Option<extended::Peer>,
 }
 
 struct Run {
@@ -66,15 +75,22 @@ struct Run {
     is_closed: bool,
     /// How much each transport takes at once.
     room: usize,
+    allows_extension: bool,
+    extended: extended::State,
 }
 
 impl Run {
-    fn new(addresses: &[&str]) -> Self {
+    fn new(addresses: &[&str], allows_extension: bool) -> Self {
         let now = Instant::ORIGIN + Duration::from_secs(1000);
         let config = BrokerConfig { max_in_flight: 6, ..BrokerConfig::new(addresses.iter().copied(), 9) };
+        let broker = if allows_extension {
+            Broker::with_extension(now, config, [7; 32])
+        } else {
+            Broker::new(now, config)
+        };
         let mut run = Self {
             now,
-            broker: Broker::new(now, config).expect("a good configuration"),
+            broker: broker.expect("a good configuration"),
             peers: BTreeMap::new(),
             calls: BTreeMap::new(),
             releases: BTreeSet::new(),
@@ -85,6 +101,8 @@ impl Run {
             granted: BTreeSet::new(),
             is_closed: false,
             room: usize::MAX,
+            allows_extension,
+            extended: extended::State::default(),
         };
         run.turn();
         run
@@ -92,7 +110,8 @@ impl Run {
 
     fn act(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let now = self.now;
-        match u.int_in_range(0..=31)? {
+        match u.int_in_range(0..=if self.allows_extension { 79 } else { 31 })? {
+            32.. => self.act_extended(u)?,
             0..=5 => self.acquire(u)?,
             6 => {
                 if let Some(id) = pick(u, self.calls.keys())? {
@@ -119,15 +138,20 @@ impl Run {
             10..=13 => {
                 if let Some(id) = pick(u, self.peers.keys())? {
                     self.broker.handle_connected(now, id);
-                    self.peers.get_mut(&id).expect("it was picked").is_connected = true;
-                    if u.ratio(7, 8)? {
+                    let peer = self.peers.get_mut(&id).expect("it was picked");
+                    peer.is_connected = true;
+                    if self.allows_extension && u.ratio(7, 8)? {
+                        if !peer.was_challenge {
+                            self.deliver(id, extended::OFFER);
+                        }
+                    } else if u.ratio(7, 8)? {
                         self.deliver(id, CHALLENGE);
                     }
                 }
             }
             14..=21 => {
                 if let Some(id) = pick(u, self.peers.keys())? {
-                    let bytes = self.say(u)?;
+                    let bytes = self.extended_reply(id, u).unwrap_or_else(|| self.say(u))?;
                     let at = u.int_in_range(0..=bytes.len())?;
                     self.deliver(id, &bytes[..at]);
                     self.deliver(id, &bytes[at..]);
@@ -203,8 +227,20 @@ impl Run {
     fn deliver(&mut self, id: ConnectionId, bytes: &[u8]) {
         if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_connected) {
             let mut input = bytes;
-            if !peer.was_challenge {
-                peer.was_challenge = matches!(peer.challenge.next(&mut input), Ok(Some(_)));
+            if !peer.was_challenge
+                && let Ok(Some(line)) = peer.challenge.next(&mut input)
+            {
+                peer.was_challenge = true;
+                let is_offered =
+                    parse_challenge(line).is_ok_and(|nonce| offered(nonce).contains(Features::EXTENDED));
+                if is_offered && self.allows_extension {
+                    peer.extended = Some(extended::Peer::default());
+                    peer.response_left += b" AB".len();
+                    self.extended.was_used = true;
+                }
+            }
+            if let Some(peer) = &mut peer.extended {
+                peer.note_grants(std::mem::take(&mut input), &mut self.extended);
             }
             while let Ok(Some(frame)) = peer.said.next(&mut input) {
                 match Reply::parse(frame) {
@@ -254,7 +290,7 @@ impl Run {
                     assert!(self.broker.claim_release(id).is_some());
                 }
                 Event::Closed => self.is_closed = true,
-                _ => {}
+                _ => self.check_extended_event(event),
             }
         }
     }
@@ -268,13 +304,18 @@ impl Run {
             Ok(grant) => {
                 assert!(self.now < since + Duration::from_secs(span), "a ticket after the deadline (CA-7)");
                 assert_eq!(grant.key, key);
-                assert!(self.granted.contains(&(grant.token, id.owner())), "nobody granted it");
+                let was_granted = match self.broker.request_id(&grant.key, grant.token) {
+                    Some(_) => self.extended.granted.contains(&grant.token),
+                    None => self.granted.contains(&(grant.token, id.owner())),
+                };
+                assert!(was_granted, "nobody granted it");
+                self.extended.validity.insert(id, grant.valid_until);
                 let left = grant.valid_until.saturating_since(self.now);
                 assert!(left >= options.min_work_budget && !left.is_zero(), "CD-3");
                 assert!(grant.valid_until < self.now + options.lease, "CD-3");
                 self.tickets.push(grant);
             }
-            Err(AcquireError::Indeterminate) => {
+            Err(AcquireError::Indeterminate) if !self.extended.was_used => {
                 let owner = id.owner();
                 assert!(
                     self.sent.contains_key(&owner) || self.begun.contains(&owner),
@@ -292,6 +333,9 @@ impl Run {
         let response = peer.response_left.min(bytes.len());
         peer.response_left -= response;
         bytes = &bytes[response..];
+        if let Some(peer) = &mut peer.extended {
+            return peer.receive(bytes, &mut self.extended);
+        }
         while let Some(frame) = peer.decoder.next(&mut bytes).expect("frames") {
             if let Request::Acquire(acquire) = Request::parse(frame).expect("a request") {
                 let before = self.sent.insert(acquire.owner, acquire.key.to_key());
@@ -309,7 +353,7 @@ impl Run {
     /// Nothing but time comes any more: every call ends, and a client that closes is gone in the end.
     fn finish(mut self) {
         self.pass(Duration::from_secs(300));
-        assert!(self.calls.is_empty(), "calls without an end");
+        assert!(self.calls.is_empty() && self.extended.calls.is_empty(), "calls without an end");
         self.broker.close(self.now);
         self.turn();
         self.pass(Duration::from_secs(30));
