@@ -7,6 +7,7 @@
 //! | `SIM_ONLY` | numbers of that one's actions: the others are left out |
 //! | `SIM_TLS` | that it runs inside TLS |
 //! | `SIM_CLUSTER` | that the server leads a cluster |
+//! | `SIM_EXTENDED` | that most clients use the extended protocol |
 
 #[path = "../support/certificates.rs"]
 #[expect(dead_code, reason = "other tests need more of it")]
@@ -25,6 +26,7 @@ const FIXED_SEEDS: u64 = 500;
 const FRESH_SEEDS: u64 = 2000;
 const TLS_SEEDS: u64 = 10;
 const CLUSTER_SEEDS: u64 = 300;
+const EXTENDED_SEEDS: u64 = 40;
 const TRACED_SEEDS: u64 = 8;
 const TRACED: Watch = Watch { is_traced: true, hides_counters: false };
 
@@ -36,7 +38,7 @@ fn number(variable: &str) -> Option<u64> {
 fn tls() -> Transport {
     let (time, authority) = (Calendar::new(), Authority::new("authority"));
     let server = authority.identity(&["server"]).server(time.provider());
-    Transport { server: Some(server), client: Some(authority.trust(time.provider())), is_clustered: false }
+    Transport { server: Some(server), client: Some(authority.trust(time.provider())), ..Transport::default() }
 }
 
 #[test]
@@ -56,12 +58,41 @@ fn fresh_seeds_keep_every_promise() {
     if count >= FRESH_SEEDS {
         assert_rich(&tally);
     }
+    for is_clustered in [false, true] {
+        run_all(
+            first..first + count / 4,
+            &Transport { is_clustered, is_extended: true, ..Transport::default() },
+        );
+    }
 }
 
 /// Inside TLS nobody can read the wire: callers' results, deadlines and the end are judged.
 #[test]
 fn runs_inside_tls_keep_the_promises() {
     run_all(0..TLS_SEEDS, &tls());
+}
+
+/// The oracle checks callers' results against the lock table's results and holders. It does not decode
+/// extended frames.
+#[test]
+fn extended_clients_keep_the_promises() {
+    let transport = Transport { is_extended: true, ..Transport::default() };
+    let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
+    for mark in engine::extended::MARKS {
+        assert!(tally.contains_key(mark), "never occurred: {mark}, in {tally:#?}");
+    }
+}
+
+#[test]
+fn extended_clients_keep_the_promises_across_leader_changes() {
+    let transport = Transport { is_extended: true, is_clustered: true, ..Transport::default() };
+    let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
+    assert!(tally.contains_key("a copy found its hold") && tally.contains_key("a ticket was renewed"));
+}
+
+#[test]
+fn extended_clients_keep_the_promises_over_tls() {
+    run_all(0..2, &Transport { is_extended: true, ..tls() });
 }
 
 #[test]
@@ -77,14 +108,15 @@ fn the_same_seed_gives_the_same_trace() {
 #[test]
 fn chosen_seed() {
     let seed = number("SIM_SEED").unwrap_or(0);
-    let mut plan = Plan::new(seed);
+    let is_clustered = env::var_os("SIM_CLUSTER").is_some();
+    let is_extended = env::var_os("SIM_EXTENDED").is_some();
+    let plain = if env::var_os("SIM_TLS").is_some() { tls() } else { Transport::default() };
+    let transport = Transport { is_clustered, is_extended, ..plain };
+    let mut plan = Plan::over(seed, &transport);
     if let Ok(only) = env::var("SIM_ONLY") {
         let kept: Result<Vec<_>, _> = only.split(',').map(str::parse).collect();
         plan = plan.only(&kept.expect("SIM_ONLY is a list of numbers"));
     }
-    let is_clustered = env::var_os("SIM_CLUSTER").is_some();
-    let plain = if env::var_os("SIM_TLS").is_some() { tls() } else { Transport::default() };
-    let transport = Transport { is_clustered, ..plain };
     let report = run(&plan, transport, TRACED);
     println!("{}", report.trace);
     assert_eq!(report.violation, None);

@@ -6,6 +6,7 @@ use ticketing_proto::client::{AcquireError, AcquireOptions, Grant, ReleaseError,
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 
+use super::extended::ExtendedPlan;
 use super::facts::{Call, CallNo, Event};
 use super::plan::{AcquirePlan, Action, Ending, Fault};
 use super::world::{Wake, World};
@@ -113,7 +114,8 @@ impl World {
         self.count("operations");
         let options =
             AcquireOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(plan.grace);
-        match self.acquire(plan.client, &plan.key, options, plan.is_try) {
+        self.strike_copy(&plan);
+        match self.acquire_with(plan.client, &plan.key, options, plan.is_try, plan.extended.as_ref()) {
             Ok(call) => {
                 if let Some(after) = plan.cancels_after {
                     self.wake_at(self.now + after, Wake::Cancel(call));
@@ -134,9 +136,24 @@ impl World {
         options: AcquireOptions,
         is_try: bool,
     ) -> Result<CallNo, AcquireError> {
+        self.acquire_with(client, key, options, is_try, None)
+    }
+
+    fn acquire_with(
+        &mut self,
+        client: usize,
+        key: &str,
+        options: AcquireOptions,
+        is_try: bool,
+        extended: Option<&ExtendedPlan>,
+    ) -> Result<CallNo, AcquireError> {
+        let second_key = extended.and_then(|plan| plan.second_key.as_deref());
         let now = self.client_now(client);
         let Some(broker) = &mut self.clients[client].broker else { return Err(AcquireError::Closed) };
-        let id = if is_try {
+        let id = if let Some(plan) = extended {
+            let options = plan.options(options, is_try, self.oracle.facts.calls.len());
+            broker.acquire_with(now, &[second_key.unwrap_or(key), key], &options)
+        } else if is_try {
             broker.acquire_unless_full(now, key, options)
         } else {
             broker.acquire(now, key, options)
@@ -148,6 +165,7 @@ impl World {
             process: self.clients[client].process,
             owner: id.owner().value(),
             key: key.into(),
+            second_key: second_key.map(Into::into),
             deadline: now + time,
             grace: options.response_grace.unwrap_or_default(),
             is_immediate: wait.is_zero(),
@@ -168,7 +186,7 @@ impl World {
     }
 
     /// The client of a call whose process lives and can do something now; else it may be woken when it can.
-    fn caller(&mut self, call: CallNo, wake: Wake) -> Option<usize> {
+    pub(super) fn caller(&mut self, call: CallNo, wake: Wake) -> Option<usize> {
         let process = self.oracle.facts.calls[call].process;
         let client = self.processes[process];
         let host = &self.clients[client];
@@ -209,6 +227,9 @@ impl World {
                 Ending::Leak => valid_until,
                 _ => self.now + script.works_for,
             };
+            if let Some((after, _)) = script.extended.as_ref().and_then(|plan| plan.renewal) {
+                self.wake_at(self.now + after, Wake::Renew(call));
+            }
             self.wake_at(until, Wake::LetGo(call));
         }
         self.client_turn(client);
@@ -244,6 +265,9 @@ impl World {
         }
         let Some(script) = self.scripts.get(&call) else { return };
         match script.ending {
+            Ending::Leak if script.extended.as_ref().is_some_and(ExtendedPlan::is_endless) => {
+                self.discard(call)
+            }
             Ending::Leak => {}
             Ending::Drop => self.discard(call),
             Ending::Release | Ending::Overstay => _ = self.release(call),

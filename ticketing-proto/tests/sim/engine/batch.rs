@@ -48,7 +48,7 @@ pub(crate) fn run_each(
             if !seeds.contains(&seed) {
                 return;
             }
-            let plan = Plan::new(seed);
+            let plan = Plan::over(seed, transport);
             if see(&plan, judge(&plan, transport, watch)).is_break() {
                 next.store(seeds.end, Ordering::Relaxed);
             }
@@ -120,10 +120,11 @@ fn describe(plan: &Plan, violation: &Violation, transport: &Transport) -> String
     let only = kept.iter().map(usize::to_string).collect::<Vec<_>>().join(",");
     let (seed, tls) = (plan.seed, if transport.is_tls() { "SIM_TLS=1 " } else { "" });
     let cluster = if transport.is_clustered { "SIM_CLUSTER=1 " } else { "" };
+    let extended = if transport.is_extended { "SIM_EXTENDED=1 " } else { "" };
     write!(
         text,
         "they lead to: {found:#?}\nagain, with a trace:\n\
-         {tls}{cluster}SIM_SEED={seed} SIM_ONLY={only} cargo test -p ticketing-proto --test sim -- --nocapture chosen_seed"
+         {tls}{cluster}{extended}SIM_SEED={seed} SIM_ONLY={only} cargo test -p ticketing-proto --test sim -- --nocapture chosen_seed"
     )
     .expect("a string");
     text

@@ -7,6 +7,7 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::time::Instant;
 
 use super::clock::Time;
+use super::extended::is_extended;
 use super::facts::{Event, LinkNo, ProcessNo};
 use super::link::{Piece, There};
 use super::plan::Impostor;
@@ -93,6 +94,7 @@ impl World {
             process: host.process,
             now,
             is_idle,
+            is_extended: self.transport.is_extended && is_extended(client),
             usable,
             outstanding: broker.outstanding(),
             calls: host.recent_calls.clone(),
@@ -134,6 +136,10 @@ impl World {
                 }
             }
             BrokerEvent::ReleaseEnded(id) => self.claim_release(client, id),
+            BrokerEvent::Renewed { ticket, valid_until, .. } => {
+                self.handle_renewed(client, ticket, valid_until)
+            }
+            BrokerEvent::Lost { ticket, reason, .. } => self.handle_lost(client, ticket, reason),
             BrokerEvent::Closed => {
                 let client_now = self.client_now(client);
                 let is_early = self.clients[client].closes_by.is_some_and(|until| client_now < until);

@@ -1,8 +1,8 @@
 //! What can be seen, one thing after the other.
 
-use ticketing_proto::client::{AcquireError, Grant, Released};
+use ticketing_proto::client::{AcquireError, Grant, Loss, Released};
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::Usage;
+use ticketing_proto::lock::{Status, Usage};
 use ticketing_proto::time::Instant;
 
 use super::clock::Time;
@@ -112,6 +112,34 @@ pub(crate) enum Event {
         call: CallNo,
         now: Instant,
     },
+    /// The broker extended a ticket's validity.
+    Renewed {
+        call: CallNo,
+        time: Time,
+        valid_until: Time,
+    },
+    /// The broker reported a ticket as lost. `resumed` is the end of the process's last pause.
+    Lost {
+        call: CallNo,
+        time: Time,
+        resumed: Time,
+        reason: Loss,
+    },
+    /// The lock table produced a result for a copy of an acquire.
+    Executed {
+        call: CallNo,
+        status: Status,
+    },
+    /// A standalone lock table confirmed a renewal. `holder` held the key just before.
+    HoldRenewed {
+        token: u64,
+        holder: Option<u64>,
+    },
+    /// The tokens that hold the keys of a valid ticket at the server.
+    Inspected {
+        call: CallNo,
+        holders: Vec<Option<u64>>,
+    },
     /// The application gave its ticket up.
     GaveUp {
         call: CallNo,
@@ -150,6 +178,7 @@ pub(crate) enum Event {
         process: ProcessNo,
         now: Instant,
         is_idle: bool,
+        is_extended: bool,
         usable: Vec<LinkNo>,
         outstanding: usize,
         /// What may still be under way: calls, and releases.

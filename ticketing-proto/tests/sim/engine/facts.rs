@@ -64,6 +64,7 @@ pub(crate) struct Call {
     pub(crate) process: ProcessNo,
     pub(crate) owner: u64,
     pub(crate) key: Key,
+    pub(crate) second_key: Option<Key>,
     /// By the client's clock, as all that follows.
     pub(crate) deadline: Instant,
     pub(crate) grace: Duration,
@@ -79,6 +80,12 @@ pub(crate) struct Call {
     pub(crate) released: Option<Released>,
     /// When the first byte of its frame went out, for the latest time.
     pub(crate) begun: Option<Instant>,
+}
+
+impl Call {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        std::iter::once(&self.key).chain(&self.second_key)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +104,7 @@ pub(crate) struct Facts {
     /// The first and the last token of each life.
     pub(crate) lives: Vec<(u64, u64)>,
     pub(crate) limits: Limits,
-    /// Bytes can be read: they are not inside TLS.
+    /// Bytes can be read: they are neither inside TLS nor extended frames.
     pub(crate) sees_wire: bool,
     /// What the server receives, and what becomes of it, follows from the wire alone: its answers come at once.
     pub(crate) sees_requests: bool,
@@ -202,6 +209,11 @@ impl Facts {
         self.lives.iter().position(|&(first, last)| (first..=last).contains(&token))
     }
 
+    /// Returns whether a standalone server has restarted since it issued `token`.
+    pub(crate) fn was_forgotten(&self, token: u64) -> bool {
+        self.sees_requests && self.life_of(token) != self.lives.len().checked_sub(1)
+    }
+
     /// Whether a release of this token came in this turn.
     pub(crate) fn is_released_now(&self, token: u64) -> bool {
         let is_it = |frame: &Frame| match frame {
@@ -257,7 +269,10 @@ impl Facts {
                 }
             }
             Event::Cancelled { call, .. } => self.calls[*call].is_cancelled = true,
-            Event::GaveUp { call, .. } => self.give_up(*call),
+            Event::GaveUp { call, .. } | Event::Lost { call, .. } => self.give_up(*call),
+            Event::Renewed { call, valid_until, .. } => {
+                self.calls[*call].ticket.iter_mut().for_each(|ticket| ticket.valid_until = *valid_until);
+            }
             Event::ReleaseEnded { call, outcome, .. } => self.calls[*call].released = *outcome,
             Event::Died { process } => {
                 for call in 0..self.calls.len() {

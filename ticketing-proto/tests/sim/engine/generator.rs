@@ -164,6 +164,7 @@ impl Generator {
             is_try: self.random.chance(15),
             claims_after: if self.random.chance(85) { Duration::ZERO } else { self.millis(0, 4000) },
             cancels_after: self.random.chance(15).then(|| self.millis(0, self.longest_wait * 700)),
+            extended: None,
             works_for: self.millis(0, 1500),
             ending: match self.random.below(100) {
                 0..60 => Ending::Release,

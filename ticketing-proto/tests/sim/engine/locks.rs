@@ -1,19 +1,20 @@
 //! The server's locks: a table of its own, or those of a node that leads a cluster, with the cluster around it.
 
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, Command, Grant, Holds, Inheritance, Keys, Leader, LockStatistics, Locks, Outcome,
-    Release, Table, TableConfig, Usage,
+    Acquire, Answer, Asked, Caller, Change, Completion, Grant, Holds, Horizon, Inheritance, Keys, Leader,
+    LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
 
 use super::clock::Time;
-use super::facts::Cause;
+use super::facts::{CallNo, Cause, Event};
 use super::random::Random;
 use super::sets;
 use super::world::{Wake, World};
@@ -29,6 +30,10 @@ pub(crate) struct ServerLocks {
     kind: Kind,
     /// What is answered to users of sets, of whom the server knows nothing.
     for_sets: Vec<Answer>,
+    /// The call of each copy, by connection and frame ID.
+    copies: BTreeMap<(ConnectionId, u64), CallNo>,
+    /// The results of extended operations that the oracle has not seen yet.
+    pub(super) results: RefCell<Vec<Event>>,
 }
 
 #[derive(Debug)]
@@ -71,6 +76,38 @@ impl Locks for ServerLocks {
 
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         each!(mut self.acquire_once(now, acquire, key))
+    }
+
+    fn supports_extension(&self) -> bool {
+        each!(self.supports_extension())
+    }
+
+    fn horizon(&self) -> Horizon {
+        each!(self.horizon())
+    }
+
+    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        let mut renewed = None;
+        match *operation {
+            Operation::Acquire(ref copy) => {
+                let call = copy.label.as_ref().and_then(|label| label.as_str().parse::<CallNo>().ok());
+                self.copies.extend(call.map(|call| ((caller.connection, caller.id), call)));
+            }
+            Operation::Renew { token, key, .. } => {
+                renewed = Some(Event::HoldRenewed { token, holder: self.holder(now, key.as_str(), None) });
+            }
+            _ => {}
+        }
+        let status = each!(mut self.execute(now, caller, operation))?;
+        self.results.get_mut().extend(renewed.filter(|_| status == Status::Renewed));
+        self.record(caller.connection, caller.id, status);
+        Some(status)
+    }
+
+    fn poll_completion(&mut self) -> Option<Completion> {
+        let completion = each!(mut self.poll_completion())?;
+        self.record(completion.connection, completion.id, completion.status);
+        Some(completion)
     }
 
     fn take_back(&mut self, now: Instant, grant: Grant) {
@@ -127,11 +164,29 @@ impl Locks for ServerLocks {
 impl ServerLocks {
     pub(super) fn new(now: Instant, config: TableConfig, is_replicated: bool) -> Self {
         let kind = if is_replicated {
-            Kind::Leader(Box::new(Leader::new(now, config)))
+            let mut leader = Leader::new(now, config);
+            leader.enable_extension(true);
+            Kind::Leader(Box::new(leader))
         } else {
             Kind::Table(Box::new(Table::new(now, config)))
         };
-        Self { kind, for_sets: Vec::new() }
+        Self { kind, for_sets: Vec::new(), copies: BTreeMap::new(), results: RefCell::default() }
+    }
+
+    fn record(&mut self, connection: ConnectionId, id: u64, status: Status) {
+        if let Some(&call) = self.copies.get(&(connection, id)) {
+            self.results.get_mut().push(Event::Executed { call, status });
+        }
+    }
+
+    /// Returns the token that holds `key`. In a cluster, only committed holds count.
+    pub(super) fn holder(&self, now: Instant, key: &str, cluster: Option<&Cluster>) -> Option<u64> {
+        let key = KeyRef::new(key.as_bytes()).expect("a valid key");
+        let token = match &self.kind {
+            Kind::Table(table) => table.inspect(now, key, 0)?.0.token,
+            Kind::Leader(_) => cluster?.holds.hold(key)?.token,
+        };
+        Some(token.value())
     }
 
     fn leader(&mut self) -> &mut Leader {
@@ -198,7 +253,7 @@ impl Cluster {
         let Some(entry) = self.log.pop_front() else { return false };
         let mut rest = &entry[..];
         while !rest.is_empty() {
-            self.holds.apply(&Command::read(&mut rest).expect("a leader wrote it"));
+            self.holds.apply_change(&Change::read(&mut rest).expect("a leader wrote it"));
         }
         self.applied.push((self.holds.last_given(), now));
         true

@@ -7,6 +7,7 @@ pub(crate) mod batch;
 mod client;
 mod clock;
 mod event;
+pub(crate) mod extended;
 mod facts;
 mod faults;
 mod generator;

@@ -43,7 +43,9 @@ impl Oracle {
 
     /// Each invariant sees an event before it becomes a fact. The first violation ends the run.
     pub(crate) fn see(&mut self, at: Time, event: &Event) {
-        self.note(at, || format!("{event:?}"));
+        if !matches!(event, Event::Inspected { .. }) {
+            self.note(at, || format!("{event:?}"));
+        }
         if self.violation.is_some() {
             return;
         }

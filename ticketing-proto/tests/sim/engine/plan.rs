@@ -5,8 +5,10 @@ use std::time::Duration;
 use ticketing_proto::limits::Limits;
 
 use super::clock::Time;
+use super::extended::ExtendedPlan;
 use super::generator::Generator;
 use super::wire::Key;
+use super::world::Transport;
 
 pub(crate) const LEAST_CLIENTS: usize = 20;
 pub(crate) const LEAST_OPERATIONS: usize = 200;
@@ -106,6 +108,7 @@ pub(crate) struct AcquirePlan {
     pub(crate) cancels_after: Option<Duration>,
     pub(crate) works_for: Duration,
     pub(crate) ending: Ending,
+    pub(crate) extended: Option<ExtendedPlan>,
 }
 
 /// The life of one acquire of several keys, which comes from within the server.
@@ -338,6 +341,15 @@ impl Fault {
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
         Generator::new(seed).plan()
+    }
+
+    /// Returns the plan of a seed, with extended acquires if the transport has them.
+    pub(crate) fn over(seed: u64, transport: &Transport) -> Self {
+        let mut plan = Self::new(seed);
+        if transport.is_extended {
+            plan.extend();
+        }
+        plan
     }
 
     /// The same without all actions but those with these numbers.

@@ -57,6 +57,9 @@ impl World {
             }
         }
         self.report(cause, now, turn, frames);
+        if self.transport.is_extended {
+            self.report_extended();
+        }
         std::mem::take(&mut self.held_sets).iter().for_each(|event| self.see(event));
         let Some(server) = &self.host.server else { return };
         self.host.due = server.poll_timeout().map(|at| self.host.clock.when(at));

@@ -14,6 +14,7 @@ use ticketing_proto::tls::{ClientTls, ServerTls};
 use ticketing_proto::wire::auth::Secret;
 
 use super::clock::{Clock, Time};
+use super::extended::is_extended;
 use super::facts::{CallNo, Cause, Event, LinkNo, ProcessNo};
 use super::link::{Link, There};
 use super::locks::{Cluster, ServerLocks};
@@ -36,6 +37,8 @@ pub(super) type Server = ticketing_proto::server::Server<ServerLocks>;
 pub(crate) struct Transport {
     /// The server leads a cluster, from time to time.
     pub(crate) is_clustered: bool,
+    /// The server offers the extension, and most clients use it.
+    pub(crate) is_extended: bool,
     pub(crate) server: Option<ServerTls>,
     pub(crate) client: Option<ClientTls>,
 }
@@ -60,6 +63,9 @@ pub(super) enum Wake {
     Claim(CallNo),
     Cancel(CallNo),
     LetGo(CallNo),
+    Renew(CallNo),
+    /// The client sees a reset, and the server does not.
+    Vanish(LinkNo),
     StartClient(usize),
     StartServer,
     /// Who has a set has worked for long enough, or who waits for one leaves.
@@ -158,7 +164,7 @@ impl Transport {
 
 impl World {
     pub(crate) fn new(seed: u64, setting: &Setting, transport: Transport, watch: Watch) -> Self {
-        let sees_wire = !transport.is_tls();
+        let sees_wire = !transport.is_tls() && !transport.is_extended;
         let clock = Clock { origin: Duration::from_secs(77), ppm: setting.server_ppm, slept: Duration::ZERO };
         let mut world = Self {
             now: Time::ZERO,
@@ -274,6 +280,11 @@ impl World {
             Wake::Claim(call) => self.claim_when_told(call),
             Wake::Cancel(call) => self.cancel_in_time(call),
             Wake::LetGo(call) => self.let_go(call),
+            Wake::Renew(call) => self.renew(call),
+            Wake::Vanish(link) => {
+                self.links[link].up.kill();
+                self.lose_end(link, false);
+            }
             Wake::StartClient(client) => self.start_client(client),
             Wake::StartServer => self.start_server(),
             Wake::SetEnds(user) => self.end_set(user),
@@ -325,7 +336,9 @@ impl World {
         };
         let now = self.server_now();
         let locks = ServerLocks::new(now, config.table(), self.cluster.is_some());
-        self.host.server = Some(Server::with_hub(Hub::with_locks(now, config, locks).expect("good limits")));
+        let mut hub = Hub::with_locks(now, config, locks).expect("good limits");
+        hub.offer_extension(self.transport.is_extended);
+        self.host.server = Some(Server::with_hub(hub));
         self.host.back_after = None;
         self.see(&Event::Started { limits: self.limits, first_token: first, last_token: last });
         self.lead(true);
@@ -380,7 +393,14 @@ impl World {
             ..BrokerConfig::new(["server:5225"], self.seed ^ process as u64)
         };
         host.process = process;
-        host.broker = Some(Broker::new(now, config).expect("a good configuration"));
+        let broker = if self.transport.is_extended && is_extended(client) {
+            let mut seed = [0; 32];
+            seed[..8].copy_from_slice(&(process as u64).to_be_bytes());
+            Broker::with_extension(now, config, seed)
+        } else {
+            Broker::new(now, config)
+        };
+        host.broker = Some(broker.expect("a good configuration"));
         host.resumed = now;
         self.client_turn(client);
     }

@@ -18,7 +18,8 @@ impl Invariant for Memory {
             Event::TurnEnds { most_owed, .. } => {
                 must!(*most_owed <= MOST_OWED, "a connection owes {most_owed} bytes");
             }
-            Event::ClientTurnEnds { process, outstanding, calls, releases, .. } => {
+            // Extended clients also renew, and retry for longer. `drained` checks that they keep nothing in the end.
+            Event::ClientTurnEnds { process, outstanding, calls, releases, is_extended: false, .. } => {
                 // A call may have a request and a compensation.
                 must!(
                     *outstanding <= 2 * calls.len() + releases,

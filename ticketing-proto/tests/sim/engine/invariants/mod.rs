@@ -1,8 +1,10 @@
 //! What must hold, one promise in each file.
 
 mod answers;
+mod backed;
 mod certainty;
 mod compensation;
+mod copies;
 mod counters;
 mod deadlines;
 mod departures;
@@ -13,6 +15,7 @@ mod gates;
 mod memory;
 mod one_ticket;
 mod releases;
+mod renewals;
 mod retransmission;
 mod second_try;
 mod stamps;
@@ -35,8 +38,10 @@ pub(crate) trait Invariant {
 pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(answers::Answers::default()),
+        Box::new(backed::Backed),
         Box::new(certainty::Certainty::default()),
         Box::new(compensation::Compensation::default()),
+        Box::new(copies::Copies::default()),
         Box::new(counters::Counters),
         Box::new(deadlines::Deadlines),
         Box::new(departures::Departures),
@@ -47,6 +52,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(memory::Memory),
         Box::new(one_ticket::OneTicket::default()),
         Box::new(releases::Releases::default()),
+        Box::new(renewals::Renewals),
         Box::new(retransmission::Retransmission::default()),
         Box::new(second_try::SecondTry::default()),
         Box::new(stamps::Stamps),

@@ -25,10 +25,9 @@ impl Invariant for OneTicket {
 
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::Claimed { call, time, outcome: Ok(grant), .. } => {
-                let key = &facts.calls[*call].key;
-                self.check_free(facts, *time, grant.token.value(), key)
-            }
+            Event::Claimed { call, time, outcome: Ok(grant), .. } => facts.calls[*call]
+                .keys()
+                .try_for_each(|key| self.check_free(facts, *time, grant.token.value(), key)),
             Event::SetHeld { token, keys, time, until } => {
                 keys.iter().try_for_each(|key| self.check_free(facts, *time, *token, key))?;
                 self.sets.retain(|set| *time < set.until);
@@ -47,7 +46,7 @@ impl Invariant for OneTicket {
 impl OneTicket {
     fn check_free(&self, facts: &Facts, time: Time, token: u64, key: &Key) -> Verdict {
         let life = facts.life_of(token);
-        for other in facts.calls.iter().filter(|other| other.key == *key) {
+        for other in facts.calls.iter().filter(|other| other.keys().any(|held| held == key)) {
             if let Some(ticket) = &other.ticket {
                 let is_over = ticket.is_given_up || ticket.valid_until <= time;
                 must!(

@@ -1,0 +1,185 @@
+//! Extended clients: their options, their renewals, and faults aimed at the copies of an acquire.
+
+use std::time::Duration;
+
+use ticketing_proto::client::{AcquireId, AcquireOptions, LockOptions, Loss};
+use ticketing_proto::id::Token;
+use ticketing_proto::key::Key;
+use ticketing_proto::lock::Status;
+use ticketing_proto::time::Instant;
+
+use super::facts::{CallNo, Event};
+use super::plan::{AcquirePlan, Action, Plan};
+use super::random::Random;
+use super::world::{Wake, World};
+
+/// Situations that a batch of extended runs must reach.
+pub(crate) const MARKS: [&str; 7] = [
+    "a copy found its hold",
+    "a copy found its request finished",
+    "a copy was superseded",
+    "a ticket was renewed",
+    "lost: expired",
+    "lost: maximum hold time",
+    "lost: not held",
+];
+
+/// What an acquire does in addition to its `AcquirePlan`.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ExtendedPlan {
+    pub(super) second_key: Option<String>,
+    is_auto_renewed: bool,
+    max_hold: Option<Duration>,
+    /// How long after the claim to renew manually, and the lease.
+    pub(super) renewal: Option<(Duration, Duration)>,
+    /// A fault on the client's connections, and its duration.
+    fault: Option<(CopyFault, Duration)>,
+    /// How long the network delays the manual renewal's request (`true`) or reply.
+    renewal_stall: Option<(bool, Duration)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum CopyFault {
+    /// The client sees a reset, and the copy reaches the server later.
+    DelayedCopy,
+    /// The client sees a reset, and the server learns later that it could not write the reply.
+    UndeliveredReply,
+    /// The write fails although the copy arrives, and the reply reaches the client after it has resumed.
+    DelayedReply,
+}
+
+/// Returns whether a client of an extended run uses the extension. The others share its locks as base clients.
+pub(super) const fn is_extended(client: usize) -> bool {
+    !client.is_multiple_of(4)
+}
+
+impl Plan {
+    /// Adds extended options and faults to the acquires of extended clients.
+    pub(super) fn extend(&mut self) {
+        let random = &mut Random::split(self.seed, 4);
+        let millis = |random: &mut Random, most| Duration::from_millis(random.between(1, most));
+        let faults = [CopyFault::DelayedCopy, CopyFault::UndeliveredReply, CopyFault::DelayedReply];
+        for (_, action) in &mut self.actions {
+            let Action::Acquire(plan) = action else { continue };
+            if !is_extended(plan.client) {
+                continue;
+            }
+            // Less contention and longer work, so that many tickets outlive their first lease.
+            if random.chance(60) {
+                plan.key = format!("key-{}", random.between(12, 99));
+                plan.works_for = millis(random, 8000);
+            }
+            plan.extended = Some(ExtendedPlan {
+                second_key: random.chance(15).then(|| format!("set-{}", random.below(9))),
+                is_auto_renewed: random.chance(40),
+                max_hold: random.chance(15).then(|| plan.budget + millis(random, 6000)),
+                renewal: random.chance(50).then(|| (millis(random, 2000), millis(random, 6000))),
+                fault: random.chance(25).then(|| (random.pick(&faults), millis(random, 4000))),
+                renewal_stall: random.chance(30).then(|| (random.chance(50), millis(random, 3000))),
+            });
+        }
+    }
+}
+
+impl ExtendedPlan {
+    /// Returns the options of a call. The label tells the oracle which call a copy belongs to.
+    pub(super) fn options(&self, base: AcquireOptions, is_try: bool, call: CallNo) -> LockOptions {
+        let options = LockOptions::from(base).label_if_supported(call.to_string());
+        let options = if is_try { options.unless_full() } else { options };
+        let options = if self.is_auto_renewed { options.auto_renew() } else { options };
+        self.max_hold.into_iter().fold(options, LockOptions::max_hold)
+    }
+
+    /// Returns whether a leaked ticket would keep its lock forever.
+    pub(super) const fn is_endless(&self) -> bool {
+        self.is_auto_renewed && self.max_hold.is_none()
+    }
+}
+
+impl World {
+    /// Sets up the fault of an acquire that is about to start.
+    pub(super) fn strike_copy(&mut self, plan: &AcquirePlan) {
+        let Some((fault, span)) = plan.extended.as_ref().and_then(|plan| plan.fault) else { return };
+        for link in self.open_links(plan.client) {
+            match fault {
+                CopyFault::DelayedCopy => {
+                    self.stall(link, true, span);
+                    self.wake_at(self.now, Wake::Lost { link, is_server: false });
+                }
+                CopyFault::UndeliveredReply => {
+                    let arrived = self.now + self.weather.delay + Duration::from_millis(1);
+                    self.links[link].down.capacity = 0;
+                    self.wake_at(arrived, Wake::Vanish(link));
+                    self.wake_at(arrived + span, Wake::Lost { link, is_server: true });
+                }
+                CopyFault::DelayedReply => {
+                    self.stall(link, false, span / 2);
+                    self.links[link].failing_write = Some((true, false));
+                }
+            }
+        }
+        self.faults_end = self.faults_end.max(self.now + span + Duration::from_secs(1));
+    }
+
+    pub(super) fn renew(&mut self, call: CallNo) {
+        let Some(client) = self.caller(call, Wake::Renew(call)) else { return };
+        let plan = self.scripts[&call].extended.clone().expect("it has a renewal");
+        if let Some((is_up, span)) = plan.renewal_stall {
+            self.open_links(client).into_iter().for_each(|link| self.stall(link, is_up, span));
+            self.faults_end = self.faults_end.max(self.now + span);
+        }
+        let call = &self.oracle.facts.calls[call];
+        let key = Key::new(call.key.as_bytes()).expect("it was granted");
+        let token = call.ticket.and_then(|ticket| Token::new(ticket.token)).expect("it was granted");
+        self.with_broker(client, |broker, now| {
+            let id = broker.renew(now, &key, token, plan.renewal.map(|(_, lease)| lease));
+            broker.forget_call(now, id);
+        });
+    }
+
+    fn call_of(&self, client: usize, ticket: AcquireId) -> CallNo {
+        self.oracle.facts.by_owner[&(self.clients[client].process, ticket.owner().value())]
+    }
+
+    pub(super) fn handle_renewed(&mut self, client: usize, ticket: AcquireId, valid_until: Instant) {
+        self.count("a ticket was renewed");
+        let valid_until = self.clients[client].clock.when(valid_until);
+        self.see(&Event::Renewed { call: self.call_of(client, ticket), time: self.now, valid_until });
+    }
+
+    pub(super) fn handle_lost(&mut self, client: usize, ticket: AcquireId, reason: Loss) {
+        self.count(match reason {
+            Loss::MaxHold => "lost: maximum hold time",
+            Loss::NotHeld => "lost: not held",
+            _ => "lost: expired",
+        });
+        let resumed = self.clients[client].paused_until;
+        self.see(&Event::Lost { call: self.call_of(client, ticket), time: self.now, resumed, reason });
+    }
+
+    /// Reports the results of extended operations, and the server's holder of each key that has a valid ticket.
+    pub(super) fn report_extended(&mut self) {
+        let now = self.server_now();
+        let Some(server) = &self.host.server else { return };
+        let (facts, locks) = (&self.oracle.facts, server.hub().locks());
+        let mut events = locks.results.take();
+        for (call, state) in facts.calls.iter().enumerate() {
+            if state.ticket.is_some_and(|ticket| !ticket.is_given_up && self.now < ticket.valid_until) {
+                let holder = |key: &str| locks.holder(now, key, self.cluster.as_ref());
+                events
+                    .push(Event::Inspected { call, holders: state.keys().map(|key| holder(key)).collect() });
+            }
+        }
+        for event in &events {
+            match event {
+                Event::Executed { status: Status::Found(_), .. } => self.count("a copy found its hold"),
+                Event::Executed { status: Status::Finished, .. } => {
+                    self.count("a copy found its request finished")
+                }
+                Event::Executed { status: Status::Superseded, .. } => self.count("a copy was superseded"),
+                _ => {}
+            }
+            self.see(event);
+        }
+    }
+}
