@@ -93,6 +93,7 @@ fn the_start_time_is_recorded_at_startup() {
 fn promtool_accepts_the_metrics_alerts_and_dashboard_queries() {
     promtool(&["check", "metrics"], &node_metrics());
     promtool(&["check", "rules", &ops("alerts.yml")], "");
+    promtool(&["check", "config", "--syntax-only", &ops("prometheus.yml")], "");
     promtool(&["test", "rules", &ops("alerts.test.yml")], "");
 
     let queries = queries();
