@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use rustls_native_certs::load_native_certs;
 use ticketing_proto::tls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use ticketing_proto::tls::rustls::crypto::ring;
 use ticketing_proto::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_proto::tls::rustls::pki_types::{CertificateDer, UnixTime};
 use ticketing_proto::tls::rustls::server::ParsedCertificate;
 use ticketing_proto::tls::rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use ticketing_proto::tls::rustls::{CertificateError, Error, RootCertStore};
-use ticketing_proto::tls::{ClientTls, PemInput, Roots, ServerTls, TlsConfigError, TlsError};
+use ticketing_proto::tls::{
+    ClientTls, PemInput, Roots, ServerTls, TlsConfigError, TlsError, crypto_provider,
+};
 
 use crate::calendar::Second;
 use crate::input::read_pem;
@@ -143,7 +144,7 @@ pub enum CertificateFault {
 /// server's and its authority's, and is an authority's itself.
 fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -> Option<CertificateFault> {
     let nobody = RootCertStore::empty();
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = crypto_provider().signature_verification_algorithms.all;
     let error = ParsedCertificate::try_from(certificate)
         .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], now, algorithms))
         .err()?;

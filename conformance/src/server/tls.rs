@@ -41,6 +41,7 @@ impl TlsConnector {
         if roots.is_empty() {
             return Err(io::Error::other("no trusted CA certificates found; provide a PEM file with --ca"));
         }
+        #[allow(deprecated, clippy::allow_attributes, reason = "rustls 0.23.48 and later deprecate ring")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -67,6 +67,7 @@ impl PeerTls {
             roots.add(authority).map_err(unusable)?;
         }
         let roots = Arc::new(roots);
+        #[allow(deprecated, clippy::allow_attributes, reason = "rustls 0.23.48 and later deprecate ring")]
         let provider = Arc::new(ring::default_provider());
         let client_verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))

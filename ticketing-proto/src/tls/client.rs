@@ -5,7 +5,7 @@ use core::fmt;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConfig, ClientConnection};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::TimeProvider;
@@ -13,6 +13,7 @@ use rustls::{ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureSchem
 
 use super::error::{PemInput, TlsConfigError, TlsError};
 use super::pem;
+use super::provider::crypto_provider;
 
 /// The CA certificates that a client trusts.
 #[derive(Clone, Debug)]
@@ -56,7 +57,7 @@ impl ClientTls {
                 }
             }
         }
-        let config = builder(Arc::new(ring::default_provider()), time)?.with_root_certificates(store);
+        let config = builder(crypto_provider(), time)?.with_root_certificates(store);
         Ok(Self::new(Arc::new(config.with_no_client_auth())))
     }
 
@@ -66,7 +67,7 @@ impl ClientTls {
     /// # Errors
     /// Returns [`TlsConfigError::Unusable`] if rustls rejects the configuration.
     pub fn dangerous_without_verification(time: Arc<dyn TimeProvider>) -> Result<Self, TlsConfigError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let verifier = NoVerification(provider.signature_verification_algorithms);
         let config =
             builder(provider, time)?.dangerous().with_custom_certificate_verifier(Arc::new(verifier));

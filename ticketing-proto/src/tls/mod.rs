@@ -45,6 +45,8 @@ mod client;
 #[cfg(feature = "tls")]
 mod pem;
 #[cfg(feature = "tls")]
+mod provider;
+#[cfg(feature = "tls")]
 mod server;
 #[cfg(feature = "tls")]
 mod stage;
@@ -58,6 +60,8 @@ pub use normalize::normalize_pem;
 
 #[cfg(feature = "tls")]
 pub use client::{ClientTls, Roots};
+#[cfg(feature = "tls")]
+pub use provider::crypto_provider;
 #[cfg(feature = "tls")]
 pub use rustls;
 #[cfg(feature = "tls")]

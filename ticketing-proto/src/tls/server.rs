@@ -1,13 +1,13 @@
 use alloc::sync::Arc;
 use core::fmt;
 
-use rustls::crypto::ring;
 use rustls::server::{ParsedCertificate, ServerConfig, ServerConnection, ServerSessionMemoryCache};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::time_provider::TimeProvider;
 
 use super::error::{PemInput, TlsConfigError};
 use super::pem;
+use super::provider::crypto_provider;
 
 /// Sessions that a server remembers for those who come back.
 const SESSIONS: usize = 4096;
@@ -35,7 +35,7 @@ impl ServerTls {
         if let Some(index) = chain.iter().position(is_bad) {
             return Err(TlsConfigError::BadCertificate { input, number: index + 1 });
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let key = provider
             .key_provider
             .load_private_key(pem::private_key(key)?)
