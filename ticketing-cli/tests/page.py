@@ -6,6 +6,7 @@
 Needs Debian's packages chromium, chromium-driver and python3-selenium.
 """
 
+import os
 import re
 import socket
 import struct
@@ -22,6 +23,7 @@ from selenium.webdriver.support.ui import Select, WebDriverWait
 
 PATIENCE = 60
 TOKEN = "for öperators of this test"
+READ_TOKEN = "for monitoring in this test"
 
 
 class Server:
@@ -34,6 +36,8 @@ class Server:
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.admin = "127.0.0.1:%d" % free.getsockname()[1]
         self.command = [program, "serve", "--listen", "127.0.0.2:0", "--admin", self.admin, "--admin-token-file", token]
+        (directory / "read-token").write_text(READ_TOKEN)
+        self.command += ["--admin-read-token-file", directory / "read-token"]
         self.start()
 
     def start(self):
@@ -53,6 +57,17 @@ class Server:
         answers = client.makefile("rb")
         assert answers.readline().startswith(b"sha256 ")
         return answers
+
+    def acquire_labeled(self, key: str, label: str) -> socket.socket:
+        """Sends one extended acquire, which waits while the returned socket is open."""
+        client = socket.create_connection(self.address, PATIENCE)
+        label_field, key_field = (bytes([len(text)]) + text for text in (label.encode(), key.encode()))
+        body = struct.pack(">QI16sHHB", 1, 0, os.urandom(16), 0, 250, 250) + label_field + b"\1" + key_field
+        with client.makefile("rb") as replies:
+            replies.readline()
+            client.sendall(b"0" * 43 + b" AB\n" + struct.pack(">cH", b"A", len(body)) + body)
+            assert replies.read(1) in (b"A", b"Q")
+        return client
 
 
 class Page:
@@ -137,6 +152,52 @@ def restart(page, server):
     page.says("keys", "0")
 
 
+def submit_break(page: Page) -> None:
+    """Breaks the only lock in the table."""
+    page.browser.find_element(By.CSS_SELECTOR, "#locks .danger").click()
+    page.at("reason").send_keys("test", Keys.ENTER)
+
+
+def unusual_keys(page: Page, server: Server) -> None:
+    page.browser.refresh()
+    keys = {key: key for key in [".", "..", "<b>a+b&%2e#?/break", "हिन्दी", "می\u200cروم"]}
+    keys["a\u200d\u202e\\u{9}"] = r"a\u{200d}\u{202e}\u{5c}u{9}"
+    for key, shown in keys.items():
+        assert server.acquire(0, [key]).read(1) == b"A"
+        page.until(shown, lambda shown=shown: page.keys() == [shown])
+        submit_break(page)
+        page.says("done", "Broke the lock")
+    page.says("range", "No locks are held")
+
+
+def labels(page: Page, server: Server) -> None:
+    with server.acquire_labeled("k", "<i>holder</i>\n\u202e"), server.acquire_labeled("k", "<i>waiter</i>&amp;"):
+        holder, waiter = r"<i>holder</i>\u{a}\u{202e}", "<i>waiter</i>&amp;"
+        page.says("locks", holder)
+        page.says("queues", holder)
+        page.says("queues", waiter)
+        page.browser.find_element(By.CSS_SELECTOR, "#locks .key").click()
+        page.says("lock-facts", holder)
+        page.says("lock-waiters", waiter)
+        assert not page.browser.find_elements(By.TAG_NAME, "i")
+
+
+def read_only_token(page: Page) -> None:
+    def sign_in_and_break(token: str) -> None:
+        page.until("the sign-in dialog", lambda: page.browser.find_elements(By.CSS_SELECTOR, "#token-dialog[open]"))
+        page.press(token, Keys.ENTER)
+        page.until("the lock", lambda: page.keys() == ["k"])
+        submit_break(page)
+
+    page.browser.execute_script("sessionStorage.removeItem('token')")
+    page.browser.refresh()
+    sign_in_and_break(READ_TOKEN)
+    page.says("break-fault", "this admin token is read-only")
+    page.at("change-token").click()
+    sign_in_and_break(TOKEN)
+    page.says("done", "Broke the lock k")
+
+
 def main():
     with tempfile.TemporaryDirectory() as directory:
         server = Server(sys.argv[1], Path(directory))
@@ -150,13 +211,16 @@ def main():
             pages_and_search(page)
             break_a_lock(page, server, waiting)
             restart(page, server)
+            unusual_keys(page, server)
+            labels(page, server)
+            read_only_token(page)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
         finally:
             if page:
                 page.browser.quit()
             server.process.kill()
-    print("Web UI: sign-in, search, breaking a lock and reconnecting passed.")
+    print("Web UI: sign-in, search, breaking locks, reconnecting, labels and the read-only token passed.")
 
 
 if __name__ == "__main__":

@@ -27,6 +27,7 @@ mod cluster;
 mod diagnostics;
 mod exchange;
 pub mod gate;
+mod labeled;
 mod live;
 mod metrics;
 mod page;
@@ -56,6 +57,7 @@ use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
+pub use labeled::{Labeled, LabeledDetails, LabeledLocks};
 pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;
 pub use schema::{

@@ -108,9 +108,9 @@ pub(crate) struct ShowArgs {
 
 /// Revoke a lock and grant it to the next waiter.
 ///
-/// The holder is not notified and may still be working. Make sure that it has exited, or that the protected
-/// resource checks fencing tokens. The command revokes one specific hold, identified by its token, and never
-/// a newer one.
+/// The holder finds out only when it next renews or releases the lock, and may still be working. Make sure
+/// that it has exited, or that the protected resource checks fencing tokens. The command revokes one specific
+/// hold, identified by its token, and never a newer one.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct BreakArgs {

@@ -1,8 +1,11 @@
 //! `ticketing locks`.
 
+use std::io;
+
 use serde::Serialize;
-use ticketing_program::admin::{Break, Broken, Lock, LockDetails, Locks};
-use ticketing_program::{EscapedKey, report, unescape_key};
+use serde_json::ser::{Formatter, Serializer};
+use ticketing_program::admin::{Break, Broken, Labeled, LabeledDetails, LabeledLocks, Lock};
+use ticketing_program::{Escaped, EscapedKey, Json, report, unescape_key};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
@@ -32,7 +35,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut is_headed = args.json;
     while let Some(place) = from {
         let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}", encoded(&prefix));
-        let Locks { locks, next, behind, .. } = endpoint.look(&path)?;
+        let LabeledLocks { locks, next, behind, .. } = endpoint.look(&path)?;
         let mut text = String::new();
         if !is_headed && !locks.is_empty() {
             text = format!("{}\n", table::HEAD);
@@ -78,7 +81,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
             if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
                 return Err(Failure::new(NOT_ACQUIRED, "cancelled; the lock was not broken"));
             }
-            given.unwrap_or(found.lock.token)
+            given.unwrap_or(found.lock.inner.token)
         }
     };
     let path = format!("/api/locks/{}/break", encoded(&args.key.decoded()));
@@ -91,34 +94,50 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     report(format_args!("{text}"))
 }
 
-fn find(endpoint: &Endpoint, key: &str) -> Result<LockDetails, Failure> {
+fn find(endpoint: &Endpoint, key: &str) -> Result<LabeledDetails, Failure> {
     endpoint.look(&format!("/api/locks/{}", encoded(key)))
 }
 
-fn described(found: &LockDetails) -> String {
+fn described(found: &LabeledDetails) -> String {
     let Lock {
         key, token, others, held_since, held_seconds, lease_left_seconds, waiters, connection, ..
-    } = &found.lock;
+    } = &found.lock.inner;
+    let label = found.lock.label.as_ref().map(|label| format!("  label    {}\n", Escaped(label)));
+    let label = label.unwrap_or_default();
     let with = |other: &String| format!("  with     {} (released together)\n", EscapedKey(other));
     let with: String = others.iter().map(with).collect();
     let mut text = format!(
-        "{}\n  token    {token}\n  held     for {}, since {held_since}\n  left     {} at most\n  by       {}\n{with}  waiting  {waiters}\n",
+        "{}\n  token    {token}\n  held     for {}, since {held_since}\n  left     {} at most\n  by       {}\n{label}{with}  waiting  {waiters}\n",
         EscapedKey(key),
         span(*held_seconds),
         span(*lease_left_seconds),
-        peer(found.lock.peer.as_deref(), *connection),
+        peer(found.lock.inner.peer.as_deref(), *connection),
     );
-    for waiter in &found.queue {
+    for Labeled { inner: waiter, label, .. } in &found.queue {
         let left = waiter
             .wait_left_seconds
             .map_or_else(|| "no timeout".to_owned(), |left| format!("times out in {}", span(left)));
         let from = peer(waiter.peer.as_deref(), Some(waiter.connection));
-        text += &format!("           {from} waiting for {}, {left}\n", span(waiter.waited_seconds));
+        text += &format!("           {from} waiting for {}, {left}", span(waiter.waited_seconds));
+        text.extend(label.as_ref().map(|label| format!(": {}", Escaped(label))));
+        text.push('\n');
     }
     text
 }
 
-/// One line.
+/// Returns one line of JSON that is safe to show on a terminal.
 pub(super) fn json(content: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string(content).map_err(Failure::internal)
+    let mut line = Vec::new();
+    content.serialize(&mut Serializer::with_formatter(&mut line, Printable)).map_err(Failure::internal)?;
+    String::from_utf8(line).map_err(Failure::internal)
+}
+
+/// Also escapes the non-printable characters that JSON allows in strings, such as direction overrides.
+struct Printable;
+
+impl Formatter for Printable {
+    fn write_string_fragment<W: io::Write + ?Sized>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
+        // A fragment contains no quotes of its own.
+        writer.write_all(Json(text).to_string().trim_matches('"').as_bytes())
+    }
 }

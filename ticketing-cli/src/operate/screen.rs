@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ticketing_program::admin::{Lock, Status, Totals};
+use ticketing_program::admin::{Labeled, Lock, Status, Totals};
 
 use super::args::Order;
 use super::status::readiness;
@@ -20,7 +20,7 @@ pub(super) struct View<'a> {
     /// What had happened so long ago.
     pub(super) before: Option<(Duration, &'a Totals)>,
     pub(super) order: Order,
-    pub(super) locks: &'a [Lock],
+    pub(super) locks: &'a [Labeled<Lock>],
 }
 
 /// The lines of a screen, each cut to its width.
@@ -127,7 +127,7 @@ mod tests {
             node: None,
             totals: totals(3),
         };
-        let locks: Vec<Lock> = (0..100).map(|at| table::example(&"k".repeat(128), at)).collect();
+        let locks: Vec<_> = (0..100).map(|at| table::example(&"k".repeat(128), at)).collect();
         let before = totals(1);
         let view = View {
             address: "127.0.0.1:5226",

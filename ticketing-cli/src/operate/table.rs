@@ -1,23 +1,24 @@
-//! Locks as lines. The key comes last: it may have any length, and letters of any width.
+//! Locks as table rows. In `locks list`, the key is the last field, where scripts expect it.
 
-use ticketing_program::EscapedKey;
-use ticketing_program::admin::Lock;
+use ticketing_program::admin::{Labeled, Lock};
+use ticketing_program::{Escaped, EscapedKey};
 
-pub(super) const HEAD: &str =
-    "    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   KEY";
+pub(super) const HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   LABEL                    KEY";
 
 /// The same for narrow terminals.
-pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY";
+pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
 /// A lock under that head.
-pub(super) fn line(lock: &Lock) -> String {
+pub(super) fn line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
+    let label = Escaped(label.as_deref().unwrap_or_default()).to_string();
     let from = peer(lock.peer.as_deref(), lock.connection);
-    format!("{}  {:<17} {from:<22} {}", times(lock), lock.token, EscapedKey(&lock.key))
+    format!("{}  {:<17} {from:<22} {label:<24} {}", times(lock), lock.token, EscapedKey(&lock.key))
 }
 
 /// The same for narrow terminals.
-pub(super) fn short_line(lock: &Lock) -> String {
-    format!("{}  {}", times(lock), EscapedKey(&lock.key))
+pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
+    let key = EscapedKey(&lock.key).to_string();
+    format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
 }
 
 fn times(lock: &Lock) -> String {
@@ -42,8 +43,8 @@ pub(super) fn span(seconds: f64) -> String {
 }
 
 #[cfg(test)]
-pub(super) fn example(key: &str, waiters: u32) -> Lock {
-    Lock {
+pub(super) fn example(key: &str, waiters: u32) -> Labeled<Lock> {
+    let lock = Lock {
         key: key.to_owned(),
         token: 1_884_837_828_011_768,
         others: Vec::new(),
@@ -54,7 +55,8 @@ pub(super) fn example(key: &str, waiters: u32) -> Lock {
         oldest_wait_seconds: (waiters > 0).then_some(3.21),
         connection: Some(7),
         peer: Some("192.168.100.200:45208".to_owned()),
-    }
+    };
+    Labeled::new(lock, Some("ada@host\n".to_owned()))
 }
 
 #[cfg(test)]
@@ -69,8 +71,14 @@ mod tests {
             let end = |text: &str, part: &str| text.find(part).map(|at| at + part.len());
             assert_eq!(end(HEAD, head), end(&line, value), "{head}\n{HEAD}\n{line}");
         }
-        for (head, value) in [("TOKEN", "1884837828011768"), ("FROM", "192.168"), ("KEY", "job/a")] {
+        for (head, value) in [
+            ("TOKEN", "1884837828011768"),
+            ("FROM", "192.168"),
+            ("LABEL", r"ada@host\u{a}"),
+            ("KEY", "job/a"),
+        ] {
             assert_eq!(HEAD.find(head), line.find(value), "{head}\n{HEAD}\n{line}");
         }
+        assert_eq!(SHORT_HEAD.find("LABEL"), short_line(&example("job/a", 0)).find(r"ada@host\u{a}"));
     }
 }

@@ -16,7 +16,7 @@ use crossterm::terminal::{
 };
 use crossterm::{execute, queue};
 use signal_hook::consts::{SIGHUP, SIGTERM};
-use ticketing_program::admin::{Lock, Locks, Status, Totals};
+use ticketing_program::admin::{Labeled, LabeledLocks, Lock, Status, Totals};
 
 use super::args::{Order, TopArgs};
 use super::endpoint::Endpoint;
@@ -37,7 +37,7 @@ type Question = (Order, u16);
 struct Seen {
     at: Instant,
     status: Status,
-    locks: Vec<Lock>,
+    locks: Vec<Labeled<Lock>>,
 }
 
 /// Shows a server until somebody has seen enough, and gives the exit code.
@@ -117,7 +117,8 @@ fn look_beside(endpoint: Endpoint) -> (Sender<Question>, Receiver<Result<Seen, F
 fn look(endpoint: &Endpoint, (order, limit): Question) -> Result<Seen, Failure> {
     let status = endpoint.look("/api/status")?;
     let at = Instant::now();
-    let Locks { locks, .. } = endpoint.look(&format!("/api/locks?limit={limit}&order={}", order.as_str()))?;
+    let LabeledLocks { locks, .. } =
+        endpoint.look(&format!("/api/locks?limit={limit}&order={}", order.as_str()))?;
     Ok(Seen { at, status, locks })
 }
 

@@ -15,8 +15,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::State;
 use super::exchange::Exchange;
+use super::labeled::LabeledDetails;
 use super::past::Past;
-use super::schema::{Event, LockDetails};
+use super::schema::{Recent, Status};
 use super::view;
 use super::walk::{self, Order};
 
@@ -28,6 +29,18 @@ const QUEUES: usize = 6;
 const WAITERS: usize = 5;
 /// Finding them is a look at each lock, which takes a share of the time that is less than one in so many.
 const REST: u32 = 10;
+
+/// An event of `/api/events`. It says all: no earlier one is needed.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+struct Event {
+    /// How the server is.
+    #[serde(flatten)]
+    status: Status,
+    /// What has happened in the last five minutes, or since the server started.
+    recent: Recent,
+    /// The longest queues, with the first who wait.
+    queues: Vec<LabeledDetails>,
+}
 
 /// What the pages share.
 pub(super) struct Live {
@@ -105,9 +118,9 @@ pub(super) async fn run(state: Arc<State>) {
 /// The longest queues, as they were found last.
 #[derive(Default)]
 struct Queues {
-    longest: Vec<LockDetails>,
+    longest: Vec<LabeledDetails>,
     /// What is found, and how long that took.
-    search: Option<JoinHandle<(Vec<LockDetails>, Duration)>>,
+    search: Option<JoinHandle<(Vec<LabeledDetails>, Duration)>>,
     next: Option<Instant>,
 }
 
@@ -138,8 +151,8 @@ impl Queues {
     }
 }
 
-fn longest(server: &dyn Overseen) -> Vec<LockDetails> {
+fn longest(server: &dyn Overseen) -> Vec<LabeledDetails> {
     let found = walk::first(server, "", Order::Queue, None, QUEUES).holds;
-    let queued = found.iter().filter(|hold| hold.waiters > 0);
+    let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
     queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), WAITERS)).collect()
 }

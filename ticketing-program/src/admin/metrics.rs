@@ -28,6 +28,7 @@ pub(super) fn render(
         u8::from(is_ready),
     );
     requests(&mut page, overview);
+    extension(&mut page, overview);
     locks(&mut page, overview);
     connections(&mut page, overview);
     if let Some(node) = node {
@@ -68,9 +69,25 @@ fn requests(page: &mut Page, overview: &Overview) {
     page.counter("ticketing_requests_unknown_total", help, seen.unknown);
     let help = "Grants revoked because they could not be delivered.";
     page.counter("ticketing_grants_taken_back_total", help, seen.grants_taken_back);
+    let help = "Requests rejected because the credential does not cover the key.";
+    page.counter("ticketing_requests_forbidden_total", help, seen.forbidden);
     let help = "Error responses sent to clients, by reason.";
     let errors = Reason::ALL.map(|reason| (reason.as_str(), seen.errors_of(reason)));
     page.counters("ticketing_errors_total", help, "reason", errors);
+}
+
+fn extension(page: &mut Page, overview: &Overview) {
+    let seen = &overview.statistics;
+    let outcomes = [("renewed", seen.renewals), ("refused", seen.renewals_refused)];
+    page.counters("ticketing_renewals_total", "Lease renewals by outcome.", "outcome", outcomes);
+    let found = [("hold", seen.resumed_holds), ("waiter", seen.resumed_waiters)];
+    let help = "Acquires that were resumed, by whether they recovered a hold or a queue position.";
+    page.counters("ticketing_resumes_total", help, "found", found);
+    page.counter("ticketing_cancels_total", "Acquires cancelled by their clients.", seen.cancelled);
+    let help = "Acquires that the client had to resend because their stamp was stale.";
+    page.counter("ticketing_stale_stamps_total", help, seen.stale_stamps);
+    let help = "Client connections that selected the extended protocol.";
+    page.counter("ticketing_extended_connections_total", help, seen.extended_connections);
 }
 
 fn locks(page: &mut Page, overview: &Overview) {

@@ -26,8 +26,9 @@ use super::cluster::{Change, Clustered, NotDone, readiness};
 use super::diagnostics::Diagnosed;
 use super::exchange::Exchange;
 use super::gate::{Refusal, check_host, check_page, check_token};
+use super::labeled::LabeledLocks;
 use super::live::PAGES;
-use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus, Locks};
+use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus};
 use super::view::{self, names, peer_of};
 use super::walk::{self, Order};
 use super::{State, web};
@@ -147,7 +148,7 @@ fn check_knows_locks(state: &State) -> Result<()> {
     }
 }
 
-async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<Locks> {
+async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<LabeledLocks> {
     let (prefix, order) = (query.text("prefix").unwrap_or_default(), query.value::<Order>("order")?);
     let (from, limit) = (query.value("from")?.unwrap_or(0), query.limit()?);
     let after = query.text("after").map(Cow::into_owned);
@@ -167,7 +168,12 @@ async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<Locks> {
             }
         };
         let (before, behind) = rest.unzip();
-        Locks { locks: found.iter().map(|hold| view::shown(&*server, hold)).collect(), next, before, behind }
+        LabeledLocks {
+            locks: found.iter().map(|hold| view::shown(&*server, hold)).collect(),
+            next,
+            before,
+            behind,
+        }
     });
     walk.await.map_err(|error| Wrong(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }

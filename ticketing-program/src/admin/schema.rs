@@ -30,7 +30,7 @@ pub struct Lock {
     pub others: Vec<String>,
     /// The time of the grant, by the server's clock.
     pub held_since: String,
-    /// The time since the grant.
+    /// The time since the grant, including all renewals.
     pub held_seconds: f64,
     /// The time until the lease expires.
     pub lease_left_seconds: f64,
@@ -188,18 +188,6 @@ pub struct Totals {
     pub broken: u64,
     /// The total wait time of acquires granted after queueing.
     pub wait_seconds: f64,
-}
-
-/// An event of `/api/events`. It says all: no earlier one is needed.
-#[derive(Clone, PartialEq, Debug, Serialize)]
-pub(super) struct Event {
-    /// How the server is.
-    #[serde(flatten)]
-    pub(super) status: Status,
-    /// What has happened in the last five minutes, or since the server started.
-    pub(super) recent: Recent,
-    /// The longest queues, with the first who wait.
-    pub(super) queues: Vec<LockDetails>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize)]

@@ -6,17 +6,20 @@ use ticketing_host::calendar::Second;
 use ticketing_host::server::{Overseen, Overview};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
-use ticketing_proto::lock::{GateUsage, HoldView, WaiterView};
+use ticketing_proto::label::Label;
+use ticketing_proto::lock::{GateUsage, WaiterView};
 
 use super::cluster::{NodeView, readiness};
-use super::schema::{Gate, Lock, LockDetails, Status, Totals, Waiter};
+use super::labeled::{Labeled, LabeledDetails};
+use super::schema::{Gate, Lock, Status, Totals, Waiter};
+use super::walk::Hold;
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
 }
 
-pub(super) fn shown(server: &dyn Overseen, hold: &HoldView) -> Lock {
-    Lock {
+pub(super) fn shown(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<Lock> {
+    let lock = Lock {
         key: hold.key.as_str().to_owned(),
         token: hold.token.value(),
         others: names(&hold.others),
@@ -27,14 +30,20 @@ pub(super) fn shown(server: &dyn Overseen, hold: &HoldView) -> Lock {
         oldest_wait_seconds: hold.oldest_wait.map(seconds),
         connection: hold.connection.map(ConnectionId::value),
         peer: hold.connection.and_then(|id| peer_of(server, id)),
-    }
+    };
+    labeled(lock, label.as_ref())
+}
+
+fn labeled<T>(inner: T, label: Option<&Label>) -> Labeled<T> {
+    Labeled::new(inner, label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned()))
 }
 
 /// The hold on a key, and the first of those who wait for it.
-pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LockDetails> {
-    let (hold, queue) = server.inspect(key, at_most)?;
-    let queue = queue.iter().map(|waiter| shown_waiter(server, waiter)).collect();
-    Some(LockDetails { lock: shown(server, &hold), queue })
+pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LabeledDetails> {
+    let (hold, queue) = server.inspect_labeled(key, at_most)?;
+    let queue =
+        queue.iter().map(|(waiter, label)| labeled(shown_waiter(server, waiter), label.as_ref())).collect();
+    Some(LabeledDetails { lock: shown(server, &hold), queue })
 }
 
 fn shown_waiter(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {

@@ -6,7 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use ticketing_host::server::Overseen;
+use ticketing_proto::label::Label;
 use ticketing_proto::lock::HoldView;
+
+pub(super) type Hold = (HoldView, Option<Label>);
 
 /// How many holds a step may find.
 const STEP: usize = 1024;
@@ -41,7 +44,7 @@ impl FromStr for Order {
 }
 
 impl Order {
-    fn compare(self, one: &HoldView, other: &HoldView) -> Ordering {
+    fn compare(self, (one, _): &Hold, (other, _): &Hold) -> Ordering {
         let order = match self {
             Self::Key => one.key.cmp(&other.key),
             Self::Age => other.held_for.cmp(&one.held_for),
@@ -56,19 +59,14 @@ impl Order {
 }
 
 /// So many locks whose keys begin so, from this place on, and where the next ones are. Blocks.
-pub(super) fn page(
-    server: &dyn Overseen,
-    prefix: &str,
-    from: u32,
-    limit: usize,
-) -> (Vec<HoldView>, Option<u32>) {
+pub(super) fn page(server: &dyn Overseen, prefix: &str, from: u32, limit: usize) -> (Vec<Hold>, Option<u32>) {
     let (mut found, mut next) = (Vec::new(), Some(from));
     while let Some(place) = next.filter(|_| found.len() < limit) {
         next = step(server, prefix, place, &mut found);
     }
     if found.len() > limit {
         found.truncate(limit);
-        next = found.last().map(|last| last.place + 1);
+        next = found.last().map(|(last, _)| last.place + 1);
     }
     (found, next)
 }
@@ -76,7 +74,7 @@ pub(super) fn page(
 /// Some of all locks whose keys begin so.
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) holds: Vec<HoldView>,
+    pub(super) holds: Vec<Hold>,
     /// How many have a key that was to be left out.
     pub(super) before: usize,
     /// How many more there are.
@@ -96,7 +94,7 @@ pub(super) fn first(
     while let Some(place) = next {
         next = step(server, prefix, place, &mut fresh);
         let seen = fresh.len();
-        fresh.retain(|hold| after.is_none_or(|after| hold.key.as_bytes() > after.as_bytes()));
+        fresh.retain(|(hold, _)| after.is_none_or(|after| hold.key.as_bytes() > after.as_bytes()));
         found.before += seen - fresh.len();
         found.holds.append(&mut fresh);
         if found.holds.len() > limit + STEP {
@@ -116,10 +114,10 @@ impl Found {
     }
 }
 
-fn step(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<HoldView>) -> Option<u32> {
+fn step(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
     // Not while the server waits.
     found.reserve(STEP);
-    let next = server.list(from, prefix.as_bytes(), found);
+    let next = server.list_labeled(from, prefix.as_bytes(), found);
     thread::sleep(PAUSE);
     next
 }

@@ -47,8 +47,31 @@ export function fillCells(cells, texts) {
   texts.forEach((text, at) => write(cells[at], text));
 }
 
-/** The name of a lock, in which nothing hides and nothing turns the text around. */
-export const plain = (key) => key.replace(/[\p{C}\p{Z}]/gu, (sign) => (sign === " " ? sign : `\\u{${sign.codePointAt(0).toString(16)}}`));
+const SHAPING = /[\u200c\u200d\u180e\p{Variation_Selector}]/u;
+const INVISIBLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u;
+
+/** Escapes controls, direction overrides and other invisible characters, by the rules of `escape.rs`. */
+function escaped(text) {
+  // The code point that a combining mark would attach to.
+  let base = 0;
+  return text.replace(/./gsu, (character) => {
+    const code = character.codePointAt(0);
+    let isPlain = !INVISIBLE.test(character);
+    if (SHAPING.test(character)) isPlain = base > 0x7f;
+    else if (/\p{Grapheme_Extend}/u.test(character)) isPlain &&= base > 0x20;
+    else base = code;
+    if (isPlain) return character;
+    base = 0;
+    return `\\u{${code.toString(16)}}`;
+  });
+}
+
+/** A key as `ticketing locks` prints and accepts it. */
+export const plain = (key) => escaped(key.replaceAll("\\u{", "\\u{5c}u{"));
+
+/** Reverses `plain`. */
+export const unescapeKey = (text) =>
+  text.replace(/\\u\{((?:10|[\da-f])?[\da-f]{1,4})\}/gi, (_, hex) => String.fromCodePoint(parseInt(hex, 16)));
 
 const numbers = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 export const count = (number) => numbers.format(number);
@@ -75,6 +98,9 @@ export function from(party) {
   // A lock outlives the connection that acquired it.
   return party.peer ?? (party.connection === null ? "(unknown)" : "(disconnected)");
 }
+
+/** The label of a holder or waiter, or else its address. Isolates keep a right-to-left label from reordering its neighbours. */
+export const who = (party) => (party.label ? `\u2068${escaped(party.label)}\u2069` : from(party));
 
 /** Draws numbers from the left to the right, the greatest of them at the top. */
 export function draw(svg, values) {

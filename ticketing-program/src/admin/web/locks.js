@@ -1,7 +1,7 @@
 // The table of locks, one lock in full, and breaking it.
 
-import { clock, count, each, fillCells, find, from, make, plain, say, some, span, write } from "./elements.js";
-import { Refusal, ask, look } from "./server.js";
+import { clock, count, each, fillCells, find, from, make, plain, say, some, span, unescapeKey, who, write } from "./elements.js";
+import { Refusal, ask, forgetToken, look } from "./server.js";
 
 const PAGE = 50;
 /** The server looks at each lock for a page of them: it rests for so many times as long as that takes. */
@@ -26,7 +26,7 @@ export async function refreshLocks(isWanted = false) {
   if (!isWanted && start < nextLook) return;
   const mine = ++question;
   nextLook = Infinity;
-  const query = new URLSearchParams({ limit: PAGE, prefix: find("prefix").value, order: find("order").value });
+  const query = new URLSearchParams({ limit: PAGE, prefix: unescapeKey(find("prefix").value), order: find("order").value });
   if (begins.length > 0) query.set("after", begins.at(-1));
   let said;
   try {
@@ -51,7 +51,7 @@ export async function refreshLocks(isWanted = false) {
 function showLocks({ locks, before, behind }) {
   const name = (lock) => `${lock.token} ${lock.key}`;
   each(find("locks"), locks, name, createRow, (row, lock) => {
-    const texts = [span(lock.held_seconds), span(lock.lease_left_seconds), count(lock.waiters), from(lock)];
+    const texts = [span(lock.held_seconds), span(lock.lease_left_seconds), count(lock.waiters), who(lock)];
     fillCells([...row.children].slice(1), texts);
     row.classList.toggle("queued", lock.waiters > 0);
   });
@@ -66,7 +66,7 @@ function showLocks({ locks, before, behind }) {
 function createRow(lock) {
   const button = make("button", { type: "button", className: "danger", onclick: () => open(lock, true) }, "Break …");
   button.setAttribute("aria-label", `Break ${plain(lock.key)} …`);
-  const cells = ["figure", "figure more", "figure", "more"].map((className) => make("td", { className }));
+  const cells = ["figure", "figure more", "figure", "more holder"].map((className) => make("td", { className }));
   const head = make("th", { scope: "row" }, keyButton(lock));
   return make("tr", {}, head, ...cells, make("td", { className: "more" }, button));
 }
@@ -119,6 +119,7 @@ function showOpened(lock) {
     ["Lease", `expires in ${span(lock.lease_left_seconds)}`],
     ["Token", lock.token],
   ];
+  if (lock.label) facts.unshift(["Label", who(lock)]);
   if (lock.others?.length > 0) facts.push(["Held together with", lock.others.map(plain).join(", ")]);
   const term = ([name]) => make("div", {}, make("dt", {}, name), make("dd"));
   each(find("lock-facts"), facts, ([name]) => name, term, (line, [, value]) => write(line.lastChild, value));
@@ -130,7 +131,7 @@ function showOpened(lock) {
   each(find("lock-waiters"), [...lock.queue.entries()], ([at]) => at, row, (line, [, waiter]) => {
     const left = waiter.wait_left_seconds;
     const times = [clock(waiter.waiting_since), span(waiter.waited_seconds), left === null ? "never" : span(left)];
-    fillCells(line.children, [from(waiter), ...times]);
+    fillCells(line.children, [waiter.label ? `${who(waiter)} (${from(waiter)})` : from(waiter), ...times]);
   });
 }
 
@@ -151,6 +152,7 @@ async function breakOpened(event) {
   try {
     await ask(`api/lock/break?key=${encodeURIComponent(key)}`, { method: "POST", body: JSON.stringify({ token, by, reason }) });
   } catch (error) {
+    find("change-token").hidden = error.status !== 403;
     const isKnown = error instanceof Refusal;
     say(find("break-fault"), `${isKnown ? "Failed to break the lock" : "Outcome unknown; check the lock again"}: ${error.message}`);
     return;
@@ -194,5 +196,9 @@ find("previous").addEventListener("click", () => {
 });
 find("close").addEventListener("click", () => find("lock").close());
 find("ask-break").addEventListener("click", () => askToBreak(true));
+find("change-token").addEventListener("click", () => {
+  forgetToken();
+  location.reload();
+});
 find("leave-it").addEventListener("click", () => askToBreak(false));
 find("break").addEventListener("submit", breakOpened);

@@ -1,6 +1,6 @@
 // The page: what the server tells each second, and what is asked of it beside that.
 
-import { clock, count, draw, each, fillCells, find, from, make, say, some, span, write } from "./elements.js";
+import { clock, count, draw, each, fillCells, find, make, say, some, span, who, write } from "./elements.js";
 import { keyButton, refreshLocks, refreshOpened } from "./locks.js";
 import { Refusal, events, hasToken, isSeen, look, useToken } from "./server.js";
 
@@ -85,11 +85,11 @@ function showQueues(queues) {
   const create = (lock) => make("li", {}, make("h3", {}, keyButton(lock)), make("p"), make("ul"));
   each(find("queues"), queues, (lock) => lock.key, create, (item, lock) => {
     const [, summary, waiters] = item.children;
-    const holder = `held by ${from(lock)} for ${span(lock.held_seconds)}`;
+    const holder = `held by ${who(lock)} for ${span(lock.held_seconds)}`;
     write(summary, `${some(lock.waiters, "waiter", "waiters")} · ${holder}`);
     const line = () => make("li", {}, make("span"), make("span"), make("span"));
     each(waiters, [...lock.queue.entries()], ([at]) => at, line, (element, [, waiter]) => {
-      fillCells(element.children, [from(waiter), `since ${clock(waiter.waiting_since)}`, span(waiter.waited_seconds)]);
+      fillCells(element.children, [who(waiter), `since ${clock(waiter.waiting_since)}`, span(waiter.waited_seconds)]);
     });
   });
 }

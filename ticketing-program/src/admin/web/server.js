@@ -14,6 +14,7 @@ export class Refusal extends Error {
 
 /** The tab forgets it when it is closed. */
 export const useToken = (token) => sessionStorage.setItem(TOKEN, token);
+export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
 export async function ask(path, options = {}) {
