@@ -1,8 +1,11 @@
 //! Loads and reloads the server's secret, admin token, certificate and key.
 
+mod file;
+
 use std::path::PathBuf;
 
 use ticketing_host::input::bearer_token;
+use ticketing_proto::server::{self, Keyring};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tracing::{error, info, warn};
@@ -21,16 +24,33 @@ pub struct Credentials {
     tls: Option<(PathBuf, PathBuf)>,
     admin_token: SecretSource,
     admin_read_token: SecretSource,
+    /// The file of named secrets.
+    pub(crate) named: Option<PathBuf>,
+    /// Whether handshakes offer only the base protocol. It is here because `Settings` is exhaustive.
+    pub(crate) is_base_protocol: bool,
     at_startup: Access,
 }
 
 /// The credentials with limited rights that were loaded together with a [`Loaded`].
 #[derive(Clone, Default, Debug)]
 pub struct Access {
+    named: Option<server::Credentials>,
     admin_read_token: Secret,
 }
 
 impl Access {
+    /// Returns the entries of the credentials file, if one is configured.
+    #[must_use]
+    pub const fn named(&self) -> Option<&server::Credentials> {
+        self.named.as_ref()
+    }
+
+    /// Returns every valid client secret: the named ones and the shared secret of `loaded`.
+    #[must_use]
+    pub fn keyring(&self, loaded: &Loaded) -> Keyring {
+        Keyring::new(loaded.secret.clone(), self.named.clone())
+    }
+
     /// Returns the read-only token of the admin API. Empty if there is none.
     #[must_use]
     pub const fn admin_read_token(&self) -> &Secret {
@@ -125,16 +145,21 @@ impl Credentials {
         if !read_only.is_empty() && read_only == bearer_token(admin_token.expose()) {
             return Err(Failure::usage("the read-only admin token must differ from the admin token"));
         }
+        let named = self.named.as_deref().map(|path| file::read(path, &secret)).transpose()?;
         let mut loaded = Loaded { secret, admin_token, ..Loaded::default() };
         self.read_tls(&mut loaded)?;
         loaded.warnings.extend(self.secret.warning(SECRET));
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));
         loaded.warnings.extend(self.admin_read_token.warning(READ_TOKEN));
         loaded.warnings.extend(self.secret.hint(&loaded.secret));
+        loaded.warnings.extend(self.named.as_deref().and_then(|path| openness(path, "credentials")));
+        if loaded.secret.is_empty() && named.as_ref().is_some_and(|named| named.as_slice().is_empty()) {
+            loaded.warnings.push("the credentials file has no entries, so no client can connect".to_owned());
+        }
         if let Some((_, key)) = &self.tls {
             loaded.warnings.extend(openness(key, "key"));
         }
-        Ok((loaded, Access { admin_read_token }))
+        Ok((loaded, Access { named, admin_read_token }))
     }
 
     /// Reloads the credentials and passes them to `reload`. Blocks on file I/O.
@@ -144,7 +169,8 @@ impl Credentials {
         self.reload(|loaded, _| reload(loaded));
     }
 
-    /// Like [`read_again`](Self::read_again), but also passes the reloaded [`Access`].
+    /// Like [`read_again`](Self::read_again), but also passes the reloaded [`Access`]. Use this
+    /// method if the binary offers `--credentials-file` or `--admin-read-token-file`.
     pub fn reload(&self, reload: impl FnOnce(Loaded, Access)) {
         let refused = |why: String| error!(error = %why, "reload failed; keeping the current credentials");
         match self.read_all() {
@@ -154,8 +180,9 @@ impl Credentials {
                     warn!("{warning}");
                 }
                 let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
+                let named = access.named().map_or(0, |named| named.as_slice().len());
                 reload(loaded, access);
-                info!(tls = has_tls, secret = has_secret, "credentials reloaded");
+                info!(tls = has_tls, secret = has_secret, named, "credentials reloaded");
             }
             Err(Failure { message, .. }) => refused(message),
         }

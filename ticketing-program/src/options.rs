@@ -70,6 +70,8 @@ pub(crate) struct Draft {
     pub(crate) settings: Settings,
     pub(crate) listen: Vec<SocketAddr>,
     pub(crate) secret_file: Option<PathBuf>,
+    pub(crate) credentials_file: Option<PathBuf>,
+    pub(crate) is_base_protocol: bool,
     pub(crate) tls_cert: Option<PathBuf>,
     pub(crate) tls_key: Option<PathBuf>,
     pub(crate) admin_token_file: Option<PathBuf>,
@@ -112,12 +114,32 @@ pub const OPTIONS: &[ServerOption] = &[
         default: Some("127.0.0.1:5225"),
     },
     ServerOption {
+        name: "base-protocol",
+        earlier_name: None,
+        group: "Listeners",
+        summary: "Do not offer the extended protocol",
+        help: "Do not offer the extended protocol. Clients cannot renew leases, resume acquires or set labels",
+        takes: Takes::Switch(|draft| &mut draft.is_base_protocol),
+        default: None,
+    },
+    ServerOption {
         name: SECRET_FILE,
         earlier_name: Some("token-file"),
         group: "Security",
         summary: "File with the client secret",
         help: "File with the secret that clients authenticate with (at least 16 bytes)",
         takes: Takes::Path("FILE", |draft| &mut draft.secret_file),
+        default: None,
+    },
+    ServerOption {
+        name: "credentials-file",
+        earlier_name: None,
+        group: "Security",
+        summary: "File with secrets limited to key prefixes",
+        help: "File with one `NAME SECRET PREFIX...` per line. A client with that secret can use only keys \
+               that start with one of the prefixes; `*` covers all keys. Repeat a name to rotate its secret. \
+               The shared secret, if set, stays valid for all keys",
+        takes: Takes::Path("FILE", |draft| &mut draft.credentials_file),
         default: None,
     },
     ServerOption {

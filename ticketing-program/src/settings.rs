@@ -78,6 +78,18 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Returns whether clients must authenticate, with the shared secret or a named one.
+    #[must_use]
+    pub const fn has_authentication(&self) -> bool {
+        !self.loaded.secret.is_empty() || self.credentials.access().named().is_some()
+    }
+
+    /// Returns whether `--base-protocol` disables the extended protocol (`XN-3`).
+    #[must_use]
+    pub const fn is_base_protocol(&self) -> bool {
+        self.credentials.is_base_protocol
+    }
+
     /// Checks what can be checked without files.
     ///
     /// # Errors
@@ -104,12 +116,13 @@ impl Settings {
     /// # Errors
     /// Fails on a non-loopback address unless there is a secret or `allow_no_secret` is set (`AU-9`).
     pub fn check_open(&self, listen: &[SocketAddr]) -> Result<(), Failure> {
-        let may_be_open = !self.loaded.secret.is_empty() || self.allow_no_secret;
+        let may_be_open = self.has_authentication() || self.allow_no_secret;
         let others = self.listen_over.iter().map(|(_, address)| address);
         match listen.iter().chain(others).find(|address| !is_loopback(address)) {
             Some(address) if !may_be_open => Err(Failure::usage(format_args!(
                 "listen address {address} is not loopback and no secret is set, so anyone who can reach it \
-                 could acquire and release locks; set --secret-file, or pass --allow-no-secret"
+                 could acquire and release locks; set --secret-file or --credentials-file, or pass \
+                 --allow-no-secret"
             ))),
             _ => Ok(()),
         }
@@ -206,7 +219,7 @@ impl Settings {
         for warning in &self.loaded.warnings {
             warn!("{warning}");
         }
-        if self.loaded.secret.is_empty() {
+        if !self.has_authentication() {
             info!("no secret is set; clients are not authenticated");
         }
         if let Some(admin) = self.admin.filter(|admin| !is_loopback(admin) && self.loaded.tls.is_none()) {
@@ -259,6 +272,8 @@ impl Settings {
 
     /// What is the same for a server alone and for a node.
     fn complete(&self, config: &mut ServerConfig) {
+        config.credentials = self.credentials.access().named().cloned();
+        config.is_base_only = self.is_base_protocol();
         config.limits = self.limits;
         config.is_overseen = self.admin.is_some();
         config.tls = self.loaded.tls.clone();

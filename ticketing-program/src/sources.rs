@@ -82,6 +82,8 @@ pub fn resolve(
     let secret = secret_source(flag, SecretVariables::from_lookup(variable), configured)?;
     settings.credentials = Credentials::new(secret, tls_cert, tls_key)?
         .with_admin_tokens(draft.admin_token_file, draft.admin_read_token_file)?;
+    settings.credentials.named = draft.credentials_file;
+    settings.credentials.is_base_protocol = draft.is_base_protocol;
     settings.loaded = settings.credentials.load()?;
     settings.check()
 }

@@ -57,7 +57,7 @@ impl Hooks {
         let reloads = self.reloads;
         let reload = Arc::new(move || {
             credentials.reload(|loaded, access| {
-                server.reload(loaded.tls.clone(), loaded.secret.clone());
+                server.reload_credentials(loaded.tls.clone(), loaded.secret.clone(), access.named().cloned());
                 for reload in &reloads {
                     reload(&loaded, &access);
                 }

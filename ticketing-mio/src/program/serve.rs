@@ -90,7 +90,7 @@ fn start(
                     if let Some(admin) = &admin {
                         admin.reload_with(&loaded, &access);
                     }
-                    handle.reload(loaded.tls, loaded.secret);
+                    handle.reload_credentials(loaded.tls, loaded.secret, access.named().cloned());
                 });
             });
         };

@@ -10,9 +10,9 @@ SIGTERM or SIGINT starts a clean shutdown: the server stops accepting connection
 exits with code 0 within 6 s. A second signal exits immediately. With --state-dir, the next start restores \
 the held locks; without it, they are lost.
 
-SIGHUP reloads the certificate, key, secret and admin token from their files. New connections use the new \
-credentials, and existing client connections stay open. If a file is invalid or clients would reject the \
-certificate, the server logs the error and keeps all current credentials.
+SIGHUP reloads the certificate, key, secret, credentials file and admin tokens. Existing client connections \
+stay open, except that with --credentials-file, removing a secret closes its connections. If a file is \
+invalid or clients would reject the certificate, the server logs the error and keeps all current credentials.
 
 SIGUSR1 makes the log one level more verbose; debug and trace include individual lock events. SIGUSR2 \
 restores the initial level. Under systemd (Type=notify), the server reports readiness, reloads, shutdown and \
@@ -23,8 +23,8 @@ pub const NOTES: &str = "\
 The secret cannot be passed as an argument. Name a file with --secret-file or
 TICKETING_SECRET_FILE, or put the secret itself in TICKETING_SECRET. It must be
 at least 16 bytes long. One trailing newline (LF or CRLF) is stripped from the
-file; the variable is used as is. Without a secret, the server only listens on
-loopback addresses unless --allow-no-secret is set.
+file; the variable is used as is. Without a secret or --credentials-file, the
+server only listens on loopback addresses unless --allow-no-secret is set.
 
 Exit codes:
   0      clean shutdown, or --check-config passed
