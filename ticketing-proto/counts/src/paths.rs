@@ -3,12 +3,12 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use ticketing_proto::id::{ConnectionId, Token};
+use ticketing_proto::id::{ConnectionId, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Command, Effect, Grant, Holds, Keys, Locks as _, Outcome, Release, Table, TableConfig,
-    TokenRange,
+    Acquire, Caller, Command, Effect, Grant, Holds, Keys, Locks as _, Operation, Outcome, Release, Resumable,
+    Status, Table, TableConfig, TokenRange,
 };
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{self, Decoder, FromClient, Reply, Request};
@@ -30,6 +30,9 @@ pub(crate) fn walk(meter: &mut Meter) {
     hand_over(meter);
     sets(meter);
     commands(meter);
+    extended_table(meter);
+    extended_hand_over(meter);
+    renewals(meter);
 }
 
 /// Acquires and releases, in batches of so many.
@@ -144,12 +147,96 @@ fn commands(meter: &mut Meter) {
     meter.end("a grant and a release applied to the holds", ROUNDS);
 }
 
-/// A table with some keys that are held.
-fn new_table() -> Table {
+fn extended_table(meter: &mut Meter) {
+    let mut table = new_extended_table();
+    let keys = keys("new", ROUNDS);
+    for is_counted in [false, true] {
+        meter.count_if(is_counted, || {
+            for (number, key) in (HELD..).zip(keys.iter().map(Key::as_key_ref)) {
+                let token = token_of(acquire_extended(&mut table, number, key));
+                assert!(matches!(
+                    execute(&mut table, &Operation::Release { token, key }),
+                    Some(Status::Released)
+                ));
+                table.answered(1);
+            }
+        });
+    }
+    meter.end("extended: a free key acquired and released, by the table", ROUNDS);
+}
+
+fn extended_hand_over(meter: &mut Meter) {
+    let mut table = new_extended_table();
+    let key = keys("hot", 1).remove(0);
+    let key = key.as_key_ref();
+    let mut token = token_of(acquire_extended(&mut table, HELD, key));
+    for number in 1..=2 * ROUNDS {
+        acquire_extended(&mut table, HELD + number, key);
+    }
+    for is_counted in [false, true] {
+        meter.count_if(is_counted, || {
+            for _ in 0..ROUNDS {
+                execute(&mut table, &Operation::Release { token, key });
+                token = token_of(table.poll_completion().map(|completion| completion.status));
+            }
+        });
+    }
+    meter.end("extended: a key released and granted to the next waiter", ROUNDS);
+}
+
+fn renewals(meter: &mut Meter) {
+    let mut table = new_extended_table();
+    let keys = keys("old", ROUNDS);
+    for (is_counted, secs) in [(false, 40), (true, 50)] {
+        let lease = LeaseSecs::new(secs).expect("a lease");
+        meter.count_if(is_counted, || {
+            for (number, key) in keys.iter().map(Key::as_key_ref).enumerate() {
+                let renew =
+                    Operation::Renew { request: request_id(number), token: number as u64 + 1, lease, key };
+                assert!(matches!(execute(&mut table, &renew), Some(Status::Renewed)));
+            }
+        });
+    }
+    meter.end("extended: a hold renewed, by the table", ROUNDS);
+}
+
+fn new_extended_table() -> Table {
+    let mut table = empty_table();
+    for (number, key) in keys("old", HELD).iter().enumerate() {
+        acquire_extended(&mut table, number, key.as_key_ref());
+    }
+    table.answered(HELD);
+    table
+}
+
+fn request_id(number: usize) -> RequestId {
+    RequestId::from_bytes((number as u128 + 1).to_le_bytes()).expect("not 0")
+}
+
+fn execute(table: &mut Table, operation: &Operation<'_>) -> Option<Status> {
+    table.execute(NOW, Caller::new(ConnectionId::new(1), 1), operation)
+}
+
+fn acquire_extended(table: &mut Table, number: usize, key: KeyRef<'_>) -> Option<Status> {
+    let copy = Resumable::new(request_id(number), Keys::one(key), Duration::from_secs(200), lease());
+    execute(table, &Operation::Acquire(copy))
+}
+
+fn token_of(status: Option<Status>) -> u64 {
+    let Some(Status::Granted { grant, .. }) = status else { panic!("not granted: {status:?}") };
+    grant.token.value()
+}
+
+fn empty_table() -> Table {
     let tokens =
         TokenRange { next: Token::new(1).expect("not 0"), last: Token::new(u64::MAX).expect("not 0") };
     let limits = Limits::default();
-    let mut table = Table::new(NOW, TableConfig { limits, tokens, hash_seed: [1, 2] });
+    Table::new(NOW, TableConfig { limits, tokens, hash_seed: [1, 2] })
+}
+
+/// A table with some keys that are held.
+fn new_table() -> Table {
+    let mut table = empty_table();
     for key in keys("old", HELD) {
         take(&mut table, key.as_key_ref());
     }

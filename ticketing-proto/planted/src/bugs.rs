@@ -170,7 +170,7 @@ pub const BUGS: &[Bug] = &[
                 let wait = Some(core::time::Duration::from_secs(9));
                 let again = crate::lock::Acquire { connection, id, wait, lease };
                 if self.leases.slot(slot).token.is_some()
-                    && self.waiting.join(now, self.leases.queue_mut(slot), slot, again)
+                    && self.waiting.join(now, self.leases.queue_mut(slot), slot, again).is_some()
                 {
                     self.waiters.raise();
                 }

@@ -5,9 +5,8 @@ use core::time::Duration;
 
 use super::command::Command;
 use super::encoding::{EXTENDED_VERSION, Input, Malformed, Millis, write_bytes, write_keys, write_label};
-use super::keys::Keys;
 use crate::id::{RequestId, Token};
-use crate::key::KeyRef;
+use crate::key::{KeyRef, Keys};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
 

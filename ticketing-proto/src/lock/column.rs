@@ -14,13 +14,13 @@ pub(super) struct Column<T> {
 }
 
 impl<T: Copy + Default> Column<T> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, index: u32) -> T {
         let (chunk, entry) = place_of(index);
         self.chunks.get(chunk).and_then(Option::as_ref).map_or_else(T::default, |chunk| chunk[entry])
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn set(&mut self, index: u32, value: T) {
         let (chunk, entry) = place_of(index);
         match self.chunks.get_mut(chunk) {
@@ -29,9 +29,11 @@ impl<T: Copy + Default> Column<T> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_all(&mut self, indices: &[u32], value: T) {
-        indices.iter().for_each(|&index| self.set(index, value));
+        for &index in indices {
+            self.set(index, value);
+        }
     }
 
     /// Frees the chunks beyond the slab's current number.

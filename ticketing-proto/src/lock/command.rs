@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use super::encoding::{Input, Malformed, VERSION, write_keys};
-use super::keys::Keys;
 use crate::id::Token;
+use crate::key::Keys;
 use crate::limits::LeaseSecs;
 
 const GRANT: u8 = b'G';

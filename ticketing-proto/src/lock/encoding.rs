@@ -4,9 +4,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::keys::{InvalidKeys, Keys, MAX_KEYS};
 use crate::id::{RequestId, Token};
-use crate::key::KeyRef;
+use crate::key::{InvalidKeys, KeyRef, Keys, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
 

@@ -9,12 +9,11 @@ use core::slice;
 
 use super::command::{Command, Effect};
 use super::index::{Found, Index};
-use super::keys::Keys;
 use super::registry::Registry;
 use super::siphash::siphash_1_3;
 use super::slab::{NONE, Slab};
 use crate::id::Token;
-use crate::key::{Key, KeyRef};
+use crate::key::{Key, KeyRef, Keys};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
 
@@ -226,9 +225,7 @@ impl<X: Default> Holds<X> {
                 }
                 self.held_len -= slots.len();
                 self.sets.remove(&token);
-                if self.has_extended() {
-                    self.remove_extension(slots);
-                }
+                self.remove_extension(slots);
                 Effect::Ended
             }
         }
@@ -277,7 +274,7 @@ impl<X: Default> Holds<X> {
         siphash_1_3(self.hash_seed, key.as_bytes()) as u32
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, hash: u32, key: KeyRef<'_>) -> Option<Found> {
         self.index.find(hash, |slot| self.slots[slot].key.as_bytes() == key.as_bytes())
     }
@@ -339,9 +336,7 @@ impl<X: Default> Holds<X> {
         held.token = None;
         attached(&mut held.attached);
         self.held_len -= 1;
-        if self.has_extended() {
-            self.remove_extension(&[slot]);
-        }
+        self.remove_extension(&[slot]);
         Done { effect: Effect::Ended, slot }
     }
 

@@ -39,7 +39,7 @@ impl Index {
     }
 
     /// The slot with this hash for which `is_it` holds, and its place.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<Found> {
         let shard = &self.shards[shard_of(hash)];
         let place = shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_it(entry.slot))?;

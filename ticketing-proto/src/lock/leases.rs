@@ -14,12 +14,11 @@ use super::expiry::{Deadlines, ListId, Timed};
 use super::holds::{Done, Holder, Holds, Site, Slot};
 use super::index::Found;
 use super::journal::Journal;
-use super::keys::Keys;
 use super::list::{Links, List};
 use super::slab::NONE;
 use super::waiting::Queue;
 use crate::id::{ConnectionId, Token};
-use crate::key::KeyRef;
+use crate::key::{KeyRef, Keys};
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
 
@@ -150,7 +149,7 @@ impl<J: Journal> Leases<J> {
         self.holds.hash(key)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, hash: u32, key: KeyRef<'_>) -> Option<Found> {
         self.holds.find(hash, key)
     }
@@ -217,7 +216,7 @@ impl<J: Journal> Leases<J> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn queue(&self, slot: u32) -> Queue {
         self.slot(slot).attached.queue
     }
@@ -340,7 +339,10 @@ impl<J: Journal> Leases<J> {
     #[inline(always)]
     pub(super) fn held_for(&self, now: Instant, slot: u32) -> u64 {
         let Slot { lease, attached, .. } = self.slot(slot);
-        let total = self.holds.extension(slot).map_or(lease.nanos(), |extension| extension.total.nanos());
+        let total = match self.holds.extension(slot) {
+            Some(extension) => extension.total.nanos(),
+            None => lease.nanos(),
+        };
         total.saturating_sub(attached.deadline.nanos_since(now))
     }
 

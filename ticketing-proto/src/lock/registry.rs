@@ -21,7 +21,7 @@ impl RequestHasher {
         Self([0, 1, 2].map(|index| siphash_1_3(seed, &[b' ', index])))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn hash(&self, request: RequestId) -> u32 {
         let fold = |left: u64, right: u64| {
             let product = u128::from(left) * u128::from(right);

@@ -214,7 +214,7 @@ impl Waiting {
     }
 
     /// A waiter leaves its queue, from wherever it stands.
-    #[inline]
+    #[inline(always)]
     pub(super) fn leave(&mut self, queue: &mut Queue, waiter: u32) -> Left {
         self.unregister(waiter, &[waiter]);
         let (left, place) = self.depart(waiter);

@@ -144,7 +144,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Drops the extension, if any, of the hold that had `slots`.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn remove_extension(&mut self, slots: &[u32]) {
         self.extensions.remove(slots, |extension| {
             if extension.label != NONE {

@@ -28,7 +28,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Times out those at the head of a queue whose deadlines have come.
-    #[inline]
+    #[inline(always)]
     pub(super) fn time_out_first(&mut self, slot: u32, has_come: impl Fn(Instant) -> bool) {
         while let Some(place) = self.leases.queue(slot).first() {
             if !self.waiting.deadline_of(place).is_some_and(&has_come) {
@@ -38,10 +38,21 @@ impl<J: Journal> Table<J> {
         }
     }
 
+    /// Returns `false` if [`process_due`](Self::process_due) certainly has nothing to do.
+    #[inline(always)]
+    fn may_be_due(&self, now: Instant) -> bool {
+        // Timeouts and draining need waiters.
+        self.waiters.used() > 0
+            || !self.unblocked.is_empty()
+            || self.reserved_until.is_some()
+            || self.leases.deadlines().earliest().is_some_and(|deadline| deadline <= now)
+    }
+
     /// Does the due deadlines in the order of `OP-6`, then answers those for whom no token is left: `BUDGET`
     /// in all. Whether that was all.
+    #[inline(always)]
     pub(super) fn process_due(&mut self, now: Instant) -> bool {
-        (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one())
+        !self.may_be_due(now) || (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one())
     }
 
     /// The same before a request, but for the tokens.

@@ -23,9 +23,8 @@ impl<J: Journal> Table<J> {
     ) -> Status {
         self.begin(now);
         let found = self.leases.find(self.leases.hash(key), key);
-        let Some((found, token)) =
-            found.and_then(|found| Some((found, self.current(now, found.slot, token)?)))
-        else {
+        let current = if let Some(found) = found { self.current(now, found.slot, token) } else { None };
+        let (Some(found), Some(token)) = (found, current) else {
             if self.notices.are_wanted() {
                 self.note_release(Release { connection: caller.connection, id: caller.id, token }, key, None);
             }

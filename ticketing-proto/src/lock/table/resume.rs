@@ -71,11 +71,12 @@ impl<J: Journal> Table<J> {
         self.begin(now);
         match *copy.keys.as_slice() {
             [key] => {
-                let site = self.leases.site(key);
-                if let Site::Slot(slot) = site {
-                    self.token_of(now, slot);
-                }
-                self.acquire_at(now, acquire, copy, &[site])
+                let hash = self.leases.hash(key);
+                let Some(found) = self.leases.find(hash, key) else {
+                    return self.grant_unused(now, acquire, copy, &[Site::New { hash, key }]);
+                };
+                self.token_of(now, found.slot);
+                self.acquire_at(now, acquire, copy, &[Site::Slot(found.slot)])
             }
             ref keys => {
                 let sites = self.look_up(now, keys);
@@ -84,7 +85,7 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(always)]
+    #[inline(never)]
     fn acquire_at(
         &mut self,
         now: Instant,
@@ -95,6 +96,17 @@ impl<J: Journal> Table<J> {
         if sites.iter().any(|&site| self.is_used(site)) {
             return self.queue_resumable(now, acquire, copy, sites);
         }
+        self.grant_unused(now, acquire, copy, sites)
+    }
+
+    #[inline(always)]
+    fn grant_unused(
+        &mut self,
+        now: Instant,
+        acquire: Acquire,
+        copy: &Resumable<'_>,
+        sites: &[Site<'_>],
+    ) -> Status {
         if !self.has_room_for_keys(now, sites.len() as u64) || self.tokens_left() == 0 {
             return Status::Busy;
         }
@@ -119,7 +131,6 @@ impl<J: Journal> Table<J> {
         Status::Granted { grant, queued: Duration::ZERO }
     }
 
-    #[inline(never)]
     fn queue_resumable(
         &mut self,
         now: Instant,

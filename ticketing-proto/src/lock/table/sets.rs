@@ -238,6 +238,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Whether a key is held or waited for.
+    #[inline(always)]
     pub(super) fn is_used(&self, site: Site<'_>) -> bool {
         matches!(site, Site::Slot(slot) if self.leases.is_used(slot))
     }

@@ -72,24 +72,34 @@ impl<J: Journal> Table<J> {
         }
     }
 
+    #[inline(always)]
     fn answer_base(&mut self, waiter: u32, outcome: Outcome) {
         if self.notices.are_wanted() {
             self.note_waiter(waiter, outcome);
         }
-        let (slot, is_set) = match self.waiting.slot_of(waiter) {
+        let own = self.waiting.slot_of(waiter);
+        let (slot, is_set) = match own {
             Some(slot) => (slot, false),
             None => self.first_of(waiter),
         };
         let key = self.leases.slot(slot).key.clone();
-        let Left { connection, id } = self.leave(waiter);
+        let Left { connection, id } = self.leave_from(own, waiter, matches!(outcome, Outcome::Granted(_)));
         self.answers.push_back(Answer { connection, asked: Asked::Waiter, id, key, is_set, outcome });
     }
 
     pub(super) fn leave(&mut self, waiter: u32) -> Left {
-        let left = match self.waiting.slot_of(waiter) {
+        self.leave_from(self.waiting.slot_of(waiter), waiter, false)
+    }
+
+    /// Removes a waiter from the queue of `slot`, or from its seats if that is `None`.
+    #[inline(always)]
+    fn leave_from(&mut self, slot: Option<u32>, waiter: u32, is_granted: bool) -> Left {
+        let left = match slot {
             Some(slot) => {
                 let left = self.waiting.leave(self.leases.queue_mut(slot), waiter);
-                self.free_if_unused(slot);
+                if !is_granted {
+                    self.free_if_unused(slot);
+                }
                 left
             }
             None => self.leave_seats(waiter),
