@@ -25,6 +25,9 @@
 //! the next run restores the holds instead of waiting. Every run reserves tokens before it serves, so holds
 //! from an older run never match.
 //!
+//! Only the owner can read `holds`, because extended holds include their request ids (`XA-1`). A release
+//! without the extension cannot decode such holds, and waits for the quarantine instead.
+//!
 //! # Durability
 //!
 //! Files are replaced atomically: write `tokens.new`, fsync, rename, fsync the directory. Opening the
@@ -37,7 +40,7 @@
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -171,7 +174,7 @@ impl StateDir {
     pub(crate) fn end(&mut self, left: &Left) -> io::Result<()> {
         let kept = left.holds.as_ref().map_or(Ok(()), |holds| {
             let tokens = self.state.map_or(0, |state| state.tokens);
-            self.write(&[&tokens.to_be_bytes()[..], holds].concat())?;
+            self.write(&[&tokens.to_be_bytes()[..], holds].concat(), 0o600)?;
             self.put_in_place(HOLDS)
         });
         let ended = self.record_leases(left.longest);
@@ -195,7 +198,7 @@ impl StateDir {
         if self.is_over {
             return Err(io::Error::other("the server has shut down"));
         }
-        self.write(state.written().as_bytes())?;
+        self.write(state.written().as_bytes(), 0o666)?;
         // From here on until the end it may be either.
         self.leases = self.leases.min(state.leases);
         self.put_in_place(STATE)?;
@@ -204,8 +207,13 @@ impl StateDir {
     }
 
     /// Writes a new file, durably.
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.path.join(NEW))?;
+    fn write(&mut self, bytes: &[u8], mode: u32) -> io::Result<()> {
+        let path = self.path.join(NEW);
+        // A file left by a failed write would keep its permissions.
+        if path.is_file() {
+            fs::remove_file(&path)?;
+        }
+        let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
         Steps { disk: &mut *self.disk, file: &mut file }.write_all(bytes)?;
         self.disk.sync(&file)
     }

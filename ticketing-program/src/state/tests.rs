@@ -1,7 +1,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use ticketing_proto::id::RequestId;
 use ticketing_proto::key::KeyRef;
+use ticketing_proto::label::Label;
+use ticketing_proto::limits::LeaseSecs;
+use ticketing_proto::lock::{Change, Keys};
 
 use super::*;
 
@@ -67,6 +71,28 @@ fn the_holds_of_a_good_end_are_for_the_next_life_alone() {
     state.reserve(state.first(None).expect("a start")).expect("reserved");
     drop(state);
     assert!(open().holds().is_none(), "it was killed");
+}
+
+#[test]
+fn extended_holds_are_saved_in_a_private_file() {
+    let mut holds = Holds::new(Token::new(7).expect("not 0"), [1, 2]);
+    holds.apply_change(&Change::Grant {
+        keys: Keys::one(KeyRef::new(b"k").expect("a key")),
+        lease: LeaseSecs::new(9).expect("not 0"),
+        request: RequestId::from_bytes([1; 16]).expect("not 0"),
+        label: Some(Label::truncated("deploy")),
+    });
+    let (mut saved, mut restored) = (Vec::new(), Vec::new());
+    holds.write(&mut saved);
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut state = StateDir::open(dir.path()).expect("opened");
+    state.reserve(1).expect("reserved");
+    fs::write(dir.path().join(NEW), "left by a failed write").expect("written");
+    state.end(&Left { longest: secs(9), holds: Some(saved.clone()) }).expect("recorded");
+    drop(state);
+    assert_eq!(fs::metadata(dir.path().join(HOLDS)).expect("saved").mode() & 0o077, 0);
+    StateDir::open(dir.path()).expect("opened").holds().expect("saved holds").write(&mut restored);
+    assert_eq!(restored, saved);
 }
 
 #[test]
