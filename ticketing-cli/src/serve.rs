@@ -1,5 +1,6 @@
 //! `ticketing serve`.
 
+mod http;
 mod node;
 mod reload;
 
@@ -9,12 +10,15 @@ use std::future::Future;
 use std::io;
 
 use nix::sys::signal::Signal;
-use ticketing_program::{LogHandle, Look, Manager, Settings, print_line, ready_line, resolve};
+use ticketing_program::{
+    HttpSettings, LogHandle, Look, Manager, Settings, print_line, ready_line, resolve, resolve_http,
+};
 use ticketing_tokio::{Server, ServerHandle};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tracing::info;
 
+use self::http::LocalBackend;
 use self::node::Place;
 use self::reload::Hooks;
 
@@ -26,14 +30,17 @@ use crate::exit::{self, Failure};
 pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
     let file = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
     let mut settings = resolve(&args.options.0, |name| env::var_os(name), &file)?;
+    let mut http = resolve_http(&args.options.0, |name| env::var_os(name), &file)?;
+    http::check(&http, &settings, args.cluster.is_some())?;
     let place = match (&args.cluster, &args.node) {
         (Some(path), Some(node)) => Some(Place::read(path, node, args.listen_peers, &mut settings)?),
         _ => None,
     };
-    settings.reserve_descriptors(place.as_ref().map_or(0, Place::descriptors))?;
+    let http_descriptors = http::descriptors(&mut http, &mut settings, place.is_some());
+    settings.reserve_descriptors(http_descriptors + place.as_ref().map_or(0, Place::descriptors))?;
     if settings.is_check {
         settings.check_and_report("ticketing", |settings| match place {
-            Some(place) => place.check(settings),
+            Some(place) => place.check(settings, &http),
             None => settings.check_files(),
         })?;
         return Ok(0);
@@ -51,9 +58,9 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
             .map(drop)
             .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
         match place {
-            None => serve_alone(&settings, &log).await,
+            None => serve_alone(&settings, &http, &log).await,
             Some((place, runtime)) => {
-                let code = node::serve(&settings, &log, place, runtime.handle()).await;
+                let code = node::serve(&settings, &http, &log, place, runtime.handle()).await;
                 runtime.shutdown_background();
                 code
             }
@@ -70,7 +77,7 @@ fn started(runtime: &mut Builder) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::internal(format_args!("failed to start the async runtime: {error}")))
 }
 
-async fn serve_alone(settings: &Settings, log: &LogHandle) -> Result<u8, Failure> {
+async fn serve_alone(settings: &Settings, http: &HttpSettings, log: &LogHandle) -> Result<u8, Failure> {
     let (config, life) = settings.server_config()?;
     let has_begun = Cell::new(false);
     let served = async {
@@ -78,12 +85,13 @@ async fn serve_alone(settings: &Settings, log: &LogHandle) -> Result<u8, Failure
         let server = server.map_err(|error| Failure::new(exit::SYSTEM, error))?;
         let handle = server.handle();
         let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
+        let mut hooks = Hooks::default();
+        http::start(http, settings, LocalBackend::standalone(handle.clone()), &mut hooks)?;
         let serving = async {
             has_begun.set(true);
             server.serve().await
         };
-        let code =
-            until_the_end(settings, log, &handle, Hooks::default(), &ready, serving, async || ()).await?;
+        let code = until_the_end(settings, log, &handle, hooks, &ready, serving, async || ()).await?;
         Ok((code, handle))
     };
     let served = served.await;
@@ -120,7 +128,9 @@ async fn until_the_end(
         }
     };
     hooks.start_admin(settings, handle)?;
-    print_line(format_args!("{ready}"));
+    let gateway = hooks.gateway.take();
+    let http = gateway.as_ref().map(|gateway| format!(", {} (http)", gateway.local_addr()));
+    print_line(format_args!("{ready}{}", http.unwrap_or_default()));
 
     let manager = Manager::find();
     tokio::spawn(hooks.reload_on(hangup, settings.credentials.clone(), handle.clone(), manager));
@@ -128,20 +138,21 @@ async fn until_the_end(
     manager.ready(move || look(&runtime, &looked_at))?;
     let mut serving = std::pin::pin!(serving);
     let ended = tokio::select! {
-        ended = &mut serving => ended,
-        signal = told() => {
-            info!(%signal, "shutdown requested; a second signal exits immediately");
-            manager.stopping();
-            let ending = async {
-                before().await;
-                handle.shut_down();
-            };
-            tokio::select! {
-                ended = async { tokio::join!(ending, &mut serving).1 } => ended,
-                signal = told() => return Ok(exit::by_signal(signal as i32)),
+            ended = &mut serving => ended,
+            signal = told() => {
+                info!(%signal, "shutdown requested; a second signal exits immediately");
+                manager.stopping();
+                let ending = async {
+                    if let Some(gateway) = gateway { gateway.shut_down().await; }
+    before().await;
+                    handle.shut_down();
+                };
+                tokio::select! {
+                    ended = async { tokio::join!(ending, &mut serving).1 } => ended,
+                    signal = told() => return Ok(exit::by_signal(signal as i32)),
+                }
             }
-        }
-    };
+        };
     ended.map(|()| 0).map_err(Failure::internal)
 }
 

@@ -16,13 +16,14 @@ use ticketing_cluster::{
 use ticketing_program::admin::{
     Asked, Cluster, Clustered, Diagnosed, Diagnostics, Member, NodeStatus, NodeView, NotDone, Order,
 };
-use ticketing_program::{Credentials, Loaded, LogHandle, SecretSource, Settings, ready_line};
+use ticketing_program::{Credentials, HttpSettings, Loaded, LogHandle, SecretSource, Settings, ready_line};
 use ticketing_tokio::{ClusterServer, Token, Wire};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
+use super::http::{self, LocalBackend};
 use super::reload::Hooks;
 use super::until_the_end;
 use crate::exit::{self, Failure};
@@ -111,12 +112,12 @@ impl Place {
     }
 
     /// Checks what can be checked without serving, the node's log included.
-    pub(super) fn check(self, settings: &Settings) -> Result<(), Failure> {
+    pub(super) fn check(self, settings: &Settings, http: &HttpSettings) -> Result<(), Failure> {
         if let Some(refusal) = &self.refusal {
             return Err(Failure::usage(refusal));
         }
         match self.listen(settings) {
-            Ok(listen) => self.check_listen(settings, &listen)?,
+            Ok(listen) => self.check_listen(settings, http, &listen)?,
             // The name may be one that only the node's machine knows.
             Err(error) => exit::say(format_args!(
                 "warning: the node cannot start on this host: failed to resolve {}: {error}",
@@ -128,10 +129,15 @@ impl Place {
     }
 
     /// Validates the bind addresses, for both `--check-config` and the start.
-    fn check_listen(&self, settings: &Settings, listen: &[SocketAddr]) -> Result<(), Failure> {
+    fn check_listen(
+        &self,
+        settings: &Settings,
+        http: &HttpSettings,
+        listen: &[SocketAddr],
+    ) -> Result<(), Failure> {
         settings.check_open(listen)?;
         let peers = self.listen_peers.or_else(|| self.node.peer.parse().ok());
-        settings.check_distinct(&[listen, peers.as_slice()].concat())
+        settings.check_distinct(&[listen, peers.as_slice(), http.listen.as_slice()].concat())
     }
 
     /// Where to listen for clients: at the node's address for them, unless the settings say where else. It blocks.
@@ -202,6 +208,7 @@ fn check_wires(cluster: &ClusterConfig, settings: &Settings) -> Result<(), Strin
 /// Serves as a node, which has a runtime of its own.
 pub(super) async fn serve(
     settings: &Settings,
+    http: &HttpSettings,
     log: &LogHandle,
     place: Place,
     runtime: &Handle,
@@ -212,7 +219,7 @@ pub(super) async fn serve(
     let listen = place.listen(settings).map_err(|error| {
         system(&format_args!("failed to resolve client address {client}: {error}; fix it or set --listen"))
     })?;
-    place.check_listen(settings, &listen)?;
+    place.check_listen(settings, http, &listen)?;
     place.warn_of_loopback(settings);
     if let Some(refusal) = &place.refusal {
         error!(error = %refusal, "peers will reject this node's certificate");
@@ -248,6 +255,8 @@ pub(super) async fn serve(
         v3_fingerprint,
         certificate_end,
     });
+    let mut hooks = Hooks::for_node(shown);
+    http::start(http, settings, LocalBackend::for_node(handle.clone(), node.handle()), &mut hooks)?;
     let (leave, leaves) = oneshot::channel::<()>();
     let driver = runtime.spawn({
         let handle = handle.clone();
@@ -279,9 +288,7 @@ pub(super) async fn serve(
         leave.send(()).ok();
         driven = Some((&mut driving).await);
     };
-    let code =
-        until_the_end(settings, log, &handle, Hooks::for_node(shown), &ready, server.serve(), hand_over)
-            .await?;
+    let code = until_the_end(settings, log, &handle, hooks, &ready, server.serve(), hand_over).await?;
     if code != 0 {
         // By a second signal: nobody waits for what the node still does.
         return Ok(code);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ticketing_http::Gateway;
 use ticketing_program::admin::{Admin, Clustered, MetricsPage};
 use ticketing_program::{Access, Credentials, Failure, Loaded, Manager, Settings};
 use ticketing_tokio::ServerHandle;
@@ -16,6 +17,7 @@ type Metrics = Box<dyn Fn(&mut MetricsPage) + Send>;
 #[derive(Default)]
 pub(super) struct Hooks {
     node: Option<Arc<dyn Clustered>>,
+    pub(super) gateway: Option<Gateway>,
     reloads: Vec<Reload>,
     metrics: Vec<Metrics>,
 }

@@ -6,6 +6,7 @@ mod cluster_status;
 mod conforms;
 mod handover;
 mod help;
+mod http;
 mod lease;
 mod manager;
 mod members;

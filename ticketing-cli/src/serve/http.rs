@@ -1,0 +1,88 @@
+//! Configures and starts the HTTP API.
+
+mod backend;
+
+use std::num::NonZeroU32;
+
+use rustix::process::{Resource, getrlimit};
+use ticketing_http::{Access, BACKEND_CONNECTIONS, Gateway};
+use ticketing_program::{HttpSettings, Loaded, Settings};
+use tracing::info;
+
+pub(super) use self::backend::LocalBackend;
+use super::reload::Hooks;
+use crate::exit::{self, Failure};
+
+/// Descriptors for the listener and for a connection that waits for a slot.
+const LISTENER_DESCRIPTORS: u64 = 2;
+/// An allowance for the server's own descriptors when dividing a low limit between HTTP and TCP clients.
+/// `Settings::reserve_descriptors` enforces the exact reserve.
+const SERVER_DESCRIPTORS: u64 = 512;
+
+/// Validates the settings, for both startup and `--check-config`.
+pub(super) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> Result<(), Failure> {
+    let Some(address) = http.listen else { return Ok(()) };
+    if settings.is_base_protocol() {
+        return Err(Failure::usage("--listen-http needs the extended protocol; remove --base-protocol"));
+    }
+    // A node checks for overlaps once it has resolved its own addresses.
+    if !is_node {
+        settings.check_distinct(&[&settings.listen[..], &[address]].concat())?;
+    }
+    settings.check_open(&[address])?;
+    if !address.ip().to_canonical().is_loopback() && settings.loaded.tls.is_none() && !http.allow_plaintext {
+        return Err(Failure::usage(format_args!(
+            "--listen-http {address} is not loopback, and bearer tokens would be sent unencrypted; set \
+             --tls-cert and --tls-key, or pass --http-allow-plaintext on a trusted network"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the number of descriptors to reserve, after lowering the connection limit if it does not fit.
+pub(super) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_node: bool) -> u64 {
+    if http.listen.is_none() {
+        return 0;
+    }
+    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let spare = limit.saturating_sub(u64::from(settings.limits.connections) + SERVER_DESCRIPTORS);
+    let share = u32::try_from(spare.max(limit / 3)).unwrap_or(u32::MAX);
+    if share < http.max_connections {
+        settings.loaded.warnings.push(format!(
+            "lowering --http-max-connections from {} to {share}: the open file limit is {limit}; raise it \
+             (ulimit -n, or LimitNOFILE under systemd)",
+            http.max_connections
+        ));
+        http.max_connections = share;
+    }
+    let tunnels = if is_node { BACKEND_CONNECTIONS as u64 } else { 0 };
+    u64::from(http.max_connections) + LISTENER_DESCRIPTORS + tunnels
+}
+
+/// Starts the gateway if it is enabled, and registers it for reloads, metrics and shutdown.
+pub(super) fn start(
+    http: &HttpSettings,
+    settings: &Settings,
+    backend: LocalBackend,
+    hooks: &mut Hooks,
+) -> Result<(), Failure> {
+    let Some(address) = http.listen else { return Ok(()) };
+    let max_connections = NonZeroU32::new(http.max_connections).unwrap_or(NonZeroU32::MIN);
+    let initial = access(&settings.loaded, settings.credentials.access());
+    let gateway = Gateway::start(address, max_connections, initial, backend)
+        .map_err(|error| Failure::new(exit::SYSTEM, format_args!("--listen-http: {error}")))?;
+    info!(address = %gateway.local_addr(), tls = settings.loaded.tls.is_some(), "HTTP API started");
+    let (reloaded, scraped) = (gateway.clone(), gateway.clone());
+    hooks.on_credentials(move |loaded, named| reloaded.reload(access(loaded, named)));
+    hooks.add_metrics(move |page| scraped.write_metrics(page));
+    hooks.gateway = Some(gateway);
+    Ok(())
+}
+
+fn access(loaded: &Loaded, named: &ticketing_program::Access) -> Access {
+    #[cfg(feature = "tls")]
+    let tls = loaded.tls.as_ref().map(|tls| tls.config().clone());
+    #[cfg(not(feature = "tls"))]
+    let tls = None;
+    Access::new(named.keyring(loaded), tls)
+}

@@ -1,0 +1,171 @@
+//! Lock operations, repeated requests, disconnects and forwarding.
+
+use std::io::Write as _;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use super::support::{Api, ID, OTHER_ID};
+use crate::cluster::Cluster;
+use crate::support::{Server, Wire};
+
+#[test]
+fn a_key_set_is_acquired_renewed_and_released() {
+    let (server, api) = Api::start(&[]);
+    let held = api.send("acquire", json!({"keys": ["k", "é", "k"], "label": "<job 1>"})).ok();
+    assert_eq!(api.admin("/api/locks/k").ok()["label"], "<job 1>");
+    let mut tcp = Wire::connect(&server.address(), b"");
+    tcp.acquire(0, 1, 1, "é");
+    assert_eq!(tcp.acquired("é"), (b'T', None));
+    for wait in [0.0, 0.5] {
+        assert_eq!(
+            api.send("acquire", json!({"key": "k", "wait": wait})).problem(409, "locked")["definite"],
+            true
+        );
+    }
+
+    let renew =
+        |id| api.send("renew", json!({"key": "k", "token": held["token"], "request_id": id, "lease": 200}));
+    renew(json!(ID)).problem(409, "not_held");
+    assert!((100.0..200.0).contains(&renew(held["request_id"].clone()).ok()["valid_for"].as_f64().unwrap()));
+    assert!(api.release("é", &held["token"].to_string().into()));
+    assert!(!api.release("k", &held["token"]));
+    renew(held["request_id"].clone()).problem(409, "not_held");
+    api.await_metric("ticketing_http_responses_total{code=\"not_held\"} 2");
+}
+
+#[test]
+fn a_repeated_request_finds_its_position_then_its_grant_and_never_a_released_token() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let first = api.queue(Some(ID));
+    api.await_waiters(1);
+    let later = api.queue(None);
+    api.await_waiters(2);
+    let repeated = api.queue(Some(&ID.to_uppercase()));
+    assert_eq!(first.problem(409, "superseded")["definite"], false);
+    api.release("k", &holder);
+    let token = &repeated.ok()["token"];
+    assert_eq!(&api.queue(Some(ID)).ok()["token"], token);
+    api.send("acquire", json!({"key": "other", "request_id": ID})).problem(409, "request_mismatch");
+    assert!(api.release("k", token));
+    later.ok();
+    api.queue(Some(ID)).problem(409, "request_finished");
+}
+
+#[test]
+fn cancel_removes_a_waiter_or_releases_a_hold() {
+    let (_server, api) = Api::start(&[]);
+    let cancel = |id| api.send("cancel", json!({"request_id": id})).ok()["cancelled"].take();
+    api.queue(Some(ID)).ok();
+    let waiting = api.queue(Some(OTHER_ID));
+    api.await_waiters(1);
+    assert_eq!([cancel(OTHER_ID), cancel(ID), cancel(ID)], ["waiter", "hold", "nothing"]);
+    waiting.problem(409, "request_finished");
+    api.take("k");
+}
+
+#[test]
+fn waiting_does_not_use_up_the_lease_and_the_deadline_precedes_the_next_grant() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let sent = Instant::now();
+    let waiting = api.send("acquire", json!({"key": "k", "wait": 60, "lease": 3}));
+    api.await_waiters(1);
+    thread::sleep(Duration::from_secs(1));
+    api.release("k", &holder);
+    let held = waiting.ok();
+    let validity = held["waited"].as_f64().unwrap() + held["valid_for"].as_f64().unwrap();
+    api.take("k");
+    assert!((3.9..sent.elapsed().as_secs_f64()).contains(&validity), "{held}");
+}
+
+#[test]
+fn callers_that_disconnect_leave_no_waiter() {
+    let (_server, api) = Api::start(&[]);
+    api.take("k");
+    let mut callers = [api.queue(Some(ID)), api.queue(None), api.queue(None)];
+    // Bytes after the request hide the disconnect from hyper.
+    callers[2].0.write_all(b"\r\n").unwrap();
+    api.await_waiters(3);
+    drop(callers);
+    api.await_waiters(0);
+    // A withdrawn request is not finished.
+    let _late_retry = api.queue(Some(ID));
+    api.await_waiters(1);
+}
+
+#[test]
+fn a_grant_to_a_disconnected_caller_is_revoked() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let caller = api.queue(Some(ID));
+    api.await_waiters(1);
+    drop(caller);
+    api.await_metric("ticketing_http_interrupted_acquires_total 1");
+    api.release("k", &holder);
+    api.take("k");
+}
+
+#[test]
+fn waiters_bypass_the_limit_per_connection_but_leave_connections_for_the_holder() {
+    let (_server, api) = Api::start(&["--http-max-connections=10", "--max-acquires-per-connection=2"]);
+    let holder = api.take("k");
+    let _waiting: Vec<_> = (0..9).map(|_| api.queue(None)).collect();
+    api.await_waiters(9);
+    api.queue(None).problem(503, "unavailable");
+    assert!(api.release("k", &holder));
+}
+
+#[test]
+fn a_full_queue_is_busy() {
+    let (_server, api) = Api::start(&["--max-waiters-per-key=1"]);
+    api.take("k");
+    let _waiting = api.queue(None);
+    api.await_waiters(1);
+    assert_eq!(api.queue(None).problem(429, "busy")["definite"], true);
+}
+
+#[test]
+fn shutdown_answers_waiting_requests() {
+    let (mut server, api) = Api::start(&[]);
+    api.take("k");
+    let waiting = api.queue(None);
+    api.await_waiters(1);
+    server.signal(Signal::SIGTERM);
+    let problem = waiting.problem(503, "unavailable");
+    assert!(problem["definite"] == false && problem["request_id"].is_string(), "{problem}");
+    assert!(server.child.wait().unwrap().success());
+}
+
+#[test]
+fn a_grant_resumed_through_another_node_survives_the_withdrawal_of_the_first_copy() {
+    let mut cluster = Cluster::empty(3);
+    let start = |id| {
+        let mut command = cluster.command(id);
+        command.arg("--listen-http=127.0.0.1:0");
+        thread::spawn(|| Server::spawn(command))
+    };
+    cluster.nodes = [1, 2, 3].map(start).map(|node| node.join().ok()).into();
+    let leader = cluster.leader();
+    let [leader, first, second] = [leader, (leader + 1) % 3, (leader + 2) % 3]
+        .map(|index| Api::of(cluster.nodes[index].as_ref().unwrap(), &cluster.endpoint(index + 1)));
+
+    let holder = leader.take("k");
+    let caller = first.queue(Some(ID));
+    leader.await_waiters(1);
+    let sentinel = first.queue(Some(OTHER_ID));
+    leader.await_waiters(2);
+    drop(caller);
+    first.await_metric("ticketing_http_interrupted_acquires_total 1");
+    drop(sentinel);
+    first.await_metric("ticketing_http_interrupted_acquires_total 2");
+    second.release("k", &holder);
+    let held = second.queue(Some(ID)).ok();
+    // The sentinel is withdrawn after the first copy.
+    leader.await_waiters(0);
+    first.send("renew", json!({"key": "k", "token": held["token"], "request_id": ID})).ok();
+    first.raw("GET /readyz", "\r\n").ok();
+}

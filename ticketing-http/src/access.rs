@@ -1,0 +1,62 @@
+//! Authentication, key scopes and the guards against web pages.
+
+use std::sync::Arc;
+
+use hyper::HeaderMap;
+use ticketing_host::input::bearer_token;
+use ticketing_program::admin::gate;
+use ticketing_proto::key::Key;
+use ticketing_proto::server::Keyring;
+use ticketing_proto::wire::auth::Secret;
+use tokio_rustls::rustls::ServerConfig;
+
+use crate::problem::{Code, Problem};
+
+/// The reloadable settings of a gateway: its credentials and certificate.
+#[derive(Clone, Debug)]
+pub struct Access {
+    keyring: Keyring,
+    pub(crate) tls: Option<Arc<ServerConfig>>,
+}
+
+impl Access {
+    /// Accepts the secrets of `keyring` as bearer tokens, and requires TLS if `tls` is set.
+    ///
+    /// The server behind the gateway must accept the same secrets.
+    #[must_use]
+    pub const fn new(keyring: Keyring, tls: Option<Arc<ServerConfig>>) -> Self {
+        Self { keyring, tls }
+    }
+
+    /// Rejects requests that a web page may have caused, directly or through DNS rebinding.
+    pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        let host = gate::check_host(headers, !self.keyring.is_open()).map_err(|_| {
+            Problem::new(
+                Code::ForbiddenHost,
+                "send one Host header; it must be an IP address or localhost unless the server has \
+                 --secret-file or --credentials-file (in nginx, add `proxy_set_header Host $http_host;`)",
+            )
+        })?;
+        gate::check_page(headers, host)
+            .map_err(|_| Problem::new(Code::ForbiddenOrigin, "cross-origin requests are not allowed"))
+    }
+
+    /// Returns the configured secret that the request's bearer token matches.
+    pub(crate) fn authenticate(&self, headers: &HeaderMap) -> Result<Secret, Problem> {
+        let given = gate::bearer(headers).unwrap_or_default();
+        // A secret that is all whitespace must not match a missing token.
+        let is_missing = bearer_token(given.expose()).is_empty() && !self.keyring.is_open();
+        let credential = self.keyring.find_by(given.expose(), bearer_token).filter(|_| !is_missing);
+        Ok(credential.ok_or_else(unauthorized)?.secret().clone())
+    }
+
+    /// Checks that `secret` is still valid and covers `keys`.
+    pub(crate) fn authorize(&self, secret: &Secret, keys: &[Key]) -> Result<(), Problem> {
+        let credential = self.keyring.find(secret.expose()).ok_or_else(unauthorized)?;
+        keys.iter().all(|key| credential.covers(key.as_key_ref())).then_some(()).ok_or_else(Problem::forbidden)
+    }
+}
+
+fn unauthorized() -> Problem {
+    Problem::new(Code::Unauthorized, "missing, wrong or revoked secret; send `Authorization: Bearer SECRET`")
+}

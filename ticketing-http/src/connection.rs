@@ -1,0 +1,138 @@
+//! Serves one connection: TLS, HTTP/1.1, timeouts and disconnect detection.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncWrite, AsyncWriteExt as _, Interest};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio_rustls::TlsAcceptor;
+use tracing::debug;
+
+use crate::backend::Transport;
+use crate::limits::{HEAD_LEN, IDLE_TIMEOUT, READ_TIMEOUT};
+use crate::routes;
+use crate::state::State;
+
+/// How often to check for a disconnect that hyper cannot see.
+const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
+/// How long to discard input before closing. Unread input causes a reset, which can destroy the response.
+const DRAIN: Duration = Duration::from_secs(1);
+const HTTPS_REQUIRED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+    this port requires TLS; use https://\n";
+
+pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State) {
+    let deadline = Instant::now() + READ_TIMEOUT;
+    let (mut reader, mut writer) = stream.split();
+    let socket = writer.as_ref();
+    let exchange = async {
+        let mut transport = tokio::io::join(&mut reader, SharedWriter(socket));
+        let tls = state.access.borrow().tls.clone();
+        let Some(tls) = tls else { return serve_http(&mut transport, peer, state, deadline).await };
+        let mut first = [0];
+        tokio::select! {
+            peeked = timeout_at(deadline, socket.peek(&mut first)) => peeked??,
+            () = state.stopping() => return Ok(()),
+        };
+        if first[0].is_ascii_uppercase() {
+            return transport.write_all(HTTPS_REQUIRED).await;
+        }
+        // Boxing keeps the TLS state out of every plaintext connection's task.
+        let handshake = Box::pin(TlsAcceptor::from(tls).accept(transport));
+        let mut transport = Box::new(timeout_at(deadline, handshake).await??);
+        serve_http(&mut transport, peer, state, deadline).await
+    };
+    tokio::select! {
+        biased;
+        () = disconnected(socket) => {}
+        result = exchange => if let Err(error) = result {
+            debug!(%peer, %error, "HTTP connection failed");
+        },
+    }
+    if writer.shutdown().await.is_ok() {
+        let _ = timeout(DRAIN, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+    }
+}
+
+/// Serves requests. The headers of the first must arrive by `deadline`.
+async fn serve_http(
+    transport: &mut dyn Transport,
+    peer: SocketAddr,
+    state: &State,
+    deadline: Instant,
+) -> io::Result<()> {
+    let has_request = AtomicBool::new(false);
+    let service = service_fn(|request| {
+        has_request.store(true, Ordering::Relaxed);
+        async move { Ok::<_, Infallible>(routes::respond(state, peer, request).await) }
+    });
+    let mut connection = pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(HEAD_LEN)
+            .serve_connection(TokioIo::new(transport), service)
+    );
+    let silent = async {
+        sleep_until(deadline).await;
+        if has_request.load(Ordering::Relaxed) {
+            pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        result = &mut connection => return result.map_err(io::Error::other),
+        () = silent => return Err(io::ErrorKind::TimedOut.into()),
+        () = state.stopping() => connection.as_mut().graceful_shutdown(),
+    }
+    connection.await.map_err(io::Error::other)
+}
+
+/// Completes after the peer has closed its side.
+///
+/// hyper normally detects that first, but it stops reading once any bytes follow the current request.
+async fn disconnected(socket: &TcpStream) {
+    loop {
+        sleep(DISCONNECT_CHECK).await;
+        if socket.ready(Interest::READABLE).await.map_or(true, tokio::io::Ready::is_read_closed) {
+            return;
+        }
+    }
+}
+
+/// Writes through a shared reference, so that [`disconnected`] can watch the same socket.
+struct SharedWriter<'a>(&'a TcpStream);
+
+impl AsyncWrite for SharedWriter<'_> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.0.poll_write_ready(cx))?;
+            match self.0.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result),
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    /// Leaves the shutdown to [`serve`], which owns the socket.
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+//! The listener and its lifecycle.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use ticketing_host::socket::{self, ACCEPT_PAUSE};
+use ticketing_program::admin::MetricsPage;
+use tokio::net::TcpListener;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use crate::access::Access;
+use crate::backend::Backend;
+use crate::connection;
+use crate::limits::SHUTDOWN_TIMEOUT;
+use crate::state::State;
+
+/// A handle to a running gateway. Clones are cheap, and dropping them does not stop the gateway.
+#[derive(Clone)]
+pub struct Gateway {
+    address: SocketAddr,
+    state: Arc<State>,
+}
+
+impl Gateway {
+    /// Listens on `address` and serves on the current tokio runtime until [`shut_down`](Self::shut_down).
+    ///
+    /// Connections beyond `max_connections` wait in the listen backlog.
+    ///
+    /// # Errors
+    /// Fails if the address cannot be bound.
+    ///
+    /// # Panics
+    /// Panics outside a tokio runtime with I/O enabled.
+    pub fn start(
+        address: SocketAddr,
+        max_connections: NonZeroU32,
+        access: Access,
+        backend: impl Backend,
+    ) -> io::Result<Self> {
+        let listener = TcpListener::from_std(socket::listen(address)?)?;
+        let state = Arc::new(State::new(Arc::new(backend), access, max_connections.get()));
+        let gateway = Self { address: listener.local_addr()?, state: Arc::clone(&state) };
+        tokio::spawn(async move {
+            tokio::select! {
+                () = accept(listener, &state) => {}
+                () = state.stopping() => {}
+            }
+        });
+        Ok(gateway)
+    }
+
+    /// Returns the bound address.
+    #[must_use]
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Replaces the credentials for all requests, including waiting ones, and the certificate for new
+    /// connections.
+    pub fn reload(&self, access: Access) {
+        self.state.access.send_modify(|current| {
+            self.state.pool.retain(|secret| access.authorize(secret, &[]).is_ok());
+            *current = access;
+        });
+    }
+
+    /// Appends the gateway's Prometheus metrics to `page`.
+    pub fn write_metrics(&self, page: &mut MetricsPage) {
+        let State { connections, waiting, metrics, .. } = &*self.state;
+        page.gauge("ticketing_http_connections", "Open HTTP API connections.", connections.used());
+        page.gauge("ticketing_http_connections_limit", "Limit on HTTP API connections.", connections.limit);
+        page.gauge("ticketing_http_waiting_requests", "Pending HTTP acquires with a wait.", waiting.used());
+        metrics.write(page);
+    }
+
+    /// Shuts down gracefully, within 6 s. The backend must keep running until this returns.
+    ///
+    /// Waiting acquires get a 503 and keep their queue positions for 3 s, so that their callers can resume on
+    /// another node. Other requests in flight complete.
+    pub async fn shut_down(&self) {
+        self.state.is_stopping.send_replace(true);
+        let drained = async {
+            self.state.connections.drained().await;
+            self.state.retained.drained().await;
+            self.state.pool.close().await;
+        };
+        if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
+            warn!("timed out draining HTTP requests; continuing the shutdown");
+        }
+    }
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gateway").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+async fn accept(listener: TcpListener, state: &Arc<State>) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => {
+                if let Err(error) = socket::configure_accepted(&stream) {
+                    debug!(%peer, %error, "failed to set socket options on an HTTP connection");
+                }
+                let (slot, state) = (state.connections.take().await, Arc::clone(state));
+                tokio::spawn(async move {
+                    connection::serve(stream, peer, &state).await;
+                    drop(slot);
+                });
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                warn!(%error, "failed to accept an HTTP connection");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! An HTTP and JSON gateway to a Ticketing server or cluster, for Unix. `docs/http-api.md` describes the API.
+//!
+//! The gateway contains no lock logic. It passes each request to a sans-IO
+//! [`Broker`](ticketing_proto::client::Broker), which resumes it across leader changes. There is one broker for
+//! each credential in use. It authenticates with the caller's bearer token, so the leader applies the same
+//! access rules as for any other client.
+//!
+//! Implement [`Backend`] to connect the brokers to the leader, then call [`Gateway::start`].
+#![cfg(unix)]
+#![forbid(unsafe_code)]
+
+mod access;
+mod backend;
+mod connection;
+mod fields;
+mod gateway;
+mod limits;
+mod locks;
+mod metrics;
+mod problem;
+mod routes;
+mod state;
+mod upstream;
+
+pub use access::Access;
+pub use backend::{Backend, Connecting, Transport};
+pub use gateway::Gateway;
+pub use limits::BACKEND_CONNECTIONS;

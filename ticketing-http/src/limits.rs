@@ -1,0 +1,22 @@
+//! The gateway's fixed limits. `docs/http-api.md` lists them for users.
+
+use std::time::Duration;
+
+/// The maximum size of a request line and its headers, in bytes.
+pub(crate) const HEAD_LEN: usize = 16 * 1024;
+/// The maximum size of a request body, in bytes. The largest valid request fits even if fully escaped.
+pub(crate) const BODY_LEN: usize = 16 * 1024;
+/// The time allowed for the TLS handshake and the first request's headers, and for each request body.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time allowed between a response and the next request's headers. It exceeds the 60 s after which load
+/// balancers commonly close idle connections, so that they close first.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// How long an interrupted acquire keeps its queue position or grant for a retry.
+pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(3);
+/// The maximum duration of a graceful shutdown.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
+/// The maximum number of credentials with requests in flight.
+pub(crate) const ACTIVE_CREDENTIALS: usize = 64;
+/// The number of [`Backend`](crate::Backend) connections to budget for: two for each credential in use, and a
+/// margin for those that are closing.
+pub const BACKEND_CONNECTIONS: usize = 2 * ACTIVE_CREDENTIALS + 16;

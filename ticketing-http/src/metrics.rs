@@ -1,0 +1,39 @@
+//! Request counters.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ticketing_program::admin::MetricsPage;
+
+use crate::problem::Code;
+
+#[derive(Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub(crate) fn increment(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn value(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Metrics {
+    pub(crate) successes: Counter,
+    /// Indexed by [`Code`].
+    pub(crate) problems: [Counter; Code::ALL.len()],
+    pub(crate) interrupted: Counter,
+}
+
+impl Metrics {
+    pub(crate) fn write(&self, page: &mut MetricsPage) {
+        let problems = Code::ALL.iter().zip(&self.problems).map(|(code, count)| (code.name(), count.value()));
+        let responses = [("ok", self.successes.value())].into_iter().chain(problems);
+        let help = "HTTP API responses by error code, excluding health checks.";
+        page.counters("ticketing_http_responses_total", help, "code", responses);
+        let help = "HTTP acquires interrupted by a disconnect or a shutdown.";
+        page.counter("ticketing_http_interrupted_acquires_total", help, self.interrupted.value());
+    }
+}

@@ -1,0 +1,230 @@
+//! Error responses in the format of RFC 9457.
+
+use std::fmt::Display;
+
+use http_body_util::Full;
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use serde_json::json;
+use ticketing_proto::client::{AcquireError, CallError, ReleaseError};
+use ticketing_proto::id::RequestId;
+
+pub(crate) type Response = hyper::Response<Full<Bytes>>;
+
+/// Builds a 200 response.
+pub(crate) fn response(content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(body.into()));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+macro_rules! codes {
+    ($($variant:ident = $name:literal, $status:ident;)*) => {
+        /// The stable identifier of an error.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub(crate) enum Code {
+            $($variant),*
+        }
+
+        impl Code {
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant),*];
+
+            pub(crate) const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name),*
+                }
+            }
+
+            const fn status(self) -> StatusCode {
+                match self {
+                    $(Self::$variant => StatusCode::$status),*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    InvalidBody = "invalid_body", BAD_REQUEST;
+    InvalidField = "invalid_field", BAD_REQUEST;
+    UnknownField = "unknown_field", BAD_REQUEST;
+    Unauthorized = "unauthorized", UNAUTHORIZED;
+    Forbidden = "forbidden", FORBIDDEN;
+    ForbiddenHost = "forbidden_host", FORBIDDEN;
+    ForbiddenOrigin = "forbidden_origin", FORBIDDEN;
+    NotFound = "not_found", NOT_FOUND;
+    MethodNotAllowed = "method_not_allowed", METHOD_NOT_ALLOWED;
+    Locked = "locked", CONFLICT;
+    NotHeld = "not_held", CONFLICT;
+    RequestFinished = "request_finished", CONFLICT;
+    RequestMismatch = "request_mismatch", CONFLICT;
+    Superseded = "superseded", CONFLICT;
+    BodyTooLarge = "body_too_large", PAYLOAD_TOO_LARGE;
+    Busy = "busy", TOO_MANY_REQUESTS;
+    Unsupported = "unsupported", NOT_IMPLEMENTED;
+    Unavailable = "unavailable", SERVICE_UNAVAILABLE;
+}
+
+/// A failed request. `detail` never contains a request id or a bearer token.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) code: Code,
+    detail: String,
+    pub(crate) field: Option<String>,
+    /// The id under which to repeat or cancel an acquire whose outcome is unknown.
+    request_id: Option<RequestId>,
+}
+
+impl Problem {
+    pub(crate) fn new(code: Code, detail: impl Display) -> Self {
+        Self { code, detail: detail.to_string(), field: None, request_id: None }
+    }
+
+    pub(crate) fn of_field(code: Code, field: &str, reason: impl Display) -> Self {
+        Self { field: Some(field.to_owned()), ..Self::new(code, format_args!("`{field}`: {reason}")) }
+    }
+
+    pub(crate) fn unavailable(cause: impl Display) -> Self {
+        Self::new(Code::Unavailable, format_args!("{cause}; repeat the request, on any node"))
+    }
+
+    pub(crate) fn shutting_down() -> Self {
+        Self::unavailable("this node is shutting down")
+    }
+
+    pub(crate) fn forbidden() -> Self {
+        Self::new(Code::Forbidden, "the bearer token's key prefixes do not cover every key involved")
+    }
+
+    fn unconfirmed() -> Self {
+        Self::unavailable("no leader confirmed the request in time, so its outcome is unknown")
+    }
+
+    fn rejected_by_leader() -> Self {
+        Self::new(
+            Code::Unauthorized,
+            "the leader rejected the bearer token; reload the credentials on every node",
+        )
+    }
+
+    fn unsupported() -> Self {
+        Self::new(
+            Code::Unsupported,
+            "the leader does not offer the extended protocol; upgrade every node and remove --base-protocol",
+        )
+    }
+
+    pub(crate) fn with_request_id(self, request_id: RequestId) -> Self {
+        Self { request_id: (!self.is_definite()).then_some(request_id), ..self }
+    }
+
+    /// `Unavailable` is never definite, even if nothing was forwarded: the caller's HTTP stack may have sent
+    /// an earlier copy of the request without reporting it.
+    const fn is_definite(&self) -> bool {
+        !matches!(self.code, Code::Unavailable | Code::Superseded)
+    }
+
+    pub(crate) fn into_response(self) -> Response {
+        let status = self.code.status();
+        let mut body = json!({
+            "title": status.canonical_reason(),
+            "status": status.as_u16(),
+            "code": self.code.name(),
+            "detail": self.detail,
+            "definite": self.is_definite(),
+        });
+        if let Some(field) = self.field {
+            body["field"] = field.into();
+        }
+        if let Some(request_id) = self.request_id {
+            body["request_id"] = request_id.expose_uuid().into();
+        }
+        let mut response = response("application/problem+json", format!("{body}\n"));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        if self.code == Code::Unauthorized {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if matches!(self.code, Code::Busy | Code::Unavailable) {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        // The body may be unread, and a retry through a TCP load balancer should reach another node.
+        if status != StatusCode::CONFLICT {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+}
+
+impl From<AcquireError> for Problem {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::Timeout { unreached: None } => Self::new(
+                Code::Locked,
+                "the lock did not become free within `wait`; retry with a new request_id",
+            ),
+            AcquireError::Busy => Self::new(
+                Code::Busy,
+                "the server is at an admission limit; retry later with a new request_id",
+            ),
+            AcquireError::Finished => Self::new(
+                Code::RequestFinished,
+                "this request has failed or was cancelled, or its hold has ended; use a new request_id",
+            ),
+            AcquireError::RequestMismatch => {
+                Self::of_field(Code::RequestMismatch, "request_id", "in use for other keys; use a new one")
+            }
+            AcquireError::Superseded => Self::new(
+                Code::Superseded,
+                "another request with this request_id took over the queue position; repeat the request to \
+                 keep waiting",
+            ),
+            AcquireError::Forbidden => Self::forbidden(),
+            AcquireError::Auth => Self::rejected_by_leader(),
+            AcquireError::Unsupported => Self::unsupported(),
+            AcquireError::ClientCapacity => Self::unavailable("this node has too many acquires in flight"),
+            _ => Self::unconfirmed(),
+        }
+    }
+}
+
+impl From<CallError> for Problem {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::NotHeld => Self::new(
+                Code::NotHeld,
+                "no hold matches this key, token and request_id; stop the work that the lock protects",
+            ),
+            CallError::Busy => Self::new(Code::Busy, "the server cannot persist the renewal; retry later"),
+            CallError::Forbidden => Self::forbidden(),
+            CallError::Auth => Self::rejected_by_leader(),
+            CallError::Unsupported => Self::unsupported(),
+            _ => Self::unconfirmed(),
+        }
+    }
+}
+
+impl From<ReleaseError> for Problem {
+    fn from(error: ReleaseError) -> Self {
+        match error {
+            ReleaseError::Forbidden => Self::forbidden(),
+            _ => Self::unconfirmed(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_openapi_document_lists_every_code() {
+        let document: Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
+        let names: Value = Code::ALL.iter().map(|code| code.name()).collect();
+        assert_eq!(document["components"]["schemas"]["Problem"]["properties"]["code"]["examples"], names);
+    }
+}

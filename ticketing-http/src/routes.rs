@@ -1,0 +1,145 @@
+//! Routes a request and reads its body.
+
+use std::net::SocketAddr;
+
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{ALLOW, CONNECTION, HeaderValue};
+use hyper::{Method, Request};
+use ticketing_host::clock;
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::limits::{BODY_LEN, READ_TIMEOUT};
+use crate::locks::Call;
+use crate::problem::{Code, Problem, Response, response};
+use crate::state::State;
+
+const JSON: &str = "application/json";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Route {
+    Lock(Operation),
+    OpenApi,
+    Ready,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Operation {
+    Acquire,
+    Renew,
+    Release,
+    Cancel,
+}
+
+impl Route {
+    fn find(path: &str) -> Option<Self> {
+        Some(match path {
+            "/v1/acquire" => Self::Lock(Operation::Acquire),
+            "/v1/renew" => Self::Lock(Operation::Renew),
+            "/v1/release" => Self::Lock(Operation::Release),
+            "/v1/cancel" => Self::Lock(Operation::Cancel),
+            "/v1/openapi.json" => Self::OpenApi,
+            "/readyz" => Self::Ready,
+            _ => return None,
+        })
+    }
+
+    /// Returns the value of the `Allow` header.
+    const fn methods(self) -> &'static str {
+        if matches!(self, Self::Lock(_)) { "POST" } else { "GET, HEAD" }
+    }
+
+    fn allows(self, method: &Method) -> bool {
+        self.methods().split(", ").any(|allowed| allowed == method)
+    }
+}
+
+pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<Incoming>) -> Response {
+    let route = Route::find(request.uri().path());
+    let result = dispatch(state, route, request).await;
+    let code = result.as_ref().err().map(|problem| problem.code);
+    if route != Some(Route::Ready) {
+        code.map_or(&state.metrics.successes, |code| &state.metrics.problems[code as usize]).increment();
+        // Log no text from the request: a caller may have put a secret anywhere in it.
+        debug!(%peer, ?route, code = code.map_or("ok", Code::name), "HTTP request completed");
+    }
+    let mut response = result.unwrap_or_else(Problem::into_response);
+    if let (Some(route), Some(Code::MethodNotAllowed)) = (route, code) {
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static(route.methods()));
+    }
+    // Only authenticated callers may occupy a connection between requests.
+    if state.is_crowded() || !matches!(route, Some(Route::Lock(_))) {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+async fn dispatch(
+    state: &State,
+    route: Option<Route>,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    // Health checks often send no `Host`, or an arbitrary one.
+    if route != Some(Route::Ready) {
+        state.access.borrow().check_origin(request.headers())?;
+    }
+    let route =
+        route.ok_or_else(|| Problem::new(Code::NotFound, "unknown path; see GET /v1/openapi.json"))?;
+    if !route.allows(request.method()) {
+        return Err(Problem::new(
+            Code::MethodNotAllowed,
+            format_args!("this path allows {}", route.methods()),
+        ));
+    }
+    if *state.is_stopping.borrow() {
+        return Err(Problem::shutting_down());
+    }
+    match route {
+        Route::Lock(operation) => execute(state, operation, request).await,
+        Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
+        Route::Ready => {
+            state.backend.readiness().map_err(|reason| Problem::new(Code::Unavailable, reason))?;
+            Ok(response(JSON, "{\"ready\":true}\n"))
+        }
+    }
+}
+
+async fn execute(
+    state: &State,
+    operation: Operation,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let secret = state.access.borrow().authenticate(request.headers())?;
+    let call = Call { state, secret, received: clock::now() };
+    if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
+        let name = query.split(['=', '&']).next().unwrap_or(query);
+        return Err(Problem::of_field(
+            Code::UnknownField,
+            name,
+            "send fields in the JSON body, not in the URL",
+        ));
+    }
+    // `Content-Type` is ignored, so that plain `curl -d` works. The origin check keeps web forms out.
+    let body = timeout(READ_TIMEOUT, read_body(request.into_body())).await.map_err(|_| {
+        Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
+    })??;
+    let reply = match operation {
+        Operation::Acquire => call.acquire(body).await,
+        Operation::Renew => call.renew(&body).await,
+        Operation::Release => call.release(&body).await,
+        Operation::Cancel => call.cancel(&body).await,
+    }?;
+    Ok(response(JSON, format!("{reply}\n")))
+}
+
+/// Copies the body out of the connection's read buffers, which tiny chunks would otherwise keep alive.
+async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Problem> {
+    let mut bytes = Vec::new();
+    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= BODY_LEN as u64 {
+        let Some(frame) = body.frame().await else { return Ok(bytes) };
+        let frame = frame.map_err(|error| Problem::new(Code::InvalidBody, error))?;
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+    }
+    Err(Problem::new(Code::BodyTooLarge, format_args!("the body exceeds {BODY_LEN} bytes")))
+}

@@ -1,0 +1,80 @@
+//! State shared by all connections.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::access::Access;
+use crate::backend::Backend;
+use crate::metrics::Metrics;
+use crate::upstream::Pool;
+
+pub(crate) struct State {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) pool: Pool,
+    pub(crate) access: watch::Sender<Access>,
+    pub(crate) is_stopping: watch::Sender<bool>,
+    pub(crate) connections: Slots,
+    /// Acquires with a wait. They cannot use every connection, or holders could neither renew nor release.
+    pub(crate) waiting: Slots,
+    /// Interrupted acquires that are kept for a retry.
+    pub(crate) retained: Slots,
+    pub(crate) metrics: Metrics,
+}
+
+impl State {
+    pub(crate) fn new(backend: Arc<dyn Backend>, access: Access, max_connections: u32) -> Self {
+        Self {
+            // The limit covers live acquires, retained ones, and those whose withdrawal is in flight.
+            pool: Pool::new(Arc::clone(&backend), (max_connections as usize).saturating_mul(3)),
+            backend,
+            access: watch::Sender::new(access),
+            is_stopping: watch::Sender::new(false),
+            connections: Slots::new(max_connections),
+            waiting: Slots::new((max_connections - max_connections.div_ceil(10)).max(1)),
+            retained: Slots::new(max_connections),
+            metrics: Metrics::default(),
+        }
+    }
+
+    /// Completes once shutdown has started.
+    pub(crate) async fn stopping(&self) {
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    /// Returns whether connections are too scarce to keep idle ones open.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections.used() > self.waiting.limit as usize
+    }
+}
+
+/// A semaphore that knows its limit.
+pub(crate) struct Slots {
+    pub(crate) limit: u32,
+    free: Arc<Semaphore>,
+}
+
+impl Slots {
+    fn new(limit: u32) -> Self {
+        let limit = limit.min(Semaphore::MAX_PERMITS.try_into().unwrap_or(u32::MAX));
+        Self { limit, free: Arc::new(Semaphore::new(limit as usize)) }
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.limit as usize - self.free.available_permits()
+    }
+
+    pub(crate) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_owned().ok()
+    }
+
+    pub(crate) async fn take(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits until no slot is in use.
+    pub(crate) async fn drained(&self) {
+        drop(self.free.acquire_many(self.limit).await);
+    }
+}

@@ -1,0 +1,154 @@
+"""Ticketing nodes and nginx on loopback, for the end-to-end tests. `ticketing` must be on the PATH."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import re
+import secrets
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+SECRET = secrets.token_hex(16)
+TIMEOUT = 120
+# An address that belongs to this process, so that the fixed ports below are free.
+HOST = f"127.8.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
+# A node listens on each of these plus its id.
+CLIENT, PEER, ADMIN, HTTP = 7100, 7200, 7300, 7400
+PROXY = 7500
+
+
+def eventually(condition: Callable[[], Any]) -> Any:
+    deadline = time.monotonic() + TIMEOUT
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            if result := condition():
+                return result
+        time.sleep(0.05)
+    raise TimeoutError("the condition never held")
+
+
+class Deployment(contextlib.ExitStack):
+    def __init__(self, *, tls: bool = False, has_secret: bool = True) -> None:
+        super().__init__()
+        self.dir = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.push(self.print_logs_on_failure)
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        self.options = ["--credentials-file=credentials"] if has_secret else []
+        self.tls: ssl.SSLContext | None = None
+        (self.dir / "credentials").write_text(f"tests {SECRET} *\n")
+        (self.dir / "peer.secret").write_text(secrets.token_hex(16))
+        if tls:
+            self.issue_certificate()
+            self.options += ["--tls-cert=cert.pem", "--tls-key=key.pem"]
+
+    def print_logs_on_failure(self, error: object, *_: object) -> None:
+        for log in sorted(self.dir.glob("*.log")) if error else []:
+            print(f"--- {log.name}\n{log.read_text()[-2500:]}")
+
+    def issue_certificate(self) -> None:
+        """Creates a new CA and a certificate from it. Later requests trust only that CA."""
+        for arguments in (
+            "-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",
+            "-subj /CN=node -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key"
+            f" -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}",
+        ):
+            command = f"openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}"
+            subprocess.run(command.split(), cwd=self.dir, check=True, capture_output=True)
+        self.tls = ssl.create_default_context(cafile=self.dir / "ca.pem")
+
+    def spawn(self, name: str, command: list[str], **variables: str) -> subprocess.Popen[bytes]:
+        """Starts a process that appends its output to NAME.out and NAME.log."""
+        env = {key: value for key, value in os.environ.items() if not key.startswith("TICKETING_")}
+        env |= {"no_proxy": "*", **variables}
+        with (self.dir / f"{name}.out").open("a") as out, (self.dir / f"{name}.log").open("a") as log:
+            process = subprocess.Popen(command, cwd=self.dir, env=env, stdin=subprocess.DEVNULL, stdout=out, stderr=log)
+        self.callback(process.wait)
+        self.callback(process.kill)
+        return process
+
+    def list_nodes(self, count: int) -> None:
+        security = "[tls]\ncert='cert.pem'\nkey='key.pem'\nca='ca.pem'" if self.tls else "secret-file='peer.secret'"
+        config = f"cluster='tests'\nelection-timeout=3\n{security}\n"
+        for node in range(1, count + 1):
+            config += f"[[node]]\nid={node}\npeer='{HOST}:{PEER + node}'\nclient='{HOST}:{CLIENT + node}'\n"
+        (self.dir / "cluster.toml").write_text(config)
+
+    def start_node(self, node: int, *, has_http: bool = True) -> None:
+        command = ["ticketing", "serve", f"--listen={HOST}:{CLIENT + node}", f"--admin={HOST}:{ADMIN + node}"]
+        if has_http:
+            command.append(f"--listen-http={HOST}:{HTTP + node}")
+        if (self.dir / "cluster.toml").exists():
+            command += ["--cluster=cluster.toml", f"--node={node}", f"--state-dir={node}"]
+        self.nodes[node] = self.spawn(f"node{node}", command + self.options)
+
+    def start(self, count: int) -> None:
+        if count > 1:
+            self.list_nodes(count)
+        for node in range(1, count + 1):
+            self.start_node(node)
+        self.await_ready()
+
+    def await_ready(self) -> None:
+        eventually(lambda: all(self.call(HTTP + node, "/readyz").get("ready") for node in self.nodes))
+
+    def start_nginx(self, *, tuned: bool) -> None:
+        """Starts nginx with the manual's configuration, or with only its `proxy_pass`."""
+        config = (ROOT / "docs/http-api.md").read_text().split("```nginx")[1].split("```")[0]
+        config, count = re.subn(r"10\.0\.0\.(\d):5280", lambda match: f"{HOST}:{HTTP + int(match[1])}", config)
+        assert count == config.count("    server ") == 3
+        config = re.sub("listen .*;", f"listen {HOST}:{PROXY};", config)
+        if not tuned:
+            config = re.sub(r"(proxy_(?!pass)|keepalive).*| max_fails=0", "", config)
+        paths = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        main = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}"
+        (self.dir / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths} {config} }}")
+        self.spawn("nginx", [shutil.which("nginx") or "/usr/sbin/nginx", "-p", str(self.dir), "-c", "nginx.conf"])
+        eventually(lambda: socket.create_connection((HOST, PROXY)).close() is None)
+
+    def send(self, port: int, path: str, **body: object) -> Callable[[], Any]:
+        """Sends a request, and returns a function that reads the response."""
+        connection = http.client.HTTPConnection(HOST, port, timeout=TIMEOUT)
+        if self.tls:
+            connection = http.client.HTTPSConnection(HOST, port, timeout=TIMEOUT, context=self.tls)
+        self.callback(connection.close)
+        headers = {"Authorization": f"Bearer {SECRET}", "Content-Type": "application/json"}
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
+
+        def receive() -> Any:
+            with contextlib.closing(connection):
+                return json.load(connection.getresponse())
+
+        return receive
+
+    def call(self, port: int, path: str, **body: object) -> Any:
+        return self.send(port, path, **body)()
+
+    def leader(self) -> int:
+        return eventually(lambda: self.call(ADMIN + min(self.nodes), "/api/cluster").get("leader"))
+
+    def await_waiters(self, key: str, count: int) -> None:
+        eventually(lambda: self.call(ADMIN + self.leader(), f"/api/locks/{key}").get("waiters") == count)
+
+    def stop(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
+        process = self.nodes.pop(node)
+        process.send_signal(how)
+        process.wait(TIMEOUT)
+
+    def replace_leader(self, how: signal.Signals = signal.SIGKILL) -> None:
+        old = self.leader()
+        self.stop(old, how)
+        self.leader()
+        self.start_node(old)
+        self.await_ready()

@@ -1,0 +1,92 @@
+"""Forwarding through leader changes, with TLS and behind nginx."""
+
+import signal
+import unittest
+import uuid
+
+from deployment import ADMIN, HOST, HTTP, PEER, PROXY, TIMEOUT, Deployment, eventually
+
+
+class Forwarding(unittest.TestCase):
+    def queue(self, site, ports):
+        """Takes a lock and queues one request on each port. Returns the hold and the pending responses."""
+        held = site.call(ports[0], "/v1/acquire", key="k", lease=250, wait=60)
+        waiting = []
+        for port in ports:
+            waiting.append(site.send(port, "/v1/acquire", key="k", lease=250, wait=600, request_id=str(uuid.uuid4())))
+            site.await_waiters("k", len(waiting))
+        return held, waiting
+
+    def assert_granted_in_order(self, site, port, held, waiting):
+        site.await_waiters("k", len(waiting))
+        for receive in waiting:
+            self.assertEqual(site.call(port, "/v1/release", key="k", token=held["token"]), {"released": True})
+            previous, held = held, receive()
+            self.assertGreater(held.get("token", 0), previous["token"], held)
+
+    def test_waiters_on_followers_keep_their_order_when_the_leader_dies_or_freezes(self):
+        for how in (signal.SIGKILL, signal.SIGSTOP):
+            with self.subTest(how), Deployment(tls=True) as site:
+                site.start(3)
+                leader = site.leader()
+                ports = [HTTP + node for node in site.nodes if node != leader]
+                held, waiting = self.queue(site, ports * 6)
+                site.nodes.pop(leader).send_signal(how)
+                self.assert_granted_in_order(site, ports[0], held, waiting)
+
+    def test_waiters_behind_nginx_keep_their_order_through_graceful_restarts(self):
+        with Deployment() as site:
+            site.start(3)
+            site.start_nginx(tuned=True)
+            held, waiting = self.queue(site, [PROXY] * 12)
+            site.replace_leader(signal.SIGTERM)
+            self.assert_granted_in_order(site, PROXY, held, waiting)
+
+    def test_requests_reach_a_leader_that_joined_later_and_has_no_http_port(self):
+        with Deployment(tls=True) as site:
+            site.start(3)
+            held, waiting = self.queue(site, [HTTP + node for node in site.nodes])
+            site.list_nodes(4)
+            site.start_node(4, has_http=False)
+            for change in (f"add 4 {HOST}:{PEER + 4}", "promote 4", "transfer 4"):
+                command = f"ticketing cluster {change} --yes --admin {HOST}:{ADMIN + 1} --tls-ca ca.pem".split()
+                eventually(lambda command=command: site.spawn("change", command).wait(TIMEOUT) == 0)
+            self.assertEqual(site.leader(), 4)
+            self.assert_granted_in_order(site, HTTP + 1, held, waiting)
+
+    def test_a_node_without_quorum_confirms_nothing_and_fails_its_health_check(self):
+        with Deployment() as site:
+            site.start(3)
+            leader = site.leader()
+            port = HTTP + leader
+            held = site.call(port, "/v1/acquire", key="k", lease=250, wait=60)
+            for node in site.nodes.keys() - {leader}:
+                site.stop(node)
+            for receive in (
+                site.send(port, "/v1/acquire", key="free"),
+                site.send(port, "/v1/acquire", key="k", request_id=held["request_id"]),
+                site.send(port, "/v1/renew", key="k", token=held["token"], request_id=held["request_id"]),
+                site.send(port, "/v1/cancel", request_id=str(uuid.uuid4())),
+            ):
+                problem = receive()
+                self.assertEqual((problem["code"], problem["definite"]), ("unavailable", False))
+            eventually(lambda: site.call(port, "/readyz").get("status") == 503)
+            self.assertEqual(site.call(port, "/v1/acquire", key="free", wait=1)["code"], "unavailable")
+
+    def test_default_nginx_without_a_secret_gets_advice_that_works(self):
+        for tuned, expected in ((False, "proxy_set_header Host $http_host;"), (True, "valid_for")):
+            with Deployment(has_secret=False) as site:
+                site.start(1)
+                site.start_nginx(tuned=tuned)
+                self.assertIn(expected, str(site.call(PROXY, "/v1/acquire", key="k")))
+
+    def test_the_certificate_is_reloaded_and_plaintext_gets_advice(self):
+        with Deployment(tls=True) as site:
+            site.start(1)
+            held, waiting = self.queue(site, [HTTP + 1])
+            site.issue_certificate()
+            site.nodes[1].send_signal(signal.SIGHUP)
+            site.await_ready()
+            self.assert_granted_in_order(site, HTTP + 1, held, waiting)
+            site.spawn("curl", ["curl", f"http://{HOST}:{HTTP + 1}/readyz"]).wait(TIMEOUT)
+            self.assertIn("use https://", (site.dir / "curl.out").read_text())

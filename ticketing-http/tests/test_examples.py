@@ -1,0 +1,91 @@
+"""The programs in examples/http, against a cluster behind nginx."""
+
+import subprocess
+import tempfile
+import time
+import unittest
+
+from deployment import ADMIN, CLIENT, HOST, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
+
+EXAMPLES = ROOT / "examples/http"
+VARIABLES = {"TICKETING_URL": f"http://{HOST}:{PROXY}", "TICKETING_SECRET": SECRET}
+LEASE = 15
+
+
+class Examples(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        build = cls.enterClassContext(tempfile.TemporaryDirectory())
+        subprocess.run(["go", "build", "-o", f"{build}/lock", EXAMPLES / "lock.go"], check=True)
+        subprocess.run(["javac", "-Xlint", "-Werror", "-d", build, EXAMPLES / "Lock.java"], check=True)
+        cls.programs = {
+            "curl": [f"{EXAMPLES}/lock.sh"],
+            "go": [f"{build}/lock"],
+            "java": ["java", "-cp", build, "Lock"],
+            "node": ["node", f"{EXAMPLES}/lock.mjs"],
+        }
+
+    def start_all(self, site, *, wait, work, key=None):
+        """Starts each example, by default on its own key. All append their work to one file."""
+        return [
+            site.spawn("work", [*command, key or name, str(wait), str(work)], **VARIABLES)
+            for name, command in self.programs.items()
+        ]
+
+    def tokens(self, site):
+        return [int(line.split()[-1]) for line in (site.dir / "work.out").read_text().splitlines()]
+
+    def await_holders(self, site, count):
+        eventually(lambda: len(set(self.tokens(site))) >= count)
+
+    def assert_exit(self, processes, code):
+        self.assertEqual([process.wait(TIMEOUT) for process in processes], [code] * len(processes))
+
+    def test_they_contend_with_a_tcp_client_while_leaders_are_killed(self):
+        key = 'jobs/"a"\\b'
+        servers = ",".join(f"{HOST}:{CLIENT + node}" for node in (1, 2, 3))
+        script = "for _ in 1 2 3 4 5; do echo $TICKETING_TOKEN; sleep 0.4; done"
+        tcp = ["ticketing", "run", "--server", servers, "--renew", "--wait=200", key, "--", "sh", "-c", script]
+        for tuned in (False, True):
+            with self.subTest(tuned=tuned), Deployment() as site:
+                site.start(3)
+                site.start_nginx(tuned=tuned)
+                running = []
+                for _ in range(2):
+                    running += self.start_all(site, key=key, wait=200, work=2)
+                    running.append(site.spawn("work", tcp, TICKETING_SECRET=SECRET))
+                for holders in (2, 5, 8):
+                    self.await_holders(site, holders)
+                    site.replace_leader()
+                self.assert_exit(running, 0)
+                tokens = self.tokens(site)
+                self.assertEqual(tokens, sorted(tokens), "two holders overlapped")
+                self.assertEqual(len(set(tokens)), len(running))
+                self.assertIn("token", site.call(PROXY, "/v1/acquire", key=key), "the lock was orphaned")
+
+    def test_they_renew_through_a_failover_and_stop_when_the_lock_is_broken(self):
+        with Deployment() as site:
+            site.start(3)
+            site.start_nginx(tuned=True)
+            running = self.start_all(site, wait=60, work=600)
+            self.await_holders(site, len(running))
+            site.replace_leader()
+            time.sleep(LEASE)
+            self.assert_exit(self.start_all(site, wait=1, work=1), 75)
+            admin = ADMIN + site.leader()
+            for key, process in zip(self.programs, running):
+                self.assertIsNone(process.poll())
+                site.call(admin, f"/api/locks/{key}/break", token=site.call(admin, f"/api/locks/{key}")["token"])
+            self.assert_exit(running, 80)
+
+    def test_they_stop_by_the_deadline_when_the_server_is_gone(self):
+        with Deployment() as site:
+            site.start(1)
+            site.start_nginx(tuned=True)
+            running = self.start_all(site, wait=60, work=600)
+            self.await_holders(site, len(running))
+            site.stop(1)
+            time.sleep(LEASE)
+            steps = self.tokens(site)
+            self.assert_exit(running, 80)
+            self.assertEqual(self.tokens(site), steps)
