@@ -3,6 +3,8 @@
 #[path = "src/bugs.rs"]
 mod bugs;
 mod copy;
+#[path = "src/extended.rs"]
+mod extended;
 #[path = "src/planting.rs"]
 #[expect(dead_code, reason = "only the tests use the seed limits")]
 mod planting;
@@ -11,6 +13,6 @@ use bugs::{BUGS, REPLICATED};
 
 fn main() {
     let mut copy = copy::Copy::of("../src");
-    copy.plant(BUGS.iter().chain(REPLICATED), 0, "crate::planted::is");
+    copy.plant(BUGS.iter().chain(REPLICATED).chain(extended::EXTENDED), 0, "crate::planted::is");
     copy.finish();
 }

@@ -86,8 +86,12 @@ fn root(copy: &Path) -> String {
     for line in root.lines().filter(|line| !line.starts_with("//!") && !line.starts_with("#![")) {
         let name = line.strip_prefix("pub ").unwrap_or(line).strip_prefix("mod ");
         if let Some(name) = name.and_then(|name| name.strip_suffix(';')) {
-            let file = copy.join(format!("{name}.rs"));
-            let file = if file.exists() { file } else { copy.join(name).join("mod.rs") };
+            // A module with `#[path]` looks for its submodules beside its file, as `mod.rs` does.
+            let (flat, file) = (copy.join(format!("{name}.rs")), copy.join(name).join("mod.rs"));
+            if flat.exists() {
+                fs::create_dir_all(copy.join(name)).expect("a folder can be made");
+                fs::rename(flat, &file).expect("the copy can be written");
+            }
             included += &format!("#[path = {file:?}]\n");
         }
         included += line;

@@ -7,5 +7,6 @@ include!(concat!(env!("OUT_DIR"), "/src/root.rs"));
 include!(concat!(env!("OUT_DIR"), "/src/misfits.rs"));
 
 pub mod bugs;
+pub mod extended;
 pub mod planted;
 pub mod planting;

@@ -13,7 +13,8 @@ use std::sync::Mutex;
 use engine::batch::run_each;
 use engine::{Transport, Watch};
 use ticketing_planted::MISFITS;
-use ticketing_planted::bugs::BUGS;
+use ticketing_planted::bugs::{BUGS, REPLICATED};
+use ticketing_planted::extended::EXTENDED;
 use ticketing_planted::planted::plant;
 use ticketing_planted::planting::Bug;
 
@@ -26,11 +27,11 @@ fn each_bug_has_its_place_in_the_core() {
 }
 
 /// Of so many seeds one that breaks a promise, and how. Nobody looks at the server's own counters before the end.
-fn find(bug: Option<usize>, seeds: u64) -> Option<String> {
+fn find(bug: Option<usize>, seeds: u64, transport: &Transport) -> Option<String> {
     let found = Mutex::new(None);
     plant(bug);
     let watch = Watch { is_traced: false, hides_counters: true };
-    run_each(0..seeds, &Transport::default(), watch, |plan, report| {
+    run_each(0..seeds, transport, watch, |plan, report| {
         let Some(violation) = report.violation else { return ControlFlow::Continue(()) };
         let text = format!("seed {}, {}: {}", plan.seed, violation.invariant, violation.what);
         *found.lock().expect("nobody panics with it") = Some(text);
@@ -44,11 +45,21 @@ fn find(bug: Option<usize>, seeds: u64) -> Option<String> {
 #[ignore = "mutation testing: .ci/full mutants"]
 fn every_planted_bug_is_found() {
     assert!(BUGS.len() >= 12);
+    // One test, because the active mutant is global.
+    find_all(
+        EXTENDED,
+        BUGS.len() + REPLICATED.len(),
+        &Transport { is_extended: true, ..Transport::default() },
+    );
+    find_all(BUGS, 0, &Transport::default());
+}
+
+fn find_all(bugs: &[Bug], first: usize, transport: &Transport) {
     // Some end in a panic, which is told as a violation.
     panic::set_hook(Box::new(|_| {}));
-    let found = BUGS.iter().enumerate().map(|(number, bug)| (bug, find(Some(number), bug.within)));
+    let found = (first..).zip(bugs).map(|(number, bug)| (bug, find(Some(number), bug.within, transport)));
     let found: Vec<(&Bug, _)> = found.collect();
-    let none = find(None, CONTROL_SEEDS);
+    let none = find(None, CONTROL_SEEDS, transport);
     let _ = panic::take_hook();
     for (bug, found) in &found {
         println!("{}: {}", bug.name, found.as_deref().unwrap_or("not found"));

@@ -1,0 +1,107 @@
+//! Mutants of the extended protocol, which the simulation's extended runs must detect.
+
+use crate::planting::{Bug, bug, edit};
+
+/// These are numbered after `BUGS` and `REPLICATED`.
+pub const EXTENDED: &[Bug] = &[
+    bug(
+        "XA-5: the server revokes an undelivered grant that another copy has found",
+        20,
+        &[edit(
+            "lock/table/lifecycle.rs",
+            "self.leases.is_revocable(slot)",
+            "(PLANTED || self.leases.is_revocable(slot))",
+        )],
+    ),
+    bug(
+        "XA-5: the client releases a duplicate grant of its own ticket",
+        20,
+        &[
+            edit(
+                "client/extension/resumables/replies.rs",
+                "if is_the_ticket {",
+                "if is_the_ticket && !PLANTED {",
+            ),
+            edit(
+                "client/machines.rs",
+                "it.holds.find(&key, token).is_some()",
+                "it.holds.find(&key, token).is_some() && !PLANTED",
+            ),
+        ],
+    ),
+    bug(
+        "XA-4: the client reports a definite failure although a copy was lost",
+        50,
+        &[edit(
+            "client/extension/resumables/replies.rs",
+            "acquire.is_in_doubt |= fate.may_be_executed();",
+            "acquire.is_in_doubt |= fate.may_be_executed() && !PLANTED;",
+        )],
+    ),
+    bug(
+        "XA-4: a cancel does not finish the request id",
+        50,
+        &[edit(
+            "lock/table/lifecycle.rs",
+            "self.finished.insert(request);
+        Status::Cancelled(cancelled)",
+            "if !PLANTED {
+            self.finished.insert(request);
+        }
+        Status::Cancelled(cancelled)",
+        )],
+    ),
+    bug(
+        "XA-4: the end of a resumed hold does not finish the request id",
+        20,
+        &[edit("lock/table/lifecycle.rs", "if holder.is_resumed {", "if holder.is_resumed && !PLANTED {")],
+    ),
+    bug(
+        "XA-6: validity counts from the receipt of the grant",
+        20,
+        &[edit(
+            "client/extension/resumable.rs",
+            "(sent_at + less_drift(queued + lease))",
+            "(if PLANTED { now } else { sent_at } + less_drift(queued + lease))",
+        )],
+    ),
+    bug(
+        "XR-1: a renewal shortens a hold",
+        20,
+        &[edit("lock/leases/extended.rs", "if deadline > previous {", "if deadline > previous || PLANTED {")],
+    ),
+    bug(
+        "XR-1: a renewal of a hold that has ended is confirmed",
+        20,
+        &[edit(
+            "lock/table/lifecycle.rs",
+            "self.statistics.renewals_refused += 1;",
+            "self.statistics.renewals_refused += 1;
+            if PLANTED {
+                return Status::Renewed;
+            }",
+        )],
+    ),
+    bug(
+        "XR-4: validity counts from the receipt of the confirmation",
+        20,
+        &[edit(
+            "client/extension/calls.rs",
+            "ValidUntil(sent_at +",
+            "ValidUntil(if PLANTED { now } else { sent_at } +",
+        )],
+    ),
+    bug(
+        "XR-4: a late confirmation revives an expired ticket",
+        200,
+        &[edit(
+            "client/extension/holds.rs",
+            "self.expire(now, id, calls, links);
+        if matches!",
+            "if !PLANTED {
+            self.expire(now, id, calls, links);
+        }
+        if matches!",
+        )],
+    ),
+];
