@@ -115,6 +115,7 @@ class Run:
             others = {wire: cluster.free_port() for wire in ("v3", "t2")}
             listens = [option for wire, port in others.items() for option in (f"--listen-{wire}", f"{cluster.HOST}:{port}")]
             wires = start("wires", listens)
+            servers["extended protocol"] = Target(plain.pid, plain.port, ("--wire", "extended"))
             servers |= {f"wire {wire.upper()}": Target(wires.pid, port, ("--wire", wire)) for wire, port in others.items()}
             measures = {f"{name}, {shape}": (lambda server=server, at=at: self.load(server, *at)) for shape, at in shapes.items() for name, server in servers.items()}
             rates = self.in_turns(measures)

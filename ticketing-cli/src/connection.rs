@@ -12,7 +12,7 @@ use std::time::Duration;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
-use ticketing_proto::wire::extended::{Features, offered};
+use ticketing_proto::wire::extended::{Features, encode_selection, offered};
 use ticketing_proto::wire::{Decoder, FromServer};
 
 use self::transport::{CLOSED, NO_ANSWER, Patience, Transport};
@@ -101,6 +101,16 @@ impl Connection {
 
     /// Waits for the challenge and answers it. That is all there is: success is silent (`AU-3`).
     pub(crate) fn authenticate(&mut self, secret: &Secret, timeout: Duration) -> Result<(), String> {
+        self.negotiate(secret, Features::NONE, timeout)
+    }
+
+    /// Like [`authenticate`](Self::authenticate), and selects `wanted` if the extension is offered (`XN-2`).
+    pub(crate) fn negotiate(
+        &mut self,
+        secret: &Secret,
+        wanted: Features,
+        timeout: Duration,
+    ) -> Result<(), String> {
         let mut patience = Patience::new(timeout);
         let mut line = LineDecoder::new();
         let response = loop {
@@ -119,6 +129,9 @@ impl Connection {
             }
         };
         let mut bytes = response.to_vec();
+        if self.offers_extension && wanted != Features::NONE {
+            encode_selection(wanted, &mut bytes);
+        }
         bytes.push(b'\n');
         self.stream.write_all(&bytes).map_err(|error| error.to_string())
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use ticketing_program::Escaped;
-use ticketing_proto::wire::Reply;
+use ticketing_proto::wire::{FromServer, Reply, extended};
 use ticketing_tokio::{Instant, now};
 
 use super::dial::{Dialer, Made};
@@ -52,6 +52,7 @@ struct Link {
     connection: Connection,
     /// The system takes no more at the moment.
     is_blocked: bool,
+    extended: extended::Decoder<FromServer>,
 }
 
 pub(super) struct Engine {
@@ -230,7 +231,8 @@ impl Engine {
         connection.stream.stop_blocking().map_err(refused)?;
         let event = EpollEvent::new(EpollFlags::EPOLLIN, u64::from(number));
         self.epoll.add(connection.stream.socket(), event).map_err(refused)?;
-        self.links[number as usize] = Some(Link { connection, is_blocked: false });
+        self.links[number as usize] =
+            Some(Link { connection, is_blocked: false, extended: extended::Decoder::new() });
         self.load.connected(number, now());
         Ok(())
     }
@@ -274,6 +276,7 @@ impl Engine {
             let come = &self.buffer[..len];
             match self.load.wire() {
                 Wire::Text | Wire::T2 => hear(&mut self.load, number, connection, come, now)?,
+                Wire::Extended => read_extended(&mut self.load, number, &mut link.extended, come, now)?,
                 Wire::V3 => hear_v3(&mut self.load, number, &mut connection.pending, come, now)?,
             }
             if len < self.buffer.len() {
@@ -360,6 +363,20 @@ fn hear_v3(
     }
     let taken = pending.len() - rest.len();
     pending.drain(..taken);
+    Ok(())
+}
+
+fn read_extended(
+    load: &mut Load,
+    number: u32,
+    decoder: &mut extended::Decoder<FromServer>,
+    mut input: &[u8],
+    now: Instant,
+) -> Result<(), Stop> {
+    let malformed = |error: extended::Malformed| Stop::Protocol(error.to_string());
+    while let Some(frame) = decoder.next(&mut input).map_err(malformed)? {
+        load.extended_reply(number, extended::Reply::parse(frame).map_err(malformed)?, now)?;
+    }
     Ok(())
 }
 

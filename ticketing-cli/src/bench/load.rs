@@ -4,6 +4,8 @@
 //! many as its window; in a closed loop the next operation begins when the one before it ends. This knows no sockets:
 //! replies and the time go in, bytes for each connection come out.
 
+mod extended;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -74,6 +76,8 @@ impl Slot {
 #[derive(Default)]
 struct Outbox {
     is_up: bool,
+    /// The highest stamp received (`XA-4`).
+    stamp: u32,
     /// To be sent.
     bytes: Vec<u8>,
     /// The releases that are not answered: tokens, and slots.
@@ -139,6 +143,7 @@ impl Load {
     pub(super) fn connected(&mut self, connection: u32, now: Instant) {
         let outbox = &mut self.outboxes[connection as usize];
         outbox.is_up = true;
+        outbox.stamp = 0;
         outbox.bytes.clear();
         for (token, slot) in std::mem::take(&mut outbox.releases) {
             self.send_release(slot, token);
@@ -412,11 +417,11 @@ impl Load {
                 Request::Acquire(Acquire { wait: plan.wait, lease: plan.lease, owner, key })
             }
         };
-        let bytes = &mut outboxes[slot.connection as usize].bytes;
+        let Outbox { bytes, stamp, .. } = &mut outboxes[slot.connection as usize];
         if bytes.is_empty() {
             touched.push(slot.connection);
         }
-        plan.wire.encode(&request, id, bytes);
+        plan.wire.encode(&request, id, *stamp, bytes);
     }
 }
 

@@ -5,9 +5,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use ticketing_proto::id::Token;
+use ticketing_proto::id::{RequestId, Token};
+use ticketing_proto::key::Keys;
+use ticketing_proto::label::Label;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_proto::wire::extended::{self, Features};
 use ticketing_proto::wire::v3::{Greeting, Place, WELCOME};
 use ticketing_proto::wire::{Acquire, Release, Request};
 
@@ -22,9 +25,11 @@ const MAGIC_LEN: usize = 10;
 /// What the clients speak that a load stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub(crate) enum Wire {
-    /// The native protocol
+    /// The base protocol
     #[default]
     Text,
+    /// The extended protocol, with resumable acquires
+    Extended,
     /// Protocol of the published crate and Python package 0.3.0; set --server to the --listen-t2 address
     T2,
     /// Protocol of the published crate 0.4.0 (standalone servers only); set --server to the --listen-v3
@@ -32,7 +37,7 @@ pub(crate) enum Wire {
     V3,
 }
 
-/// What a server answers over V3, which names the operation alone.
+/// What a server answers over V3 or the extended protocol, which names the operation alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
     Acquired(Token),
@@ -59,6 +64,15 @@ impl Wire {
         let mut connection = Connection::reach(address, socket, tls, timeout)?;
         match self {
             Self::V3 => greet(&mut connection, secret, &mut Patience::new(timeout))?,
+            Self::Extended => {
+                connection
+                    .negotiate(secret, Features::EXTENDED, timeout)
+                    .map_err(|why| Failed(Step::Authenticate, why))?;
+                if !connection.offers_extension {
+                    let why = "the server does not offer the extended protocol; use --wire text";
+                    return Err(Failed(Step::Connect, why.to_owned()));
+                }
+            }
             Self::Text | Self::T2 => {
                 connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
             }
@@ -67,7 +81,7 @@ impl Wire {
     }
 
     /// Appends a request as it travels. By `id` the answer of V3 is known: no other request under way has it.
-    pub(super) fn encode(self, request: &Request<'_>, id: u64, out: &mut Vec<u8>) {
+    pub(super) fn encode(self, request: &Request<'_>, id: u64, stamp: u32, out: &mut Vec<u8>) {
         match (self, *request) {
             (Self::T2, Request::Acquire(Acquire { wait, lease, owner, key })) => {
                 out.extend_from_slice(&[b'A', 0, wait.secs(), 0, lease.secs()]);
@@ -80,6 +94,26 @@ impl Wire {
             }
             (Self::V3, Request::Release(Release { token, key })) => {
                 frame(b'R', &[&id.to_be_bytes(), &token.to_be_bytes(), key.as_bytes()], out);
+            }
+            (Self::Extended, Request::Acquire(Acquire { wait, lease, key, .. })) => {
+                // The ID only has to be unique, because the benchmark's keys protect nothing.
+                let request = RequestId::from_bytes((fastrand::u128(..) | 1).to_be_bytes()).expect("not 0");
+                let (wait, label, keys) = (wait.secs().into(), Label::EMPTY, Keys::one(key));
+                extended::Acquire {
+                    id,
+                    stamp,
+                    request,
+                    attempt: 0,
+                    wait,
+                    lease,
+                    label,
+                    keys,
+                    position: None,
+                }
+                .encode(out);
+            }
+            (Self::Extended, Request::Release(Release { token, key })) => {
+                extended::Request::Release { id, token, key }.encode(out);
             }
             (Self::Text, _) | (Self::T2, Request::Release(_)) => request.encode(out),
         }

@@ -246,7 +246,7 @@ fn a_load_may_take_each_wire() {
     let others = ["--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"];
     let server = Server::with(&[&["--secret-file", &secret], &others[..]].concat());
     // Over T2 a server says nothing of a wrong secret (`W2-6`).
-    for (at, wire, refused) in [(1, "v3", 77), (2, "t2", 75)] {
+    for (at, wire, refused) in [(0, "extended", 77), (1, "v3", 77), (2, "t2", 75)] {
         let address = server.addresses[at].to_string();
         let load = |secret: &str| {
             let arguments = [

@@ -137,3 +137,19 @@ fn an_answer_of_v3_is_that_of_the_operation_with_its_id() {
     assert_eq!(load.answer(0, id, Answer::NotHeld, at(210)), Ok(()));
     assert_eq!((load.tally.operations(), errors(&load)), (1, vec![]));
 }
+
+#[test]
+fn an_extended_acquire_is_resent_when_stale_and_keeps_its_lease_while_queued() {
+    use ticketing_proto::wire::extended::{Decoder, Reply, Request};
+
+    let mut load = load();
+    let [('A', id)] = sent(&mut load)[..] else { panic!("no acquire") };
+    load.plan.wire = Wire::Extended;
+    assert_eq!(load.extended_reply(0, Reply::Stale { id, stamp: 3 }, at(1)), Ok(()));
+    let (bytes, mut decoder) = (load.bytes(0).clone(), Decoder::<FromClient>::new());
+    let frame = decoder.next(&mut &bytes[..]).expect("well-formed").expect("complete");
+    assert!(matches!(Request::parse(frame), Ok(Ok(Request::Acquire(acquire))) if acquire.stamp == 3));
+    let grant = Reply::Acquired { id, token: Token::new(7).expect("not 0"), queued_ms: 5000 };
+    assert_eq!(load.extended_reply(0, grant, at(5010)), Ok(()));
+    assert_eq!(errors(&load), []);
+}
