@@ -10,7 +10,7 @@ use ticketing_host::server::{Overseen, ServerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{TokenRange, Usage};
-use ticketing_proto::server::{NotReady, Statistics, Wire};
+use ticketing_proto::server::{Credentials, NotReady, Statistics, Wire};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tokio::runtime::Builder;
@@ -143,6 +143,10 @@ impl ServerHandle {
 
     pub fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         with_each!(self, handle => handle.reload(tls, secret));
+    }
+
+    pub fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
+        with_each!(self, handle => handle.reload_credentials(tls, secret, named));
     }
 
     pub fn usage(&self) -> Usage {

@@ -5,9 +5,13 @@
 mod deaf;
 mod dropped;
 mod embedded;
+mod extended;
 mod handle;
 mod life;
 mod locks;
+#[expect(dead_code, reason = "shared with other test binaries")]
+#[path = "../../../ticketing-proto/tests/support/extended.rs"]
+mod messages;
 #[cfg(target_os = "linux")]
 mod pauses;
 mod tls;
