@@ -328,7 +328,7 @@ pub enum Failure {
     /// Another node was announced as the leader, and this node did not reply to a probe within 2 s (`CC-7`).
     #[error("the node stopped responding after a leader change")]
     Unresponsive,
-    /// The node did not reply to a ping within 3 s (`XF-4`).
+    /// The node did not reply to a ping in time (`XF-4`).
     #[error("the node did not reply to a ping")]
     PingTimeout,
     /// The client closed an idle connection to negotiate the extended protocol on a new one (`XN-3`).

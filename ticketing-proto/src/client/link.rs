@@ -187,7 +187,7 @@ impl Link {
     /// The pause after a session that ended so. `jitter` lies in 0..1024 and adds up to half of it.
     pub(super) fn backoff(&self, failure: Failure, jitter: u32) -> Duration {
         let pause = match failure {
-            Failure::Overdue => return Duration::ZERO,
+            Failure::Overdue | Failure::PingTimeout => return Duration::ZERO,
             Failure::Auth => LONGEST_BACKOFF,
             _ => {
                 FIRST_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(5)).min(LONGEST_BACKOFF)

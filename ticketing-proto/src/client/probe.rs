@@ -18,6 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The same two durations for the ping of an extended connection.
 const PING_DELAY: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The shortest ping timeout, however urgent a renewal is.
+const MIN_PING_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The liveness check of one connection.
 #[derive(Default, Debug)]
@@ -36,6 +38,7 @@ enum Stage {
     },
     Probing {
         fail_at: Instant,
+        timeout: Duration,
     },
 }
 
@@ -53,8 +56,22 @@ impl Probe {
         self.is_extended = true;
     }
 
-    const fn timeout(&self) -> Duration {
-        if self.is_extended { PING_TIMEOUT } else { TIMEOUT }
+    /// Pings an extended connection now, because a renewal must succeed within `left`. Half of that time is kept
+    /// for a new connection.
+    pub(super) fn hasten(&mut self, now: Instant, left: Duration) {
+        let timeout = (left / 2).clamp(MIN_PING_TIMEOUT, PING_TIMEOUT);
+        match self.stage {
+            Stage::Idle => {}
+            Stage::Probing { fail_at, .. } if fail_at <= now + timeout => {}
+            Stage::Suspect { .. } | Stage::Probing { .. } => self.start(now, timeout),
+        }
+    }
+
+    fn start(&mut self, now: Instant, timeout: Duration) {
+        self.stage = Stage::Probing { fail_at: now + timeout, timeout };
+        if self.frame == Frame::None {
+            self.frame = Frame::Queued;
+        }
     }
 
     /// Starts the check of an extended connection. Only a reply cancels it, because a request that succeeds
@@ -81,7 +98,7 @@ impl Probe {
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self.stage {
             Stage::Idle => None,
-            Stage::Suspect { probe_at: at } | Stage::Probing { fail_at: at } => Some(at),
+            Stage::Suspect { probe_at: at } | Stage::Probing { fail_at: at, .. } => Some(at),
         }
     }
 
@@ -90,10 +107,7 @@ impl Probe {
         if let Stage::Probing { .. } = self.stage {
             return true;
         }
-        self.stage = Stage::Probing { fail_at: now + self.timeout() };
-        if self.frame == Frame::None {
-            self.frame = Frame::Queued;
-        }
+        self.start(now, if self.is_extended { PING_TIMEOUT } else { TIMEOUT });
         false
     }
 
@@ -104,8 +118,8 @@ impl Probe {
     /// Restarts the timeout, so that a pause of this process before the send does not count against the node.
     pub(super) fn handle_sent(&mut self, now: Instant) {
         self.frame = Frame::Sent;
-        if let Stage::Probing { .. } = self.stage {
-            self.stage = Stage::Probing { fail_at: now + self.timeout() };
+        if let Stage::Probing { fail_at, timeout } = &mut self.stage {
+            *fail_at = now + *timeout;
         }
     }
 

@@ -22,6 +22,8 @@ use crate::wire::extended::{Cancelled, Reason, Reply, Request};
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call waits for a reply before it is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The remaining time below which an unanswered renewal shortens the ping of its connection.
+const URGENT_BELOW: Duration = Duration::from_secs(8);
 /// The maximum number of unanswered frames that are tracked per call.
 const MAX_ATTEMPTS: usize = 4;
 
@@ -212,11 +214,17 @@ impl Calls {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
-        if self.calls.get(&id).is_some_and(|call| now < call.deadline) {
-            self.schedule(id, None);
-        } else {
-            self.end(id, Err(CallError::Unconfirmed), links);
+        let Some(call) = self.calls.get(&id).filter(|call| now < call.deadline) else {
+            return self.end(id, Err(CallError::Unconfirmed), links);
+        };
+        // The leader has only one connection, and the ordinary ping would outlast a short lease.
+        let left = call.deadline.saturating_since(now);
+        if let (Op::Renew { .. }, Some(link)) = (&call.op, self.last_link(call))
+            && left < URGENT_BELOW
+        {
+            links.probe(link).hasten(now, left);
         }
+        self.schedule(id, None);
     }
 
     fn last_link(&self, call: &Call) -> Option<usize> {

@@ -128,6 +128,23 @@ fn a_swallowed_renewal_is_retried_in_time() {
 }
 
 #[test]
+fn a_dead_connection_to_the_leader_is_replaced_within_a_short_lease() {
+    for lease in [1, 2, 6, 30] {
+        let (mut rig, [a, ..]) = Rig::cluster();
+        rig.pass(secs(1));
+        rig.hold(a, &auto().lease(secs(lease)), 7);
+        while rig.newest(0) == a {
+            for follower in [rig.newest(1), rig.newest(2)] {
+                rig.serve(follower, millis(5), |frame| Some(Reply::Moved { id: frame.id, leader: "a:1" }));
+            }
+        }
+        let a = rig.offer(rig.newest(0));
+        rig.serve(a, secs(lease * 2), confirm);
+        assert_eq!(rig.losses(), [], "lease {lease}");
+    }
+}
+
+#[test]
 fn a_slow_confirmation_counts_despite_retries() {
     let (mut rig, a) = Rig::standalone();
     let grant = rig.hold(a, &auto(), 7);
