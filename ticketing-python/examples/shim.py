@@ -26,6 +26,7 @@ from ticketing_client import (
     AsyncTicket,
     InvalidKey,
     Released,
+    Timeout,
     UnsupportedDuration,
 )
 
@@ -86,7 +87,7 @@ class Shim:
             if isinstance(error, InvalidKey):
                 details.update(rule=error.rule, bytes=error.length)
             name = re.sub("(?!^)([A-Z])", r"_\1", type(error).__name__).lower()
-            self.answer(command, name, **details)
+            self.answer(command, "timeout" if isinstance(error, Timeout) else name, **details)
             return
         self.tickets[command["id"]] = ticket
         remaining = int(ticket.remaining() * 1000)

@@ -17,7 +17,6 @@ import ssl
 import struct
 import subprocess
 import sys
-import tempfile
 import time
 import unittest
 import warnings
@@ -27,10 +26,13 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from support import LEASE, PATIENCE, Server, ServerTest, until
+
 from ticketing_client import (
     AsyncClient,
     Auth,
     Client,
+    ClientCapacity,
     Closed,
     ConfigError,
     Indeterminate,
@@ -40,43 +42,27 @@ from ticketing_client import (
     Released,
     Ticket,
     Timeout,
+    Unavailable,
     UnsupportedDuration,
 )
 from ticketing_client._base import claim
-from ticketing_client._broker import Broker, Do
-from ticketing_client._driver import _connect_to
-from ticketing_client._driver import now as clock
+from ticketing_client._broker import Broker
+from ticketing_client._config import Config
+from ticketing_client._holds import Hold
 from ticketing_client._link import Link
-from ticketing_client._requests import Acquire, Grant, Terms
+from ticketing_client._requests import Acquire
+from ticketing_client._runtime import now as clock
+from ticketing_client._sessions import Do
+from ticketing_client._sockets import _connect_to
+from ticketing_client._terms import Terms
 from ticketing_client._wire import ProtocolError, take_replies
-
-PROGRAM = os.environ.get("TICKETING", "ticketing")
-PATIENCE = 60
-LEASE = 250
-
-
-class Server:
-    """`ticketing serve` on a port of its own."""
-
-    def __init__(self, *options: str) -> None:
-        self.process = subprocess.Popen(
-            [PROGRAM, "serve", "--listen", "127.0.0.1:0", "--log-level", "error", *options],
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        assert self.process.stdout
-        self.address = self.process.stdout.readline().split()[-1]
-
-    def stop(self) -> None:
-        self.process.terminate()
-        self.process.communicate()
 
 
 class Simulation:
     """A broker whose server is the test, in simulated time."""
 
     def __init__(self, now: float = 0) -> None:
-        self.broker = Broker(now, [("here:1", "here", 1)])
+        self.broker = Broker(now, Config([("here:1", "here", 1)]))
 
     def go_on(self, now: float) -> list[tuple[Link, bytes]]:
         """What is due by then is done. Gives the frames that are sent, and over which connections."""
@@ -100,29 +86,7 @@ class Simulation:
         return transmit
 
 
-class Faces(unittest.TestCase):
-    def setUp(self) -> None:
-        files = tempfile.TemporaryDirectory()
-        self.addCleanup(files.cleanup)
-        self.files = Path(files.name)
-        self.secret = self.files / "secret"
-        self.secret.write_text("correct horse battery staple\n")
-
-    def serve(self, *options: str) -> str:
-        server = Server("--secret-file", str(self.secret), *options)
-        self.addCleanup(server.stop)
-        return server.address
-
-    def client(self, address: str) -> Client:
-        client = Client(address, secret_file=self.secret)
-        self.addCleanup(client.close)
-        return client
-
-    def is_free(self, client: Client, key: str) -> bool:
-        """Whether it is, or becomes so long before a lease ends."""
-        with client.acquire(key, min_work_budget=0, wait=PATIENCE, lease=LEASE):
-            return True
-
+class Faces(ServerTest):
     def test_blocks_take_turns(self) -> None:
         client = self.client(self.serve())
         with client.acquire("k", min_work_budget=5, wait=PATIENCE, lease=LEASE) as first:
@@ -228,15 +192,19 @@ class Faces(unittest.TestCase):
     def test_what_a_worker_leaves_held_is_given_back_at_its_end(self) -> None:
         address = self.serve()
         program = f"""if True:
-            import multiprocessing, threading, time
+            import multiprocessing, os, threading
             from ticketing_client import Client
+
+            def keep_working():
+                threading.main_thread().join()
+                os._exit(0 if kept.renew() else 1)
 
             def work(key, is_at_work):
                 global kept
                 client = Client({address!r}, secret_file={str(self.secret)!r})
                 kept = client.acquire(key, min_work_budget=0, wait={PATIENCE}, lease={LEASE})
                 if is_at_work:
-                    threading.Thread(target=time.sleep, args=(10,)).start()
+                    threading.Thread(target=keep_working).start()
 
             for arguments in ("kept", False), ("at-work", True):
                 worker = multiprocessing.get_context("fork").Process(target=work, args=arguments)
@@ -250,7 +218,7 @@ class Faces(unittest.TestCase):
         with self.assertRaises(Timeout, msg="a thread may have worked on"):
             client.acquire("at-work", min_work_budget=0)
 
-    def test_a_fork_has_no_client_and_frees_nothing(self) -> None:
+    def test_a_fork_cannot_release_the_ticket_of_its_parent(self) -> None:
         address = self.serve()
         program = f"""if True:
             import os, sys
@@ -301,15 +269,14 @@ class Faces(unittest.TestCase):
             client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE)
             self.assertTrue(self.is_free(client, "k"))
             client.close()
-            client._driver._thread.join()
-            Ticket(client, Grant(b"k", 7, 0))
+            Ticket(client._engine, Hold(Terms.check("k", 0, 0, LEASE, 0, False), 7, clock() + LEASE, 0), None)
         self.assertEqual(warned.call_count, 2)
         self.assertEqual(client.given_up, 1)
 
     def test_a_server_that_was_frozen_grants_nothing_to_who_has_gone(self) -> None:
         server = Server("--secret-file", str(self.secret))
         self.addCleanup(server.stop)
-        with self.client(server.address) as client:
+        with self.client(server.address, base_protocol=True) as client:
             self.assertTrue(self.is_free(client, "k"))
             server.process.send_signal(signal.SIGSTOP)
             self.addCleanup(server.process.send_signal, signal.SIGCONT)
@@ -322,11 +289,11 @@ class Faces(unittest.TestCase):
 
     def test_a_fault_leaves_nobody_waiting(self) -> None:
         client = self.client(self.serve())
-        with mock.patch("threading.excepthook") as told:
-            client._driver.order(lambda *_: 1 / 0)
+        with mock.patch("sys.unraisablehook") as told:
+            client._engine.driver.order(lambda *_: 1 / 0)
             with self.assertRaises(Closed):
                 client.acquire("k", min_work_budget=0, wait=PATIENCE)
-            client._driver._thread.join()
+            until(lambda: told.called)
         told.assert_called_once()
 
     def test_an_answer_that_came_in_time_counts_however_late_it_is_read(self) -> None:
@@ -353,7 +320,7 @@ class Faces(unittest.TestCase):
         outcomes: list[Released] = []
         simulation = Simulation()
         client = mock.Mock()
-        ticket = Ticket(client, Grant(b"k", 7, 30))
+        ticket = Ticket(client, Hold(Terms.check("k", 0, 0, 30, 0, False), 7, 30, 0), None)
         for now in (0, 4):
             simulation.go_on(now)
             ticket._give_back(simulation.broker, now, outcomes.append)
@@ -366,7 +333,7 @@ class Faces(unittest.TestCase):
         ((link, release),) = simulation.go_on(12)
         simulation.broker.handle_data(12, link, b"N" + release[1:])
         self.assertEqual(outcomes, [Released.UNCONFIRMED, Released.UNCONFIRMED, Released.OVER])
-        client._driver.order.assert_called_once()
+        client.driver.order.assert_called_once()
 
     def test_a_grant_is_given_back_at_the_deadline_unless_its_caller_has_it(self) -> None:
         start = clock()
@@ -398,10 +365,23 @@ class Faces(unittest.TestCase):
             simulation.broker.cancel(0, acquire)
         for token, (link, frame) in enumerate(asked, 1):
             simulation.broker.handle_data(0, link, b"A" + struct.pack(">Q", token) + frame[3:])
-        self.assertEqual(len(simulation.go_on(0)), len(acquires))
+        first = simulation.go_on(0)
+        self.assertEqual(len(first), 512)
+        outcomes: list[Any] = []
+        for _ in range(513):  # the grants that wait for a slot count as in flight (CR-3)
+            simulation.broker.acquire(Acquire(Terms.check("k", 0, PATIENCE, LEASE, 0, True), 0), outcomes.append)
+        self.assertEqual([type(outcome) for outcome in outcomes], [ClientCapacity])
+        simulation.broker.discard(0, Hold(acquires[0].terms, 9999, LEASE, 0), is_dropped=True)
+        for link, frame in first:
+            simulation.broker.handle_data(4, link, frame)
+        self.assertEqual(sum(frame.startswith(b"R") for _, frame in simulation.go_on(4)), 512)
+        releases = simulation.broker.releases
+        for now, expired in ((8, 0), (9, 512)):
+            simulation.go_on(now)
+            self.assertEqual((releases.overflowed, releases.expired), (1, expired))
 
     def test_what_cannot_be_written_is_not_offered_again(self) -> None:
-        broker = Broker(0, [("here:1", "here", 1)], tls=ssl.create_default_context())
+        broker = Broker(0, Config([("here:1", "here", 1)], tls=ssl.create_default_context()))
         broker.handle_timeout(0)
         while action := broker.poll_action():
             broker.handle_connected(0, action.link)
@@ -451,9 +431,10 @@ class Faces(unittest.TestCase):
         socket.create_server(address).close()  # the server can start
 
     def test_who_reaches_nobody_is_told_why(self) -> None:
-        with Client("127.0.0.1:1") as client, self.assertRaises(Timeout) as raised:
+        address = self.dead_address()
+        with Client(address) as client, self.assertRaises(Unavailable) as raised:
             client.acquire("k", min_work_budget=0, wait=5)
-        self.assertEqual(raised.exception.unreached, "127.0.0.1:1: connection refused")
+        self.assertEqual(raised.exception.unreached, f"{address}: connection refused")
 
     def test_the_examples_of_the_readme_work(self) -> None:
         address = self.serve()
@@ -470,15 +451,18 @@ class Faces(unittest.TestCase):
             return Done()
 
         readme = (Path(__file__).parent.parent / "README.md").read_text()
+        scope = {"write_report": write_report}
+        environment = {"TICKETING_SERVERS": address, "TICKETING_SECRET_FILE": str(self.secret)}
         for example in re.findall(r"```python\n(.*?)```", readme, re.DOTALL):
             here = re.sub(
                 r'Client\(.*?secret_file="secret"\)', f"Client({address!r}, secret_file={str(self.secret)!r})", example
             )
             code = compile(here, "README.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-            running = eval(code, {"write_report": write_report})
+            with mock.patch.dict(os.environ, environment):
+                running = eval(code, scope)
             if running:
                 asyncio.run(running)
-        self.assertEqual(len(written), 2)
+        self.assertEqual(len(written), 5)
 
     def test_errors_come_back_from_a_pickle(self) -> None:
         for error in (
@@ -504,7 +488,7 @@ class Faces(unittest.TestCase):
         for said, addresses, options in refused:
             with self.assertRaisesRegex(ConfigError, re.escape(said)):
                 Client(*addresses, **options)
-        client = self.client("127.0.0.1:1")
+        client = self.client(self.dead_address())
         for token in ("123", None, -1, 0, 2**64):
             with self.assertRaisesRegex(ValueError, f"invalid token {token!r}"):
                 client.release("k", token)  # type: ignore[arg-type]

@@ -8,9 +8,13 @@ import unittest
 from unittest import mock
 
 from ticketing_client import Client, Indeterminate, Timeout
-from ticketing_client._broker import Action, Broker, Do
+from ticketing_client._broker import Broker
+from ticketing_client._config import Config
+from ticketing_client._holds import Hold
 from ticketing_client._link import Link, State
-from ticketing_client._requests import Acquire, AcquireOutcome, Grant, Terms
+from ticketing_client._requests import Acquire, AcquireOutcome
+from ticketing_client._sessions import Action, Do
+from ticketing_client._terms import Terms
 
 CHALLENGE = b"sha256 01234567\n"
 PROBE = b"R" + bytes(8) + b"probe\n"
@@ -23,7 +27,7 @@ class Network:
     """Drives a broker for the nodes `a:1` and `b:1` in simulated time. Each name has two addresses."""
 
     def __init__(self, greets: bool = True) -> None:
-        self.broker = Broker(0, [("a:1", "a", 1), ("b:1", "b", 1)], chance=lambda: 0)
+        self.broker = Broker(0, Config([("a:1", "a", 1), ("b:1", "b", 1)]), chance=lambda: 0)
         self.greets = greets
         self.now = 0.0
         self.links: dict[str, Link] = {}
@@ -96,7 +100,7 @@ class FrozenLeader(unittest.TestCase):
             self.assertEqual(network.sent, [("a", PROBE)] * probes)
             network.receive("a", PROBE_REPLY)
         network.receive("a", GRANT)
-        self.assertIsInstance(network.outcomes[0], Grant)
+        self.assertIsInstance(network.outcomes[0], Hold)
 
     def test_no_probe_when_nodes_agree_on_an_alias(self) -> None:
         network = Network().wait_on_a()
@@ -168,7 +172,7 @@ class FrozenAddress(unittest.TestCase):
             found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", server.getsockname()) for server in (frozen, live)]
             live.settimeout(30)
             # Only the first-byte timeout can move the client on.
-            no_handshake_timeout = mock.patch("ticketing_client._broker.CONNECT_TIMEOUT", 3600)
+            no_handshake_timeout = mock.patch("ticketing_client._sessions.CONNECT_TIMEOUT", 3600)
             with no_handshake_timeout, mock.patch("socket.getaddrinfo", return_value=found), Client("localhost:1"):
                 connection, peer = live.accept()
                 connection.close()

@@ -7,8 +7,8 @@
 `AsyncClient` provides the same API for asyncio.
 """
 
-from ._asyncio import Acquiring, AsyncClient, AsyncTicket
-from ._client import Client, Ticket
+from ._asyncio import Acquiring, AsyncClient, AsyncLock, AsyncTicket
+from ._client import Client, Lock, Ticket
 from ._results import (
     AcquireError,
     Auth,
@@ -16,16 +16,24 @@ from ._results import (
     ClientCapacity,
     Closed,
     ConfigError,
+    Forbidden,
     Indeterminate,
     InsufficientLease,
     InvalidKey,
+    InvalidKeyCount,
+    InvalidLabel,
     LockLost,
+    Loss,
     OwnersExhausted,
     Protocol,
     Rejected,
     Released,
     TicketingError,
     Timeout,
+    Unavailable,
+    Unconfirmed,
+    UnreleasedTicketWarning,
+    Unsupported,
     UnsupportedDuration,
 )
 
@@ -33,6 +41,7 @@ __all__ = [
     "AcquireError",
     "Acquiring",
     "AsyncClient",
+    "AsyncLock",
     "AsyncTicket",
     "Auth",
     "Busy",
@@ -40,10 +49,15 @@ __all__ = [
     "ClientCapacity",
     "Closed",
     "ConfigError",
+    "Forbidden",
     "Indeterminate",
     "InsufficientLease",
     "InvalidKey",
+    "InvalidKeyCount",
+    "InvalidLabel",
+    "Lock",
     "LockLost",
+    "Loss",
     "OwnersExhausted",
     "Protocol",
     "Rejected",
@@ -51,5 +65,9 @@ __all__ = [
     "Ticket",
     "TicketingError",
     "Timeout",
+    "Unavailable",
+    "Unconfirmed",
+    "UnreleasedTicketWarning",
+    "Unsupported",
     "UnsupportedDuration",
 ]

@@ -3,33 +3,62 @@
 from __future__ import annotations
 
 import asyncio
+import functools
+import inspect
+import weakref
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Callable, TypeVar, cast
 
 from ._base import BaseClient, BaseTicket, acquiring, claim
 from ._broker import Broker
-from ._client import Client
-from ._driver import Driver, Question, now
-from ._requests import Acquire, Terms
-from ._results import Released
+from ._client import Client, Ticket
+from ._driver import Driver, Question
+from ._lock import BaseLock
+from ._requests import Acquire, Tell
+from ._results import Loss, Released, TicketingError
+from ._runtime import now
+from ._terms import Duration, Keys, Terms, seconds
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
-def _ask(driver: Driver, question: Question[T]) -> asyncio.Future[T]:
+def _current_owner() -> object:
+    with suppress(RuntimeError):  # no running event loop
+        if task := asyncio.current_task():
+            return weakref.ref(task)
+    return None
+
+
+def _has_finished(owner: Any) -> bool:
+    task = owner()
+    return task is None or task.done()
+
+
+def _promise() -> tuple[asyncio.Future[Any], Tell[Any]]:
+    """Returns a future and a thread-safe function that completes it with a result or an error."""
     loop = asyncio.get_running_loop()
-    future: asyncio.Future[T] = loop.create_future()
+    future: asyncio.Future[Any] = loop.create_future()
 
-    def hear(outcome: T) -> None:
-        if not future.done():
+    def hear(outcome: object) -> None:
+        if future.done():
+            return
+        if isinstance(outcome, TicketingError):
+            future.set_exception(outcome)
+        else:
             future.set_result(outcome)
 
-    def tell(outcome: T) -> None:
+    def tell(outcome: object) -> None:
         with suppress(RuntimeError):  # the loop is closed, and nobody waits
             loop.call_soon_threadsafe(hear, outcome)
 
+    return future, tell
+
+
+def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Future[T]:
+    future, tell = _promise()
     driver.ask(question, tell)
     return future
 
@@ -39,41 +68,81 @@ class AsyncClient(BaseClient):
 
     def acquire(
         self,
-        key: str,
+        key: Keys,
         *,
-        min_work_budget: float,
-        wait: float = 0,
-        lease: float = 30,
-        response_grace: float = 1,
+        min_work_budget: Duration,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        response_grace: Duration = 1,
         unless_full: bool = False,
+        label: str | None = None,
+        auto_renew: bool = False,
+        max_hold: Duration | None = None,
+        renewable: bool = False,
     ) -> Acquiring:
-        return Acquiring(self._acquire(key, min_work_budget, wait, lease, response_grace, unless_full))
+        check = functools.partial(
+            Terms.check,
+            key,
+            min_work_budget,
+            wait,
+            lease,
+            response_grace,
+            unless_full,
+            label,
+            auto_renew,
+            max_hold,
+            renewable,
+        )
+        return Acquiring(self._acquire(check, _current_owner()))
 
     acquire.__doc__ = Client.acquire.__doc__
 
-    async def _acquire(self, key: str, *terms: Any) -> AsyncTicket:
-        acquire = Acquire(Terms.check(key, *terms), now())
+    def lock(
+        self,
+        key: Keys,
+        *,
+        min_work_budget: Duration,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        response_grace: Duration = 1,
+        unless_full: bool = False,
+        label: str | None = None,
+        auto_renew: bool = False,
+        max_hold: Duration | None = None,
+        renewable: bool = False,
+    ) -> AsyncLock:
+        """Returns a reusable async context manager and decorator. Each use calls `acquire` with these arguments."""
+        return AsyncLock(
+            self,
+            Terms.check(
+                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+            ),
+        )
+
+    async def _acquire(self, check: Callable[[], Terms], owner: object) -> AsyncTicket:
+        engine, acquire = self._engine, Acquire(check(), now())
         try:
-            return AsyncTicket(self, claim(acquire, await _ask(self._driver, acquiring(acquire))))
+            return AsyncTicket(engine, claim(acquire, await _ask(engine.driver, acquiring(acquire))), owner)
         except BaseException:
-            self._cancel(acquire)
+            engine.cancel(acquire)
             raise
 
     def release(self, key: str, token: int) -> asyncio.Future[Released]:
         """Releases a lock by key and token, even if another client acquired it."""
-        return _ask(self._driver, self._release(key, token))
+        return _ask(self._engine.driver, self._release(key, token))
 
     async def close(self) -> None:
-        """Closes the client, waiting up to 5 s for outstanding locks to be released."""
-        await _ask(self._driver, Broker.close)
+        """Releases the calling task's tickets, waits up to 5 s for other tasks to release theirs, and closes."""
+        await _ask(self._engine.driver, self._close(_current_owner()))
 
     async def __aenter__(self) -> AsyncClient:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is GeneratorExit:
-            self._driver.order(Broker.close)  # as a ticket does
+            self._engine.driver.order(Broker.close)  # as a ticket does
         else:
+            self._adopt(_has_finished, _current_owner())
             await self.close()
 
 
@@ -81,20 +150,44 @@ class AsyncTicket(BaseTicket):
     """A held lock.
 
     As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
-    A garbage-collected ticket is released in the background.
+    A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
     """
 
     def release(self) -> asyncio.Future[Released]:
         """Starts releasing the lock immediately. The returned future resolves to the outcome within 5 s."""
-        return _ask(self._client._driver, self._give_back)
+        self._invalidate()
+        return _ask(self._engine.driver, self._give_back)
+
+    async def renew(self, lease: Duration | None = None) -> float:
+        await _ask(self._engine.driver, self._renew(lease))
+        return self.remaining()
+
+    renew.__doc__ = Ticket.renew.__doc__
+
+    async def wait_lost(self, timeout: Duration | None = None) -> Loss | None:
+        limit = None if timeout is None else seconds("timeout", timeout)
+        ended, tell = _promise()
+        try:
+            self._watch(tell)
+            await asyncio.wait([ended], timeout=limit)
+        finally:
+            self._unwatch(tell)
+        return None if self.remaining() else self.loss or Loss.NOT_HELD
+
+    wait_lost.__doc__ = Ticket.wait_lost.__doc__
+
+    def on_lost(self, callback: Callable[[Loss], object]) -> None:
+        """Calls `callback(reason)` once, on the current event loop, if the lock is lost before it is released."""
+        self._on_lost(callback, asyncio.get_running_loop().call_soon_threadsafe)
 
     async def __aenter__(self) -> AsyncTicket:
+        self._enter(_current_owner())
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is GeneratorExit:
+        if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # perhaps by the garbage collector, where nothing can be awaited
         elif not self._is_given_back:
             self._judge(await self.release(), error is not None)
@@ -121,10 +214,43 @@ class Acquiring(Coroutine[Any, Any, AsyncTicket]):
 
     async def __aenter__(self) -> AsyncTicket:
         self._ticket = await self._acquiring
-        return self._ticket
+        return await self._ticket.__aenter__()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if self._ticket:
             await self._ticket.__aexit__(kind, error, traceback)
+
+
+class AsyncLock(BaseLock[AsyncTicket]):
+    """A reusable async context manager and decorator, created by `AsyncClient.lock`. It is not reentrant."""
+
+    def __init__(self, client: AsyncClient, terms: Terms) -> None:
+        super().__init__(terms, _current_owner)
+        self._client = client
+
+    async def __aenter__(self) -> AsyncTicket:
+        self._check_not_held()
+        ticket = await self._client._acquire(lambda: self._terms, _current_owner())
+        await ticket.__aenter__()
+        self._tickets[ticket] = _current_owner()
+        return ticket
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if ticket := self._take_ticket():
+            await ticket.__aexit__(kind, error, traceback)
+
+    def __call__(self, function: F) -> F:
+        """Returns a coroutine function that holds the lock during each call of `function`."""
+        if not inspect.iscoroutinefunction(function):
+            raise TypeError("function must be an `async def` without `yield`; use Client.lock for regular functions")
+
+        @functools.wraps(function)
+        async def locked(*args: Any, **kwargs: Any) -> Any:
+            async with self:
+                return await function(*args, **kwargs)
+
+        return cast(F, locked)

@@ -2,138 +2,189 @@
 
 from __future__ import annotations
 
-import logging
+import inspect
 import os
 import ssl
+import sys
 import warnings
 import weakref
-from pathlib import Path
-from typing import Union
+from functools import partial
+from typing import Any, Callable, TypeVar
 
 from ._broker import Broker
-from ._driver import Driver, Question, now
-from ._requests import MAX_ID, Acquire, AcquireOutcome, Grant, Tell, check_key, check_token
-from ._results import AcquireError, ConfigError, Indeterminate, InsufficientLease, LockLost, Released
-from ._wire import parse_address
+from ._config import Config, PathLike, check_addresses, from_environment, load_secret, load_tls
+from ._direct import Direct
+from ._driver import Driver, Question, log
+from ._holds import Hold
+from ._requests import Acquire, AcquireOutcome, ReleaseOutcome, Tell
+from ._results import (
+    Closed,
+    ConfigError,
+    Indeterminate,
+    InsufficientLease,
+    LockLost,
+    Loss,
+    Released,
+    TicketingError,
+    UnreleasedTicketWarning,
+    Unsupported,
+)
+from ._runtime import now
+from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_token, whole_seconds, wrong_type
 
-log = logging.getLogger("ticketing_client")
+T = TypeVar("T")
+C = TypeVar("C", bound="BaseClient")
 
-PathLike = Union[str, "os.PathLike[str]"]
+
+class Engine:
+    """A client's broker, I/O thread and connections in one process."""
+
+    def __init__(self, config: Config) -> None:
+        self.broker = Broker(now(), config)
+        self.driver = Driver(self.broker)
+        self.direct = Direct(self.driver, self.broker)
+        # Both the client and its tickets reference the engine.
+        weakref.finalize(self, self.driver.order, Broker.close).atexit = False
+
+    def cancel(self, acquire: Acquire) -> None:
+        self.driver.order(lambda broker, at: broker.cancel(at, acquire))
 
 
 class BaseClient:
-    """A client for a standalone server or a cluster.
+    """A client for a standalone server or a cluster. It is thread-safe, and reconnects in a forked child.
 
     Args:
         addresses: The `host:port` of the server, or of every cluster node, including nodes you plan to add.
+            Lists and comma-separated strings are accepted.
         secret_file: A file containing the shared secret. One trailing newline is ignored.
         secret: The shared secret, as an alternative to `secret_file`.
         tls: `True` to use TLS with the system's trust roots, or an `ssl.SSLContext` for custom settings.
         tls_ca: A PEM file of CA certificates to trust instead of the system's. Enables TLS.
+        tls_name: The name to verify in the server's certificate, instead of the address's host. Enables TLS.
+        base_protocol: Use the base protocol even if the server offers the extension.
         max_in_flight: The maximum number of concurrent acquires. Further acquires wait for a slot.
         first_owner: The correlation id of the first acquire. Intended for conformance tests.
     """
 
     def __init__(
         self,
-        *addresses: str,
+        *addresses: str | list[str] | tuple[str, ...],
         secret_file: PathLike | None = None,
         secret: bytes | str = b"",
         tls: bool | ssl.SSLContext = False,
         tls_ca: PathLike | None = None,
+        tls_name: str | None = None,
+        base_protocol: bool = False,
         max_in_flight: int = 1024,
         first_owner: int = 1,
     ) -> None:
-        if secret_file is not None:
-            if secret:
-                raise ConfigError("both secret and secret_file are set; pass only one")
-            secret = _read_secret(secret_file)
+        if not isinstance(max_in_flight, (int, float)):
+            raise wrong_type("max_in_flight", "an int", max_in_flight)
+        if not isinstance(first_owner, int):
+            raise wrong_type("first_owner", "an int", first_owner)
+        if not isinstance(base_protocol, bool):
+            raise wrong_type("base_protocol", "a bool", base_protocol)
         if max_in_flight < 1:
             raise ConfigError(f"max_in_flight is {max_in_flight}; it must be at least 1")
         if not 1 <= first_owner <= MAX_ID:
             raise ConfigError(f"first_owner is {first_owner}; it must be between 1 and 2^64 - 1")
-        if not isinstance(secret, (bytes, str)):
-            raise ConfigError(f"secret must be bytes or str, not {type(secret).__name__}")
-        if tls_ca is not None:
-            if isinstance(tls, ssl.SSLContext):
-                raise ConfigError("cannot combine tls_ca with an SSLContext; load the CA into the context")
-            tls = ssl.create_default_context(cafile=os.fspath(tls_ca))
-        elif tls and not isinstance(tls, ssl.SSLContext):
-            tls = ssl.create_default_context()
-        broker = Broker(
-            now(),
-            _check_addresses(addresses),
-            secret.encode() if isinstance(secret, str) else secret,
-            tls or None,
+        self._config = Config(
+            check_addresses(addresses),
+            load_secret(secret, secret_file),
+            load_tls(tls, tls_ca, tls_name),
+            tls_name,
             max_in_flight,
             first_owner,
+            base_protocol,
         )
-        self._driver = Driver(broker)
-        self._broker = broker
-        # Tickets have their client, so nobody has one any more when this comes.
-        weakref.finalize(self, self._driver.order, Broker.close).atexit = False
+        self._is_closed = False
+        self._engines = {os.getpid(): Engine(self._config)}
+
+    @classmethod
+    def from_env(cls: type[C], **options: Any) -> C:
+        """Creates a client from the environment variables of the `ticketing` CLI. `options` override them."""
+        addresses, options = from_environment(options)
+        return cls(addresses, **options)
+
+    @property
+    def _engine(self) -> Engine:
+        pid = os.getpid()
+        engine = self._engines.get(pid)
+        if engine is None:
+            # If threads race here, `setdefault` picks one engine and the finalizer closes the others.
+            engine = self._engines.setdefault(pid, Engine(self._config))
+            self._engines = {pid: engine}
+            if self._is_closed:
+                engine.driver.order(Broker.close)
+        return engine
 
     @property
     def given_up(self) -> int:
         """The number of background releases that were discarded or timed out, leaving their leases to expire."""
-        return self._broker.given_up
+        return self.releases_overflowed + self.releases_expired
 
-    def _cancel(self, acquire: Acquire) -> None:
-        self._driver.order(lambda broker, at: broker.cancel(at, acquire))
+    @property
+    def releases_overflowed(self) -> int:
+        """The number of background releases that were discarded because 512 were already pending."""
+        return self._engine.broker.releases.overflowed
 
-    def _release(self, key: str, token: int) -> Question[Released]:
+    @property
+    def releases_expired(self) -> int:
+        """The number of background releases and cancels that no server confirmed in time."""
+        return self._engine.broker.releases.expired
+
+    def _release(self, key: str, token: int) -> Question[ReleaseOutcome]:
         name, number = check_key(key), check_token(token)
         return lambda broker, at, tell: broker.release(at, name, number, tell)
+
+    def _adopt(self, has_finished: Callable[[Any], bool], caller: object) -> None:
+        """Makes the caller the owner of tickets whose thread or task has finished."""
+        for hold in self._engine.broker.holds.snapshot():
+            if hold.owner and not hold.is_entered and has_finished(hold.owner):
+                hold.owner = caller
+
+    def _close(self, caller: object) -> Question[None]:
+        """Releases the caller's tickets, which it cannot release while it waits for the client to close."""
+        self._is_closed = True
+        own = [hold for hold in self._engine.broker.holds.snapshot() if hold.owner and hold.owner == caller]
+        idle = [hold for hold in own if not hold.is_entered]
+        if count := sum(hold.remaining(now()) > 0 for hold in idle):
+            log.warning("closing the client releases %d lock(s) that the caller still holds", count)
+
+        def close(broker: Broker, at: float, tell: Tell[None]) -> None:
+            broker.abandon(at, idle, release=True)
+            if len(idle) == len(own):
+                broker.close(at, tell)
+            else:  # the caller has yet to leave its `with` block
+                broker.close(at)
+                tell(None)
+
+        return close
+
+
+def unwrap(outcome: T | TicketingError) -> T:
+    if isinstance(outcome, TicketingError):
+        # An error that its own traceback knows would keep the caller's frames, with their tickets.
+        try:
+            raise outcome
+        finally:
+            del outcome
+    return outcome
 
 
 def acquiring(acquire: Acquire) -> Question[AcquireOutcome]:
     return lambda broker, _, tell: broker.acquire(acquire, tell)
 
 
-def claim(acquire: Acquire, outcome: AcquireOutcome) -> Grant:
+def claim(acquire: Acquire, outcome: Hold) -> Hold:
     """A last look at the clock, as this thread may have been late (CD-3, CA-7)."""
-    if isinstance(outcome, AcquireError):
-        # An error that its own traceback knows would keep the caller's frames, with their tickets.
-        try:
-            raise outcome
-        finally:
-            del outcome
     is_taken, at = acquire.take(), now()
-    left = outcome.valid_until - at
-    if not is_taken or at >= acquire.deadline:
+    left = outcome.remaining(at)
+    if not is_taken or at >= acquire.claim_until:
         raise Indeterminate
     if left <= 0 or left < acquire.terms.budget:
         raise InsufficientLease(acquire.terms.budget, max(left, 0), outcome.token)
     return outcome
-
-
-def _check_addresses(addresses: tuple[str, ...]) -> list[tuple[str, str, int]]:
-    if not addresses:
-        raise ConfigError("no server address; pass at least one host:port")
-    found: dict[str, tuple[str, str, int]] = {}
-    for address in addresses:
-        parsed = parse_address(address)
-        if parsed is None:
-            raise ConfigError(
-                f"the address {address!r} is not host:port (enclose IPv6 literals in brackets; ports are 1 to 65535)"
-            )
-        # They are told apart as text, without regard to case (CC-2).
-        folded = address.lower()
-        if folded in found:
-            raise ConfigError(f"duplicate address {address!r}; list each node once")
-        found[folded] = (folded, *parsed)
-    return list(found.values())
-
-
-def _read_secret(file: PathLike) -> bytes:
-    secret = Path(file).read_bytes()
-    if secret.endswith(b"\n"):
-        secret = secret[:-1]
-        if secret.endswith(b"\r"):
-            secret = secret[:-1]
-    if not secret:
-        raise ConfigError(f"secret file {os.fspath(file)!r} is empty; write the server's secret to it")
-    return secret
 
 
 class BaseTicket:
@@ -141,64 +192,138 @@ class BaseTicket:
 
     _is_given_back = True  # until it is whole
 
-    def __init__(self, client: BaseClient, grant: Grant) -> None:
-        self._client, self._grant = client, grant
+    def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
+        self._engine, self._hold = engine, hold
+        hold.owner = owner
         self._outcome: Released | None = None
         self._is_given_back = False
 
     @property
     def key(self) -> str:
-        """The lock's name."""
-        return self._grant.key.decode()
+        """The lock's name. For a key set, the first of `keys`."""
+        return self._hold.key.decode()
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """All keys of the hold, in sorted order."""
+        return tuple(key.decode() for key in self._hold.terms.keys)
+
+    @property
+    def loss(self) -> Loss | None:
+        """Why the lock was lost, or `None` if it is valid or was released in time. Loss is final."""
+        self._hold.remaining(now())
+        return Loss.NOT_HELD if self._engine.driver.is_inherited else self._hold.loss
 
     @property
     def token(self) -> int:
         """The fencing token. Pass it to the protected resource, which should then reject lower tokens."""
-        return self._grant.token
+        return self._hold.token
 
     def remaining(self) -> float:
-        """Returns the remaining validity of the lock in seconds, or 0 if it has expired.
+        """Returns the remaining validity of the lock in seconds, or 0 if it was lost or released.
 
         Validity is measured from just before the request was sent, on a clock that advances during suspend. It
         assumes that client and server clock rates differ by at most 1000 ppm. Check it before each step that needs
         the lock. The process can still be paused after the check; use `token` to guard against that.
         """
-        return max(self._grant.valid_until - now(), 0.0)
+        return 0.0 if self._engine.driver.is_inherited else self._hold.remaining(now())
 
     def drop(self) -> None:
         """Releases the lock in the background."""
         if not self._is_given_back or self._outcome is Released.UNCONFIRMED:
-            grant = self._grant
-            self._client._driver.order(lambda broker, at: broker.discard(at, grant.key, grant.token, is_dropped=True))
+            hold = self._hold
+            self._invalidate()
+            self._engine.driver.order(lambda broker, at: broker.discard(at, hold, is_dropped=True))
             self._is_given_back = True  # not before: an interrupt may come at any moment
 
-    def _give_back(self, broker: Broker, at: float, tell: Tell[Released]) -> None:
+    def _invalidate(self) -> None:
+        self._hold.remaining(now())  # records an expiry that preceded the release
+        self._hold.is_released = True
+
+    def _enter(self, owner: object) -> None:
+        hold = self._hold
+        if hold.is_entered and not hold.is_released:
+            raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
+        if not self.remaining():
+            self.drop()
+            raise LockLost(self.key, self.token, self.loss)
+        hold.owner, hold.is_entered = owner, True
+
+    def _renew(self, lease: Duration | None) -> Question[TicketingError | None]:
+        hold = self._hold
+        duration = hold.terms.lease if lease is None else whole_seconds("lease", lease, 1, MAX_LEASE)
+        if not hold.request_id:
+            raise Unsupported
+        if not self.remaining():
+            raise LockLost(self.key, self.token, self.loss)
+        return lambda broker, at, tell: (
+            tell(Closed()) if broker.is_closed else broker.renewals.renew(at, hold, duration, tell)
+        )
+
+    def _watch(self, tell: Tell[Loss | None]) -> None:
+        hold = self._hold
+
+        def watch(broker: Broker, at: float, tell: Tell[Loss | None]) -> None:
+            if broker.is_closed:
+                hold.lose(Loss.CLOSED)
+                tell(hold.loss)
+            else:
+                broker.renewals.watch(at, hold, tell)
+
+        self._engine.driver.ask(watch, tell)
+
+    def _unwatch(self, tell: Tell[Loss | None]) -> None:
+        hold = self._hold
+        self._engine.driver.order(lambda *_: hold.watchers.remove(tell) if tell in hold.watchers else None)
+
+    def _on_lost(self, callback: Callable[[Loss], object], spawn: Callable[[Callable[[], object]], object]) -> None:
+        if not callable(callback) or inspect.iscoroutinefunction(callback):
+            raise TypeError("callback must be a regular function; in a coroutine, await wait_lost() instead")
+
+        def tell(loss: Loss | None) -> None:
+            try:
+                if loss:
+                    spawn(partial(callback, loss))
+            except (RuntimeError, ValueError) as error:  # no more threads, or the event loop is closed
+                log.warning("cannot run an on_lost callback: %s", error)
+
+        self._watch(tell)
+
+    def _give_back(self, broker: Broker, at: float, tell: Tell[ReleaseOutcome]) -> None:
         """It is one release, however often it is asked for, until it is certain that the hold is over."""
 
-        def end(outcome: Released) -> None:
+        def end(outcome: ReleaseOutcome) -> None:
             if outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
                 outcome = Released.OVER  # that release may have ended it
-            self._outcome = outcome
+            if isinstance(outcome, Released):
+                self._outcome = outcome
             tell(outcome)
 
         self._is_given_back = True
         if self._outcome and self._outcome.is_certain:
             tell(self._outcome)
         else:
-            broker.release(at, self._grant.key, self._grant.token, end)
+            broker.release(at, self._hold.key, self._hold.token, end)
 
     def _judge(self, outcome: Released, is_failing: bool) -> None:
         """What a block has to know of the lock that it was under."""
-        if outcome is Released.NOT_HELD and not is_failing:
-            raise LockLost(self.key, self.token)
-        if outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
+        loss = self._hold.loss
+        if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
+            return  # the server confirmed that the hold outlasted the client's conservative estimate
+        if (loss or outcome is Released.NOT_HELD) and not is_failing:
+            raise LockLost(self.key, self.token, loss or Loss.NOT_HELD)
+        if loss or outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
             log.warning("%s, token %d: release returned %s", self.key, self.token, outcome.value)
 
-    def __del__(self) -> None:
-        if not self._is_given_back:
-            self.drop()
-            # This raises where warnings are errors.
-            warnings.warn(f"{self!r} was dropped without a release", ResourceWarning, stacklevel=2, source=self)
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if self._is_given_back or is_finalizing() or self._hold.loss is Loss.CLOSED:
+            return
+        was_valid = self.remaining() > 0
+        self.drop()
+        if was_valid:
+            # The text is constant so that Python shows it once per call site. This raises where warnings are errors.
+            message = "a ticket was garbage-collected, so its lock is no longer held; use `with client.acquire(...):`"
+            warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key!r}, token {self.token}, {self.remaining():.3f} s left>"

@@ -2,13 +2,31 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
+import math
+import sys
+import weakref
 from types import TracebackType
+from typing import Any, Callable, TypeVar, cast
 
-from ._base import BaseClient, BaseTicket, acquiring, claim
-from ._broker import Broker
-from ._driver import now
-from ._requests import Acquire, Terms
-from ._results import Indeterminate, Released
+from ._base import BaseClient, BaseTicket, acquiring, claim, unwrap
+from ._lock import BaseLock
+from ._requests import Acquire
+from ._results import Indeterminate, Loss, Released, Unconfirmed
+from ._runtime import Mailbox, active_gevent, now, spawner, thread_id
+from ._terms import Duration, Keys, Terms, seconds, wrong_type
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _current_owner() -> object:
+    gevent = active_gevent()
+    return weakref.ref(gevent.getcurrent()) if gevent else thread_id()
+
+
+def _has_finished(owner: Any) -> bool:
+    return owner not in sys._current_frames() if isinstance(owner, int) else getattr(owner(), "dead", True)
 
 
 class Client(BaseClient):
@@ -16,50 +34,93 @@ class Client(BaseClient):
 
     def acquire(
         self,
-        key: str,
+        key: Keys,
         *,
-        min_work_budget: float,
-        wait: float = 0,
-        lease: float = 30,
-        response_grace: float = 1,
+        min_work_budget: Duration,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        response_grace: Duration = 1,
         unless_full: bool = False,
+        label: str | None = None,
+        auto_renew: bool = False,
+        max_hold: Duration | None = None,
+        renewable: bool = False,
     ) -> Ticket:
-        """Acquires a lock and returns its ticket. All durations are in seconds.
+        """Acquires a lock and returns its ticket. Durations are seconds or `timedelta`.
 
         Args:
-            key: The lock's name: 1 to 128 bytes of UTF-8 without space, LF or CR.
+            key: The lock's name: 1 to 128 bytes of UTF-8 without space, LF or CR. A collection of up to 16 keys
+                acquires all of them or none.
             min_work_budget: The minimum lease that must remain when the ticket is returned. It should cover the
                 work, expected pauses and the commit.
-            wait: The time limit for the whole acquire, 0 to 255. 0 makes a single attempt without queueing.
-            lease: How long the lock is held unless released, 1 to 250. It cannot be renewed. The server does not
-                report when it granted the lock, so time spent waiting counts against the ticket's validity.
-                To use the full wait, choose `lease > wait + min_work_budget`.
+            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew`. 0 makes a single
+                attempt without queueing.
+            lease: How long the lock is held unless released or renewed, 1 to 250. On the base protocol, time spent
+                waiting counts against the ticket's validity, so choose `lease > wait + min_work_budget` there.
             response_grace: How long to wait for the server's reply after `wait` expires, up to 10. This lets an
                 ordinary timeout raise `Timeout` instead of `Indeterminate`.
             unless_full: Raise `ClientCapacity` instead of waiting if `max_in_flight` is reached.
+            label: Up to 128 bytes that identify the holder to operators.
+            auto_renew: Renew the lease in the background until the ticket is released or lost.
+            max_hold: The limit on the total hold time, including renewals.
+            renewable: Raise `Unsupported` instead of acquiring a lock that `renew` could not extend.
 
         Raises:
             AcquireError: No ticket was obtained. The subclass gives the reason.
         """
-        acquire = Acquire(Terms.check(key, min_work_budget, wait, lease, response_grace, unless_full), now())
+        return self._acquire(
+            Terms.check(
+                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+            )
+        )
+
+    def lock(
+        self,
+        key: Keys,
+        *,
+        min_work_budget: Duration,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        response_grace: Duration = 1,
+        unless_full: bool = False,
+        label: str | None = None,
+        auto_renew: bool = False,
+        max_hold: Duration | None = None,
+        renewable: bool = False,
+    ) -> Lock:
+        """Returns a reusable context manager and decorator. Each use calls `acquire` with these arguments."""
+        return Lock(
+            self,
+            Terms.check(
+                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+            ),
+        )
+
+    def _acquire(self, terms: Terms) -> Ticket:
+        engine, acquire = self._engine, Acquire(terms, now())
         try:
-            return Ticket(self, claim(acquire, self._driver.wait(acquiring(acquire), Indeterminate())))
+            hold = engine.direct.acquire(acquire)
+            if hold is None:
+                hold = claim(acquire, unwrap(engine.driver.wait(acquiring(acquire), Indeterminate())))
+                engine.direct.record(acquire)
+            return Ticket(engine, hold, _current_owner())
         except BaseException:
-            self._cancel(acquire)
+            engine.cancel(acquire)
             raise
 
     def release(self, key: str, token: int) -> Released:
         """Releases a lock by key and token, even if another client acquired it."""
-        return self._driver.wait(self._release(key, token), Released.UNCONFIRMED)
+        return unwrap(self._engine.driver.wait(self._release(key, token), Released.UNCONFIRMED))
 
     def close(self) -> None:
-        """Closes the client, waiting up to 5 s for outstanding locks to be released."""
-        self._driver.wait(Broker.close, None)
+        """Releases the calling thread's tickets, waits up to 5 s for other threads to release theirs, and closes."""
+        self._engine.driver.wait(self._close(_current_owner()), None)
 
     def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._adopt(_has_finished, _current_owner())
         self.close()
 
 
@@ -67,24 +128,106 @@ class Ticket(BaseTicket):
     """A held lock.
 
     As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
-    A garbage-collected ticket is released in the background.
+    A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
     """
 
     def release(self) -> Released:
         """Releases the lock and returns the outcome within 5 s."""
         try:
-            return self._client._driver.wait(self._give_back, Released.UNCONFIRMED)
+            engine, is_first = self._engine, not self._hold.is_released
+            self._invalidate()
+            if is_first and self._hold.request_id and not engine.driver.is_inherited:
+                outcome = engine.direct.release(self._hold)
+                self._outcome = outcome or self._outcome
+                if outcome and outcome.is_certain:
+                    self._is_given_back = True
+                    return outcome
+            return unwrap(engine.driver.wait(self._give_back, Released.UNCONFIRMED))
         except BaseException:  # an interrupt, perhaps before the release was on its way
             self.drop()
             raise
 
+    def renew(self, lease: Duration | None = None) -> float:
+        """Extends the hold to at least `lease` from now, by default the acquire's lease. Returns `remaining()`.
+
+        Raises:
+            LockLost: The hold has ended.
+            Unconfirmed: No server confirmed the renewal within 5 s. The previous validity still applies.
+            Unsupported: The lock was acquired over the base protocol.
+        """
+        unwrap(self._engine.driver.wait(self._renew(lease), Unconfirmed()))
+        return self.remaining()
+
+    def wait_lost(self, timeout: Duration | None = None) -> Loss | None:
+        """Waits until the lock is lost and returns the reason, or `None` if it is still held after `timeout`.
+
+        For a released ticket it returns `Loss.NOT_HELD`, so a loop on this method never continues without the lock.
+        """
+        limit = math.inf if timeout is None else seconds("timeout", timeout)
+        ended: Mailbox[Loss | None] = Mailbox()
+        try:
+            self._watch(ended.put)
+            ended.wait(limit)
+        finally:
+            self._unwatch(ended.put)
+        return None if self.remaining() else self.loss or Loss.NOT_HELD
+
+    def on_lost(self, callback: Callable[[Loss], object]) -> None:
+        """Calls `callback(reason)` once, in a new thread or greenlet, if the lock is lost before it is released."""
+        self._on_lost(callback, spawner())
+
     def __enter__(self) -> Ticket:
+        self._enter(_current_owner())
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is GeneratorExit:
+        if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # perhaps by the garbage collector, which is not to wait
         elif not self._is_given_back:
             self._judge(self.release(), error is not None)
+
+
+class Lock(BaseLock[Ticket]):
+    """A reusable, thread-safe context manager and decorator, created by `Client.lock`. It is not reentrant."""
+
+    def __init__(self, client: Client, terms: Terms) -> None:
+        super().__init__(terms, _current_owner)
+        self._client = client
+
+    def __enter__(self) -> Ticket:
+        self._check_not_held()
+        ticket = self._client._acquire(self._terms).__enter__()
+        self._tickets[ticket] = _current_owner()
+        return ticket
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if ticket := self._take_ticket():
+            ticket.__exit__(kind, error, traceback)
+
+    def __call__(self, function: F) -> F:
+        """Returns a function that holds the lock during each call of `function`."""
+        lazy = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
+        if not callable(function):
+            raise wrong_type("function", "callable", function)
+        inner = inspect.unwrap(function)
+        if (
+            inspect.isgeneratorfunction(inner)
+            or inspect.isasyncgenfunction(inner)
+            or inspect.iscoroutinefunction(function)
+        ):
+            raise TypeError(lazy)
+
+        @functools.wraps(function)
+        def locked(*args: Any, **kwargs: Any) -> Any:
+            with self:
+                result = function(*args, **kwargs)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError(lazy)
+            return result
+
+        return cast(F, locked)

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import atexit
-import errno
+import logging
+import math
 import os
-import selectors
 import socket
-import struct
 import sys
 import threading
-import time
+from collections import deque
 from contextlib import suppress
-from queue import Empty, SimpleQueue
-from typing import Any, Callable, TypeVar
+from typing import Callable, TypeVar
 
-from ._broker import CLOSE_TIMEOUT, Action, Broker, Do
+from ._broker import CLOSE_TIMEOUT, Broker
 from ._link import Link, State
 from ._requests import Tell
+from ._runtime import ForkGuard, Mailbox, has_other_threads, now, open_socket, start_thread, thread_id, wait_ready
+from ._sessions import Action, Do
+from ._sockets import end_with_reset, hang_up, reach, reason, reraise_if_interrupt
+
+log = logging.getLogger("ticketing_client")
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -28,15 +31,6 @@ Question = Callable[[Broker, float, Tell[T]], object]
 
 # A select does not count the time that the host sleeps, and so must not last long.
 LONGEST_SELECT = 1.0
-
-# The clock that goes on while the host sleeps (CD-5), where `time.monotonic` does not.
-_CLOCK = time.CLOCK_MONOTONIC if sys.platform == "darwin" else getattr(time, "CLOCK_BOOTTIME", None)
-
-
-def now() -> float:
-    """Seconds of the client's clock."""
-    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
-
 
 _running: set[Driver] = set()
 
@@ -50,49 +44,52 @@ class Driver:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._orders: SimpleQueue[Order] = SimpleQueue()
+        self.pid = os.getpid()
+        self.on_stop: Callable[[], None] = lambda: None
+        self._orders: deque[Order] = deque()
         self._is_over = False
-        self._is_inherited = False
-        self._selector = selectors.DefaultSelector()
         self._sockets: dict[Link, socket.socket] = {}
-        self._wake, self._waker = socket.socketpair()
+        self._wake, self._waker = (open_socket(end.family, end.detach()) for end in socket.socketpair())
         self._wake.setblocking(False)
         self._waker.setblocking(False)
-        self._selector.register(self._wake, selectors.EVENT_READ)
-        self._thread = threading.Thread(target=self._run, name="ticketing-client", daemon=True)
-        self._thread.start()
+        self._thread = start_thread(self._run)
         _running.add(self)
         _end_with_worker()
 
+    @property
+    def is_inherited(self) -> bool:
+        return self.pid != os.getpid()
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._orders
+
     def order(self, order: Order) -> None:
         """Has something done soon. A process that has forked leaves it to its parent."""
-        if self._is_inherited:
+        if self.is_inherited:
             return
-        self._orders.put(order)
+        self._orders.append(order)
         if self._is_over:
             self._obey()
             return
         # Where that fails it is full, and so awake; or closed.
-        with suppress(OSError):
+        try:
             self._waker.send(b"!")
+        except OSError as error:
+            reraise_if_interrupt(error)
 
     def ask(self, question: Question[T], tell: Tell[T]) -> None:
         """The same, for who wants to be told what becomes of it."""
-        if self._is_inherited:
-            raise RuntimeError("cannot use a client after fork; create one in each process")
+        if self.is_inherited:
+            raise RuntimeError("this ticket belongs to the parent process; acquire a new one after fork")
         self.order(lambda broker, at: question(broker, at, tell))
 
     def wait(self, question: Question[T], unheard: U) -> T | U:
         """The same, and waits for it. On the thread itself, where the garbage collector may call, that is `unheard`."""
-        told: SimpleQueue[T] = SimpleQueue()
+        is_own_thread = not self._is_over and thread_id() == self._thread
+        told: Mailbox[T] = Mailbox(is_cooperative=not is_own_thread)
         self.ask(question, told.put)
-        return unheard if threading.current_thread() is self._thread else told.get()
-
-    def leave_to_parent(self) -> None:
-        """After a fork: the thread is in the parent alone, and copies of its sockets would keep connections open."""
-        self._is_inherited = True
-        for connection in self._sockets.values():
-            connection.close()
+        return told.values.pop() if not is_own_thread and told.wait(math.inf) else unheard
 
     def _run(self) -> None:
         timeout: float | None = 0
@@ -101,26 +98,33 @@ class Driver:
                 # Deadlines are judged by a time from before the look at the sockets: what was there by then is used,
                 # however late this thread is (CA-7).
                 at = now()
-                for key, _ in self._selector.select(timeout):
-                    if key.data is None:
-                        self._wake.recv(4096)
-                    else:
-                        self._read(key.data)
-                timeout = self._serve(at)
+                links = {connection.fileno(): link for link, connection in self._sockets.items()}
+                full = [descriptor for descriptor, link in links.items() if link.is_full]
+                ready = wait_ready([self._wake.fileno(), *links], full, timeout)
+                with ForkGuard():
+                    for descriptor in ready:
+                        if descriptor in links:
+                            self._read(links[descriptor])
+                        else:
+                            self._wake.recv(4096)
+                    timeout = self._serve(at)
         finally:
             # Also where a fault has ended this, nobody waits for ever.
             for connection in (*self._sockets.values(), self._wake, self._waker):
-                _hang_up(connection)
-            self._selector.close()
+                hang_up(connection)
+            self.on_stop()
             self._broker.end(now())
             self._is_over = True
             _running.discard(self)
             self._obey()
 
     def _obey(self) -> None:
-        with suppress(Empty):
-            while True:
-                self._orders.get_nowait()(self._broker, now())
+        while self._orders:
+            try:
+                order = self._orders.popleft()
+            except IndexError:  # after the thread has stopped, callers run their own orders concurrently
+                return
+            order(self._broker, now())
 
     def _serve(self, at: float) -> float | None:
         """All that is to do now; gives how long nothing else will be, unless something happens."""
@@ -131,6 +135,8 @@ class Driver:
                 self._do(action)
             elif transmit := self._broker.poll_transmit(now()):
                 self._write(*transmit)
+            elif action := self._broker.poll_action():
+                self._do(action)
             else:
                 break
         due = self._broker.poll_timeout()
@@ -142,11 +148,9 @@ class Driver:
         except BlockingIOError:
             taken = 0
         except OSError as error:
-            self._broker.handle_write_error(now(), link, _reason(error))
+            self._broker.handle_write_error(now(), link, reason(error))
             return
         self._broker.handle_written(link, taken)
-        if taken < len(data):
-            self._selector.modify(self._sockets[link], selectors.EVENT_READ | selectors.EVENT_WRITE, link)
 
     def _read(self, link: Link) -> None:
         connection = self._sockets.get(link)
@@ -154,13 +158,12 @@ class Driver:
             return
         if link.is_full:
             self._broker.handle_writable(link)
-            self._selector.modify(connection, selectors.EVENT_READ, link)
         try:
             data = connection.recv(65536)
         except BlockingIOError:
             return
         except OSError as error:
-            self._broker.handle_end(now(), link, _reason(error))
+            self._broker.handle_end(now(), link, reason(error))
             return
         if data:
             self._broker.handle_data(now(), link, data)
@@ -171,9 +174,9 @@ class Driver:
         link = action.link
         if action.do is Do.CONNECT:
             try:
-                threading.Thread(target=self._connect, args=(link, link.session), daemon=True).start()
+                start_thread(self._connect, link, link.session)
             except RuntimeError as error:  # there are as many threads as there may be
-                self._broker.handle_end(now(), link, _reason(error))
+                self._broker.handle_end(now(), link, reason(error))
             return
         connection = self._sockets.get(link)
         if connection is None:
@@ -185,106 +188,52 @@ class Driver:
                 connection.shutdown(socket.SHUT_WR)
         if action.do is Do.RESET:
             with suppress(OSError):
-                _end_with_reset(connection)
+                end_with_reset(connection)
         if action.do is not Do.SHUT_DOWN:
-            self._selector.unregister(connection)
             del self._sockets[link]
-            _hang_up(connection)
+            hang_up(connection)
 
     def _connect(self, link: Link, session: int) -> None:
         """On a thread, as looking up a name blocks."""
         made, why = None, ""
         try:
-            made = _reach(link, session)
+            made = reach(link, session)
         except (OSError, ValueError) as error:  # the latter for names that cannot be one
-            why = _reason(error)
+            why = reason(error)
         self.order(lambda broker, at: self._use(link, session, made, why))
 
     def _use(self, link: Link, session: int, made: socket.socket | None, why: str) -> None:
         is_wanted = not self._is_over and link.session == session and link.state is State.CONNECTING
         if made and is_wanted:
             self._sockets[link] = made
-            self._selector.register(made, selectors.EVENT_READ, link)
             self._broker.handle_connected(now(), link)
             return
         if made:
-            _hang_up(made)
+            hang_up(made)
         if is_wanted:
             self._broker.handle_end(now(), link, why)
 
 
-def _reach(link: Link, session: int) -> socket.socket:
-    """Tries the addresses that a name has: at the end those that were of no use, and then those not reached (CC-4)."""
-    found = {each[-1]: each[0] for each in socket.getaddrinfo(link.host, link.port, type=socket.SOCK_STREAM)}
-    link.resolved = list(found)
-    link.tried = [address for address in link.tried if address in found]
-    failure = OSError("hostname resolved to no addresses")
-    in_turn = [*(address for address in found if address not in link.tried), *link.tried]
-    for address in sorted(in_turn, key=lambda address: link.is_unreachable(now(), address)):
-        if link.session != session:
-            break
-        link.tried = [*(other for other in link.tried if other != address), address]
-        try:
-            return _connect_to(found[address], address)
-        except OSError as error:
-            link.unreached[address], failure = now(), error
-    raise failure
-
-
-def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
-    made = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        made.settimeout(3)
-        made.connect(address)
-        if made.getsockname() == made.getpeername():
-            # Where no server listens, the system may give this side the port of the other, and so connect it to itself.
-            # Any other end than a reset would keep that port from the server for a minute.
-            _end_with_reset(made)
-            raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-        _set_options(made)
-    except OSError:
-        made.close()
-        raise
-    return made
-
-
-def _end_with_reset(connection: socket.socket) -> None:
-    """Has the connection end so once it is closed."""
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-
-
-def _hang_up(connection: socket.socket) -> None:
-    # A process that was forked off may have a copy, which to close alone would leave open.
-    with suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
-    connection.close()
-
-
-def _set_options(made: socket.socket) -> None:
-    made.setblocking(False)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # TR-1
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # TR-11
-    # Not every system has all of them.
-    for name, value in (("KEEPIDLE", 60), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 90_000)):
-        option = getattr(socket, f"TCP_{name}", None)
-        if option is not None:
-            made.setsockopt(socket.IPPROTO_TCP, option, value)
-
-
-def _reason(error: Exception) -> str:
-    return str(getattr(error, "strerror", None) or error).lower()
-
-
 @atexit.register
 def _end_all() -> None:
-    """What a program leaves held when it ends is given back, as it is when a ticket is dropped."""
-    ended: SimpleQueue[None] = SimpleQueue()
-    drivers = list(_running)
-    for driver in drivers:
-        driver.ask(Broker.abandon, ended.put)
-    with suppress(Empty):
-        for _ in drivers:
-            ended.get(timeout=CLOSE_TIMEOUT + 1)
+    """Closes every client at exit. Live tickets are released only if no thread can still be working under them."""
+    release = not has_other_threads()
+
+    def close(broker: Broker, at: float, tell: Tell[None]) -> None:
+        broker.abandon(at, broker.holds.snapshot(), release)
+        broker.close(at, tell)
+
+    closing: list[Mailbox[None]] = []
+    for driver in [driver for driver in _running.copy() if not driver.is_inherited]:
+        if not release and (count := sum(hold.remaining(now()) > 0 for hold in driver._broker.holds.snapshot())):
+            log.warning(
+                "exiting while other threads are running; %d lock(s) stay held until their leases expire", count
+            )
+        # Blocking the gevent hub keeps other greenlets from running after their locks are released.
+        closing.append(Mailbox(is_cooperative=False))
+        driver.ask(close, closing[-1].put)
+    for closed in closing:
+        closed.wait(CLOSE_TIMEOUT + 1)
 
 
 _worker: int | None = None
@@ -306,12 +255,3 @@ def _end_all_of_worker() -> None:
     """Threads that are waited for after this may work under their locks still: those are left to their leases."""
     if all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate()):
         _end_all()
-
-
-def _leave_all_to_parent() -> None:
-    while _running:
-        _running.pop().leave_to_parent()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_leave_all_to_parent)

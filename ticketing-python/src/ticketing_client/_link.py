@@ -7,15 +7,20 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._config import Config
+from ._frames import SELECTION, encode, is_offered
 from ._probe import Probe
-from ._wire import ProtocolError
+from ._wire import ProtocolError, response, take_line
 
 if TYPE_CHECKING:
-    from ._requests import Acquire, Release
+    from ._requests import Acquire, Release, Renewal
 
 # How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
 UNREACHED = 30.0
 FIRST_BYTE_TIMEOUT = 0.5  # CC-4
+PING_DELAY = 2.0  # XF-4
+PING_TIMEOUT = 3.0
+MAX_BATCH = 16384  # buffered bytes at which an extended connection stops accepting frames
 
 
 class State(enum.Enum):
@@ -42,6 +47,17 @@ class Failure(NamedTuple):
 
     kind: Kind
     text: str
+
+
+class Sent:
+    """An unanswered frame on an extended connection."""
+
+    def __init__(self, link: Link, request: Acquire | Release | Renewal, op: bytes, at: float) -> None:
+        self.link, self.id, self.request, self.op, self.at = link, link.last_id, request, op, at
+        self.request_id: bytes = getattr(request, "request_id", b"")
+
+    def forget(self) -> None:
+        self.link.pending.pop(self.id, None)
 
 
 class _Tls:
@@ -105,6 +121,8 @@ class Link:
         self.acquires: dict[int, Acquire] = {}  # that it may have carried, by owner
         self.releases: dict[Release, float] = {}  # that it owes an answer, and since when
         self._tls: _Tls | None = None
+        self.last_id = 0  # not reset, so that ids are unique across sessions
+        self.is_retired = False  # replaced; closes once its requests are answered
         self.clear()
 
     def clear(self) -> None:
@@ -116,6 +134,59 @@ class Link:
         self.first_byte_until: float | None = None
         self.named_leader: str | None = None  # the last address in an L on this connection
         self.probe = Probe()
+        self.is_extended = False
+        self.is_follower = False  # it redirected a request, or another node was named as the leader
+        self.stamp = 0
+        self.pending: dict[int, Sent] = {}
+        self.heard_at = 0.0
+        self.pinged_at: float | None = None
+        self.check_at: float | None = None  # the pending timer for `check_liveness`
+
+    def successor(self, at: float) -> Link:
+        """Returns a link that connects at `at` and tries this one's resolved address last."""
+        link = Link(self.address, self.host, self.port, at)
+        link.tried, link.unreached, link.was_moved = list(self.tried), dict(self.unreached), self.was_moved
+        link._first_byte_timeouts = dict(self._first_byte_timeouts)
+        return link
+
+    def sibling(self, at: float) -> Link:
+        """Returns a link that tries this one's resolved address first."""
+        link = self.successor(at)
+        link.tried = [address for address in self.resolved if address != self._peer]
+        return link
+
+    def greet(self, now: float, config: Config) -> None:
+        """Responds to the challenge once it is complete, and selects the extension if offered (XN-2)."""
+        line = take_line(self.input)
+        if line is not None:
+            self.is_extended = not config.base_protocol and is_offered(line)
+            self.write(response(config.secret, line, SELECTION if self.is_extended else b""))
+            self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
+
+    def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
+        """Buffers an extended frame, which counts as sent from now on."""
+        if not self.pending:
+            self.heard_at = now
+        self.last_id += 1
+        sent = self.pending[self.last_id] = Sent(self, request, op, now)
+        self.write(encode(op, self.last_id, payload))
+        return sent
+
+    def check_liveness(self, now: float) -> bool:
+        """Pings a silent connection. Returns false if the ping has timed out (XF-4)."""
+        if self.check_at is None or now < self.check_at:
+            return True
+        self.check_at = None
+        if self.pinged_at is not None:
+            return now < self.next_check()
+        if self.pending and now >= self.next_check():
+            self.last_id += 1
+            self.write(encode(b"P", self.last_id))
+            self.pinged_at = now
+        return True
+
+    def next_check(self) -> float:
+        return self.heard_at + PING_DELAY if self.pinged_at is None else self.pinged_at + PING_TIMEOUT
 
     def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
         return address in self.unreached and now < self.unreached[address] + UNREACHED
@@ -133,8 +204,8 @@ class Link:
     def double_first_byte_timeout(self) -> None:
         self._first_byte_timeouts[self._peer] *= 2
 
-    def secure(self, context: ssl.SSLContext) -> None:
-        self._tls = _Tls(context, self.host)
+    def secure(self, context: ssl.SSLContext, name: str | None) -> None:
+        self._tls = _Tls(context, name or self.host)
         self.receive(b"")
 
     @property
@@ -148,11 +219,12 @@ class Link:
     @property
     def takes_frames(self) -> bool:
         """Only once what is before them has been taken: so the wait in them is fresh (CA-3)."""
-        return self.state is State.READY and not self.output and not self.is_full
+        has_capacity = len(self.output) < MAX_BATCH if self.is_extended else not self.output
+        return self.state is State.READY and has_capacity and not self.is_full
 
     @property
     def is_waited_for(self) -> bool:
-        return bool(self.acquires or self.releases)
+        return bool(self.acquires or self.releases or self.pending)
 
     def receive(self, data: bytes) -> None:
         if data and self.state is State.GREETING:

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from ._link import Kind, Link, State
+from ._config import Config, secret_hint
+from ._link import Failure, Kind, Link, State
 from ._requests import Acquire
-from ._results import AcquireError, Auth, Protocol, Timeout
+from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable, Unsupported
 from ._timers import Timers
+
+BASE_MAX_AGE = 1.0  # XN-3
+REDIAL_PAUSE = 0.1
+URGENT_PAUSE = 0.25  # well within the second in which waiters keep their order (XA-7)
 
 
 class Links:
-    def __init__(self, now: float, addresses: list[tuple[str, str, int]]) -> None:
+    def __init__(self, now: float, config: Config, timers: Timers) -> None:
+        addresses, self._config, self._timers = config.addresses, config, timers
+        self.serving: Link | None = None  # the extended connection that last answered as the leader
+        self.epoch = 0  # changes with `serving`
         each = 2 if len(addresses) == 1 else 1  # CC-1
         self._links = [Link(*address, now) for address in addresses for _ in range(each)]
         self._leader: str | None = None
@@ -21,18 +29,106 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def set_leader(self, address: str) -> None:
-        """Only a configured address can be gone to; any other clears what was known."""
+    def set_leader(self, address: str) -> bool:
+        """Records a hint and returns whether it is new. An address that is not configured clears the leader."""
+        is_new = address not in ("", self._hint)
         self._leader = address if any(link.address == address for link in self._links) else None
         self._hint = address or self._hint
+        return is_new
+
+    def confirm_leader(self, link: Link) -> None:
+        link.is_follower = link.was_moved = False
+        if self.serving is not link:
+            self.serving, self.epoch = link, self.epoch + 1
+            if self._leader != link.address:
+                self._leader = None
+
+    def demote(self, link: Link) -> None:
+        link.is_follower = True
+        if self._leader == link.address:
+            self._leader = None
+        if self.serving is link:
+            self.serving, self.epoch = None, self.epoch + 1
+
+    def seek_leader(self, now: float, link: Link, reason: str) -> None:
+        """Reconnects after a redirect if the same name, or a load balancer behind it, may reach the leader."""
+        self.replace_base(now, now)
+        is_shared = len(self._config.addresses) == 1 or len(link.resolved) > 1
+        if self._leader in (None, link.address) and (link.was_moved or is_shared) and not link.is_retired:
+            successor = link.successor(now + REDIAL_PAUSE)
+            successor.failure = Failure(Kind.REDIRECTED, reason)
+            self._replace(link, successor)
+
+    def replace_base(self, now: float, since: float | None = None) -> None:
+        """Replaces base connections that were 1 s old at `since`, or else as they reach that age (XN-3)."""
+        for link in self._ready():
+            stale_at = link.ready_at + BASE_MAX_AGE
+            if link.is_extended:
+                continue
+            if stale_at <= (now if since is None else since):
+                self._replace(link, link.sibling(now))
+            elif since is None and link.check_at is None:
+                link.check_at = stale_at
+                self._timers.wake(stale_at, link)
+
+    def _replace(self, link: Link, successor: Link) -> None:
+        link.is_retired = True
+        self._links = [*self._links, successor]
+        self._timers.wake(successor.until or 0, successor)
+
+    def remove(self, link: Link) -> None:
+        self._links = [other for other in self._links if other is not link]
+
+    def reconnect_soon(self, now: float, address: str | None = None) -> None:
+        """Shortens the reconnect backoff of all links, or skips it for `address`."""
+        at = now if address else now + URGENT_PAUSE
+        for link in self._links:
+            is_refused = link.failure and link.failure.kind in (Kind.AUTH, Kind.PROTOCOL)
+            is_later = link.state is State.WAITING and link.until is not None and link.until > at
+            if is_later and not is_refused and address in (None, link.address):
+                link.until = at
+                self._timers.wake(at, link)
+
+    def lacks_extension(self) -> bool:
+        """Returns whether the leader, or else every reachable node, speaks only the base protocol."""
+        current = [link for link in self._links if not link.is_retired]
+        current = [link for link in current if link.address == self._leader and link.state is State.READY] or current
+        reachable = [link for link in current if link.failure is None]
+        return bool(reachable) and all(link.state is State.READY and not link.is_extended for link in reachable)
+
+    def _ready(self) -> list[Link]:
+        return [link for link in self._links if link.state is State.READY and not link.is_retired]
+
+    def route_extended(self, silent: Link | None = None) -> Link | None:
+        """Returns the link for an extended request, avoiding `silent` if there is another one."""
+        link = (self.route([silent]) if silent else None) or self.route()
+        if link is None or link.is_extended:
+            return link
+        if link.address == self._leader and len(self._config.addresses) > 1:
+            return None  # followers would only redirect; the caller has this connection replaced
+        return self.route([other for other in self._links if not other.is_extended])
+
+    def poll_output(self) -> tuple[Link, bytes] | None:
+        for link in self._links:
+            if link.output and not link.is_full and link.state in (State.GREETING, State.READY):
+                return link, bytes(link.output)
+        return None
+
+    def auth_error(self) -> Auth:
+        return Auth(secret_hint(self._config.secret))
 
     def is_suspect(self, link: Link) -> bool:
         """Returns whether acquires are pending on a node that seems unaware of the latest leader (CC-7)."""
         is_informed = self._hint in (None, link.address, link.named_leader)
         return link.state is State.READY and bool(link.acquires) and not is_informed
 
-    def probe_suspects(self, now: float, timers: Timers) -> None:
+    def probe_suspects(self, now: float) -> None:
         for link in self._links:
+            if link.is_extended:
+                if link.check_at is None and (link.pending or link.pinged_at is not None):
+                    link.check_at = link.next_check()
+                    self._timers.wake(link.check_at, link)
+                continue
             if not self.is_suspect(link):
                 link.probe.cancel()
                 continue
@@ -40,7 +136,7 @@ class Links:
             if frame := link.probe.poll(now):
                 link.write(frame)
             if link.probe.due is not None and link.probe.due != due:
-                timers.wake(link.probe.due, link)
+                self._timers.wake(link.probe.due, link)
 
     def redirect_timeout(self, reason: str) -> Timeout:
         """Returns the error for an acquire that no node served, naming the leader if it is not configured (CC-2)."""
@@ -49,24 +145,28 @@ class Links:
                 f"redirected to leader {self._hint}, which is not a configured address; "
                 "add it to the client's addresses"
             )
-        return Timeout(reason)
+        return Unavailable(reason)
 
     def route(self, avoided: Collection[Link] = ()) -> Link | None:
         """The leader's, if it is known, else the usable ones in turn; None if that takes nothing now."""
-        ready = [link for link in self._links if link.state is State.READY and link not in avoided]
+        serving = self.serving
+        if serving and serving not in avoided and not serving.is_retired and self._leader in (None, serving.address):
+            return serving if serving.takes_frames else None
+        ready = [link for link in self._ready() if link not in avoided]
         ready = [link for link in ready if link.address == self._leader] or ready
+        ready = [link for link in ready if not link.is_follower] or ready
         free = [link for link in ready if link.takes_frames]
         self._turns += 1
         return free[self._turns % len(free)] if free else None
 
-    def awaits_leader(self, now: float, acquire: Acquire, timers: Timers) -> bool:
+    def awaits_leader(self, now: float, acquire: Acquire) -> bool:
         """Whether a leader that is only being connected to is waited for: a tenth of the wait, 250 ms at most."""
         states = {link.state for link in self._links if link.address == self._leader}
         if not acquire.terms.wait or State.READY in states or not states & {State.CONNECTING, State.GREETING}:
             return False
         if acquire.awaits_leader_until is None:
             acquire.awaits_leader_until = now + min((acquire.deadline - now) / 10, 0.25)
-            timers.wake(acquire.awaits_leader_until, acquire)
+            self._timers.wake(acquire.awaits_leader_until, acquire)
         return now < acquire.awaits_leader_until
 
     @property
@@ -80,13 +180,15 @@ class Links:
         failures = [link.failure for link in self._links if link.failure and not is_any_ready]
         for failure in failures:
             if failure.kind is Kind.AUTH:
-                return Auth()
+                return self.auth_error()
             if failure.kind is Kind.PROTOCOL:
                 return Protocol(failure.text)
         if acquire.sent_away:
             return self.redirect_timeout(acquire.sent_away)
+        if is_any_ready and acquire.terms.needs_extension and not any(link.is_extended for link in self._links):
+            return Unsupported()
         if is_any_ready:
             return Timeout()
         if any(failure.kind is Kind.REDIRECTED for failure in failures):
             return self.redirect_timeout(failures[0].text)
-        return Timeout(failures[0].text if failures else "no server has responded yet")
+        return Unavailable(failures[0].text if failures else "no server has responded yet")

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from ._holds import Hold
 from ._link import Link, State
 from ._links import Links
-from ._requests import Release, Tell
-from ._results import Released
+from ._requests import RELEASE_TIMEOUT, Release, ReleaseOutcome, Tell
+from ._results import AcquireError, Released
 from ._timers import Timers
 
-MAX_DROPPED = 512  # CR-3
+MAX_BACKGROUND = 512  # CR-3
+BACKGROUND_TIMEOUT = 30.0  # for extended releases and cancels, which must outlast an election
 SECOND_TRY = 1.0  # CR-2
 
 
 def retry_pause(pauses: int) -> float:
     """10 ms, doubling to 100 ms (CC-2)."""
-    return float(min(0.01 * 2**pauses, 0.1))
+    return float(min(0.01 * 2 ** min(pauses, 4), 0.1))
 
 
 class Releases:
@@ -22,52 +24,76 @@ class Releases:
         self._links, self._timers = links, timers
         self._releases: dict[tuple[bytes, int], Release] = {}
         self._wanting: dict[Release, None] = {}  # those of them that want a link now, in their order
-        # Live tickets: the link that granted, and its session then.
-        self.tickets: dict[tuple[bytes, int], tuple[Link, int]] = {}
-        self.given_up = 0
-        """Releases that nobody waited for and that found no place, or no answer in their time."""
+        self._background: set[Release] = set()  # those that occupy a slot of the bounded queue
+        self.backlog: dict[tuple[bytes, int], Release] = {}  # unwanted grants that wait for a slot
+        self.overflowed = 0
+        self.expired = 0
 
     def __bool__(self) -> bool:
-        return bool(self._releases)
+        return bool(self._releases or self.backlog)
 
-    def begin(self, now: float, key: bytes, token: int, tell: Tell[Released]) -> None:
+    def begin(self, now: float, key: bytes, token: int, hold: Hold | None, tell: Tell[ReleaseOutcome]) -> None:
         """A call that waits for the outcome. Calls for one token are one request (CR-2)."""
-        origin = self.tickets.pop((key, token), None)
-        release = self._releases.get((key, token)) or self._enqueue(now, key, token, origin)
+        release = self._releases.get((key, token))
+        if release is None:
+            release = Release(key, token, hold.origin if hold else None, now)
+            release.is_extended = bool(hold and hold.request_id)
+            self._enqueue(now, release)
+        self.backlog.pop((key, token), None)
+        self._background.discard(release)
         release.join(now, tell)
-        self._timers.wake(release.deadline, release)
+        self._timers.wake(now + RELEASE_TIMEOUT, release)
 
     def compensate(
-        self, now: float, key: bytes, token: int, origin: tuple[Link, int] | None, is_dropped: bool = False
+        self,
+        now: float,
+        key: bytes,
+        token: int,
+        origin: tuple[Link, int] | None,
+        is_dropped: bool = False,
+        is_extended: bool = False,
     ) -> None:
-        """Nobody waits for what becomes of it (CR-3).
-
-        Only dropped tickets may find no place. A grant that makes no ticket has the one that its acquire had.
-        """
+        """Releases in the background. If the queue is full, a dropped ticket overflows and a grant waits (CR-3)."""
         if (key, token) in self._releases:
             return
-        if is_dropped and self._count_dropped() >= MAX_DROPPED:
-            self.given_up += 1
-        else:
-            self._enqueue(now, key, token, origin).is_dropped = is_dropped
+        if is_dropped and len(self._background) >= MAX_BACKGROUND:
+            self.overflowed += 1
+            return
+        release = self.backlog[key, token] = Release(key, token, origin, now)
+        release.is_extended = is_extended
+        self._fill_slots(now)
 
-    def _count_dropped(self) -> int:
-        return sum(release.is_dropped and not release.callers for release in self._releases.values())
+    def _fill_slots(self, now: float) -> None:
+        while self.backlog and len(self._background) < MAX_BACKGROUND:
+            release = self.backlog.pop(next(iter(self.backlog)))
+            self._background.add(release)
+            self._enqueue(now, release)
 
-    def _enqueue(self, now: float, key: bytes, token: int, origin: tuple[Link, int] | None) -> Release:
-        release = Release(key, token, origin, now)
-        self._releases[key, token] = release
+    def _enqueue(self, now: float, release: Release) -> None:
+        release.deadline = now + (BACKGROUND_TIMEOUT if release.is_extended else RELEASE_TIMEOUT)
+        self._releases[release.key, release.token] = release
         self._wanting[release] = None
         self._timers.wake(release.deadline, release)
-        return release
 
-    def poll(self) -> tuple[Release, Link] | None:
+    def poll(self, now: float) -> tuple[Release, Link] | None:
         """The next one that can go somewhere."""
+        self._fill_slots(now)
         for release in self._wanting:
             link = self._route(release)
             if link:
                 return release, link
+            if release.is_extended:
+                self._links.reconnect_soon(now)
         return None
+
+    def move(self, release: Release) -> None:
+        if len(release.links) == 1 and not (release.is_over or release.is_doubted or release.pauses):
+            self._wanting[release] = None
+
+    def reject(self, release: Release, error: AcquireError) -> None:
+        if not release.is_over:
+            self.expired += not release.callers
+            self._end(release, error)
 
     def _route(self, release: Release) -> Link | None:
         """The one that granted, else any that was not tried (CR-2)."""
@@ -112,19 +138,28 @@ class Releases:
     def look_at(self, now: float, release: Release) -> None:
         outcome = Released.OVER if release.is_doubted else Released.UNCONFIRMED
         if now >= release.deadline:
-            self.given_up += not release.callers
+            self.expired += not release.callers
             self._end(release, outcome)
             return
         release.tell_overdue(now, outcome)
+        if not release.callers and release not in self._background:
+            if len(self._background) >= MAX_BACKGROUND:
+                self.overflowed += 1
+                self._end(release, outcome)
+                return
+            self._background.add(release)
         if now >= release.pauses_until and not release.is_doubted:
             self._wanting[release] = None
 
     def end_all(self) -> None:
+        self.expired += len(self.backlog)
+        self.backlog.clear()
         for release in list(self._releases.values()):
-            self.given_up += not release.callers
+            self.expired += not release.callers
             self._end(release, Released.UNCONFIRMED)
 
-    def _end(self, release: Release, outcome: Released) -> None:
+    def _end(self, release: Release, outcome: ReleaseOutcome) -> None:
+        self._background.discard(release)
         del self._releases[release.key, release.token]
         self._wanting.pop(release, None)
         release.end(outcome)

@@ -24,6 +24,23 @@ class Released(enum.Enum):
         return self is not Released.UNCONFIRMED
 
 
+class Loss(enum.Enum):
+    """Why a ticket lost its lock."""
+
+    EXPIRED = "expired"
+    """The lease expired without a confirmed renewal."""
+    NOT_HELD = "not_held"
+    """The hold no longer exists: it expired, an operator broke it, or it was released by key and token."""
+    MAX_HOLD = "max_hold"
+    """The hold reached `max_hold`."""
+    CLOSED = "closed"
+    """The client was closed."""
+
+
+class UnreleasedTicketWarning(RuntimeWarning):
+    """A ticket was garbage-collected, which released its lock."""
+
+
 class TicketingError(Exception):
     """The base class of this package's exceptions. All can be pickled, for use with process pools."""
 
@@ -43,14 +60,28 @@ class ConfigError(TicketingError, ValueError):
 
 
 class LockLost(TicketingError):
-    """The hold ended before its `with` block finished.
+    """The hold ended before a `with` block finished, or before a renewal.
 
     Another client may have held the lock concurrently. Only a resource that checks fencing tokens was protected.
     """
 
-    def __init__(self, key: str, token: int) -> None:
-        super().__init__(f"lock {key!r} (token {token}) expired or was revoked before the work finished")
+    def __init__(self, key: str, token: int, reason: Loss | None = Loss.NOT_HELD) -> None:
+        what = {
+            None: "was already released; acquire it again, or use client.lock() for a reusable lock",
+            Loss.MAX_HOLD: "reached max_hold before the work finished",
+            Loss.CLOSED: "is no longer valid because its client was closed",
+        }.get(reason, "expired or was revoked before the work finished")
+        super().__init__(f"lock {key!r} (token {token}) {what}")
         self.key, self.token = key, token
+        self.reason = reason
+        """Why the lock was lost, or `None` if the ticket had been released."""
+
+
+class Unconfirmed(TicketingError):
+    """A renewal was not confirmed. The ticket keeps its previous validity."""
+
+    def __init__(self, why: str = "no leader replied within 5 s") -> None:
+        super().__init__(f"renewal not confirmed: {why}; retry while the ticket is valid")
 
 
 class AcquireError(TicketingError):
@@ -68,6 +99,35 @@ class Timeout(AcquireError, TimeoutError):
         super().__init__(f"timed out{why}; nothing is held")
         self.unreached = unreached
         """The reason no server was available, or `None`. If set, the timeout does not imply that the lock is held."""
+
+
+class Unavailable(Timeout):
+    """The wait expired because no server was available, not because another client holds the lock."""
+
+
+class Unsupported(AcquireError):
+    """The call needs the extended protocol, which is unavailable. Nothing was sent."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "renewal, labels and key sets need the extended protocol; "
+            "upgrade every server and do not force the base protocol"
+        )
+
+
+class InvalidKeyCount(AcquireError, ValueError):
+    """A key set does not have 1 to 16 distinct keys. Nothing was sent."""
+
+    def __init__(self, count: int) -> None:
+        super().__init__(f"a key set must have 1 to 16 keys, not {count}")
+        self.count = count
+
+
+class InvalidLabel(AcquireError, ValueError):
+    """The label is not at most 128 bytes of UTF-8. Nothing was sent."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"invalid label: {why}")
 
 
 class Busy(AcquireError):
@@ -138,8 +198,9 @@ class InsufficientLease(AcquireError):
 class Auth(AcquireError):
     """Authentication failed because the secret is wrong or missing. Nothing was executed."""
 
-    def __init__(self) -> None:
-        super().__init__("authentication failed: wrong or missing secret; nothing was executed")
+    def __init__(self, hint: str | None = None) -> None:
+        cause = f"; the secret {hint}, which counts as part of it" if hint else ""
+        super().__init__(f"authentication failed: wrong or missing secret; nothing was executed{cause}")
 
 
 class Rejected(AcquireError):
@@ -148,6 +209,14 @@ class Rejected(AcquireError):
     def __init__(self, reason: str) -> None:
         super().__init__(f"the server rejected the request: {reason}")
         self.reason = reason
+
+
+class Forbidden(Rejected):
+    """The client's credential does not cover the key."""
+
+    def __init__(self) -> None:
+        super().__init__("forbidden")
+        self.args = ("forbidden: the credential does not cover this key; check its key prefixes on the server",)
 
 
 class Protocol(AcquireError):

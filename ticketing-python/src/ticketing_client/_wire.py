@@ -41,13 +41,13 @@ class Reply(NamedTuple):
     body: bytes
 
 
-def response(secret: bytes, line: bytes) -> bytes:
+def response(secret: bytes, line: bytes, selection: bytes = b"") -> bytes:
     """The answer to a challenge (AU-2), if it is one to be answered (AU-7)."""
     match = _CHALLENGE.fullmatch(line)
     if not match:
         raise ProtocolError("invalid challenge; is this a Ticketing client port?")
     digest = hashlib.sha256(secret + match[1]).digest()
-    return base64.urlsafe_b64encode(digest).rstrip(b"=") + b"\n"
+    return base64.urlsafe_b64encode(digest).rstrip(b"=") + selection + b"\n"
 
 
 def acquire_frame(wait: int, lease: int, owner: int, key: bytes) -> bytes:

@@ -1,0 +1,118 @@
+"""Dispatches the replies on extended connections, and moves requests when the leader changes (XF)."""
+
+from __future__ import annotations
+
+from ._frames import Frame
+from ._link import Link, Sent
+from ._links import Links
+from ._releases import Releases, retry_pause
+from ._renewals import Renewals
+from ._requests import Acquire, Release, Renewal
+from ._results import Forbidden, Rejected
+from ._resuming import Resuming
+from ._wire import ProtocolError
+
+_REPLIES = {b"A": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME"}
+
+
+class Extension:
+    def __init__(self, links: Links, acquires: Resuming, renewals: Renewals, releases: Releases) -> None:
+        self._links, self._acquires, self._renewals, self._releases = links, acquires, renewals, releases
+
+    def transmit(self, now: float) -> None:
+        self._renewals.transmit(now)
+        self._acquires.transmit(now)
+        if self._renewals.due or self._acquires.due:
+            self._links.replace_base(now)
+            self._links.reconnect_soon(now)
+
+    def handle_frame(self, now: float, link: Link, frame: Frame) -> None:
+        """Handles any reply except a connection error."""
+        if link.pinged_at is not None:
+            link.pinged_at = link.check_at = None
+        link.heard_at = now
+        if frame.op == "L":
+            link.named_leader = frame.payload.decode().lower() or link.named_leader
+            link.is_follower = False
+            self.follow(now, link, frame.payload.decode().lower())
+            return
+        if frame.op == "S":
+            link.stamp = max(link.stamp, int.from_bytes(frame.payload, "big"))
+        sent = link.pending.get(frame.id)
+        if sent is None:
+            if frame.id > link.last_id:
+                raise ProtocolError("reply matches no request")
+            return  # a pong, or a spare copy of a completed renewal or cancel
+        if frame.op not in _REPLIES[sent.op]:
+            raise ProtocolError(f"{frame.op!r} is not a reply to {sent.op.decode()!r}")
+        if frame.op != "Q":
+            sent.forget()
+        if frame.op == "I":
+            self.retry(now, sent, f"{link.address}: outcome unknown", may_have_run=True)
+        elif frame.op == "M" or (frame.op == "E" and frame.payload in (b"not_active", b"no_leader")):
+            self._redirect(now, sent, frame)
+        elif frame.op == "E":
+            self._reject(now, sent, frame.payload.decode())
+        else:
+            self._links.confirm_leader(link)
+            self._answer(now, sent, frame)
+
+    def follow(self, now: float, source: Link, leader: str) -> None:
+        """Applies a leader hint. Requests leave nodes that have not announced this leader, which may be frozen."""
+        if self._links.set_leader(leader) and source.is_extended:
+            self._links.reconnect_soon(now, leader)
+        for link in self._links:
+            if leader and link.is_extended and link is not source and leader not in (link.address, link.named_leader):
+                self._links.demote(link)
+                for sent in link.pending.values():
+                    self._move(sent)
+
+    def retry(self, now: float, sent: Sent, reason: str, may_have_run: bool) -> None:
+        """Schedules another copy of a frame that got no result."""
+        request = sent.request
+        if isinstance(request, Acquire):
+            self._acquires.retry(now, request, sent, reason, may_have_run)
+        elif isinstance(request, Renewal):
+            self._renewals.retry(now, request, sent)
+        else:
+            request.may_be_done |= may_have_run
+            self._releases.lost(request, sent.link, now + retry_pause(request.pauses))
+            request.pauses += 1
+
+    def _move(self, sent: Sent) -> None:
+        request = sent.request
+        if isinstance(request, Acquire):
+            self._acquires.move(request, sent)
+        elif isinstance(request, Release):
+            self._releases.move(request)
+        elif sent is request.latest:
+            self._renewals.due[request] = None
+
+    def _redirect(self, now: float, sent: Sent, frame: Frame) -> None:
+        link, text = sent.link, frame.payload.decode().lower()
+        link.was_moved = frame.op == "M"
+        self._links.demote(link)
+        if link.was_moved:
+            self.follow(now, link, text)
+        reason = f"redirected to leader {text}" if link.was_moved else f"node is not serving requests ({text})"
+        self.retry(now, sent, f"{link.address}: {reason}", may_have_run=False)
+        self._links.reconnect_soon(now)
+        self._links.seek_leader(now, link, f"{link.address}: {reason}")
+
+    def _reject(self, now: float, sent: Sent, reason: str) -> None:
+        request, error = sent.request, Forbidden() if reason == "forbidden" else Rejected(reason)
+        if isinstance(request, Acquire):
+            self._acquires.reject(now, request, sent, error)
+        elif isinstance(request, Renewal):
+            self._renewals.reject(now, request, sent, error)
+        else:
+            self._releases.reject(request, error)
+
+    def _answer(self, now: float, sent: Sent, frame: Frame) -> None:
+        request = sent.request
+        if isinstance(request, Acquire):
+            self._acquires.handle_reply(now, request, sent, frame)
+        elif isinstance(request, Renewal):
+            self._renewals.handle_reply(now, request, sent, frame)
+        elif not request.is_over:
+            self._releases.answered(sent.link, request.key, request.token, frame.op == "R")

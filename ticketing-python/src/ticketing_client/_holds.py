@@ -1,0 +1,85 @@
+"""The state of granted locks, shared between tickets and the broker."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Callable
+
+from ._results import Loss
+
+if TYPE_CHECKING:
+    from ._link import Link
+    from ._terms import Terms
+
+DRIFT = 0.001  # CD-3
+
+
+class Hold:
+    """A granted lock.
+
+    Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss` and `is_released`
+    are never reset. Only the I/O thread uses `watchers`.
+    """
+
+    loss: Loss | None = None
+    is_released = False
+    is_entered = False  # a `with` block is running
+    owner: object = None  # the thread, greenlet or task that uses the ticket
+    origin: tuple[Link, int] | None = None  # the base connection that granted it, and its session (CR-2)
+    renew_at = math.inf
+    check_at = -math.inf  # the pending expiry timer for `watchers`
+
+    def __init__(self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"") -> None:
+        self.terms, self.key, self.token = terms, terms.keys[0], token
+        self.request_id = request_id  # empty for a base grant
+        self.limit = now + terms.max_hold
+        self.valid_until = min(valid_until, self.limit)
+        self.watchers: list[Callable[[Loss | None], object]] = []
+
+    @property
+    def is_over(self) -> bool:
+        return (self.is_released or self.loss is not None) and not self.watchers
+
+    def remaining(self, now: float) -> float:
+        """Returns the remaining validity. An observed expiry is final, even if a renewal is in flight (XR-4)."""
+        if self.is_released or self.loss:
+            return 0.0
+        left = self.valid_until - now
+        if left > 0:
+            return left
+        self.loss = Loss.MAX_HOLD if self.valid_until >= self.limit else Loss.EXPIRED
+        return 0.0
+
+    def lose(self, loss: Loss) -> None:
+        if not (self.loss or self.is_released):
+            self.loss = loss
+        self.notify()
+
+    def notify(self) -> None:
+        watchers, self.watchers = self.watchers, []
+        for watcher in watchers:
+            watcher(self.loss)
+
+
+class Holds:
+    """The holds that have a ticket. Any thread may call these methods; each dict operation is atomic."""
+
+    def __init__(self) -> None:
+        self._holds: dict[tuple[bytes, int], Hold] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._holds)
+
+    def add(self, hold: Hold) -> None:
+        for key in hold.terms.keys:
+            self._holds[key, hold.token] = hold
+
+    def remove(self, hold: Hold) -> None:
+        for key in hold.terms.keys:
+            self._holds.pop((key, hold.token), None)
+
+    def find(self, key: bytes, token: int) -> Hold | None:
+        return self._holds.get((key, token))
+
+    def snapshot(self) -> list[Hold]:
+        return list(dict.fromkeys(self._holds.copy().values()))

@@ -1,0 +1,125 @@
+"""Manual and automatic renewal, and the detection of lost locks (XR)."""
+
+from __future__ import annotations
+
+import math
+
+from ._frames import Frame, renew_payload
+from ._holds import DRIFT, Hold
+from ._link import Sent
+from ._links import Links
+from ._releases import SECOND_TRY, retry_pause
+from ._requests import Renewal, Tell
+from ._results import AcquireError, Busy, LockLost, Loss, TicketingError, Unconfirmed
+from ._timers import Timers
+
+RENEW_TIMEOUT = 5.0
+
+
+class Renewals:
+    def __init__(self, links: Links, timers: Timers) -> None:
+        self._links, self._timers = links, timers
+        self._active: set[Renewal] = set()
+        self.due: dict[Renewal, None] = {}
+
+    def schedule(self, hold: Hold) -> None:
+        """Schedules the next automatic renewal for when two thirds of the lease remain (XR-5)."""
+        if hold.terms.auto_renew and hold.valid_until < hold.limit:
+            hold.renew_at = hold.valid_until - hold.terms.lease * 2 / 3
+            self._timers.wake(hold.renew_at, hold)
+
+    def watch(self, now: float, hold: Hold, tell: Tell[Loss | None]) -> None:
+        hold.watchers.append(tell)
+        self.check(now, hold)
+
+    def check(self, now: float, hold: Hold) -> None:
+        if not hold.remaining(now):
+            hold.notify()
+            return
+        if now >= hold.renew_at:
+            hold.renew_at = math.inf
+            self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
+        if hold.watchers and now >= hold.check_at:
+            hold.check_at = hold.valid_until
+            self._timers.wake(hold.check_at, hold)
+
+    def renew(self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None]) -> None:
+        self._start(Renewal(hold, lease, min(now + RENEW_TIMEOUT, hold.valid_until), tell))
+
+    def transmit(self, now: float) -> None:
+        while self.due:
+            renewal = next(iter(self.due))
+            hold = renewal.hold
+            if not hold.remaining(now):
+                self._finish(now, renewal, None)
+                continue
+            link = self._links.route_extended(renewal.latest.link if renewal.latest else None)
+            if link is None:
+                return
+            del self.due[renewal]
+            # The lease only shrinks between copies, so the latest value is a lower bound for all of them.
+            renewal.lease = math.ceil(min(renewal.lease, (hold.limit - now) / (1 - DRIFT)))
+            payload = renew_payload(hold.request_id, hold.token, renewal.lease, hold.key)
+            renewal.latest = link.request(now, renewal, b"K", payload)
+            renewal.copies.add(renewal.latest)
+            self._pause(renewal, now + min(SECOND_TRY, hold.terms.lease / 6))
+
+    def handle_timeout(self, now: float, renewal: Renewal) -> None:
+        if now >= renewal.deadline:
+            self._finish(now, renewal, Unconfirmed())
+        elif now >= renewal.pauses_until:
+            self.due[renewal] = None
+
+    def handle_reply(self, now: float, renewal: Renewal, sent: Sent, frame: Frame) -> None:
+        hold = renewal.hold
+        if frame.op == "B":
+            self.reject(now, renewal, sent, Busy())
+            return
+        if frame.op == "N":
+            hold.lose(Loss.NOT_HELD)
+        elif hold.remaining(now):
+            hold.valid_until = min(max(hold.valid_until, sent.at + renewal.lease * (1 - DRIFT)), hold.limit)
+        self._finish(now, renewal, None)
+
+    def reject(self, now: float, renewal: Renewal, sent: Sent, error: AcquireError) -> None:
+        """Fails a manual renewal. An automatic one retries for as long as the hold is valid."""
+        if renewal.tell:
+            self._finish(now, renewal, Unconfirmed("the server is busy") if isinstance(error, Busy) else error)
+        else:
+            self.retry(now, renewal, sent)
+
+    def retry(self, now: float, renewal: Renewal, sent: Sent) -> None:
+        renewal.copies.discard(sent)
+        if sent is renewal.latest:
+            renewal.latest = None
+            self._pause(renewal, now + retry_pause(renewal.pauses))
+            renewal.pauses += 1
+
+    def end_all(self, now: float) -> None:
+        for renewal in list(self._active):
+            self._finish(now, renewal, Unconfirmed("the client is closed"))
+
+    def _start(self, renewal: Renewal) -> None:
+        self._active.add(renewal)
+        self.due[renewal] = None
+        self._timers.wake(renewal.deadline, renewal)
+
+    def _pause(self, renewal: Renewal, until: float) -> None:
+        renewal.pauses_until = until
+        self._timers.wake(until, renewal)
+
+    def _finish(self, now: float, renewal: Renewal, error: TicketingError | None) -> None:
+        hold = renewal.hold
+        renewal.is_over, renewal.latest = True, None
+        self._active.remove(renewal)
+        self.due.pop(renewal, None)
+        while renewal.copies:
+            renewal.copies.pop().forget()
+        if not hold.remaining(now):
+            hold.notify()
+            error = LockLost(hold.key.decode(), hold.token, hold.loss)
+        elif renewal.tell is None:
+            self.schedule(hold)
+        tell, renewal.tell = renewal.tell, None
+        if tell:
+            tell(error)

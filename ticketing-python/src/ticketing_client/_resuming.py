@@ -1,0 +1,191 @@
+"""Acquires on extended connections: resuming, cancelling and definite failures (XA)."""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from ._frames import GRANT, Frame
+from ._holds import DRIFT, Hold
+from ._link import Sent
+from ._links import Links
+from ._releases import BACKGROUND_TIMEOUT, SECOND_TRY, Releases, retry_pause
+from ._requests import Acquire
+from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout
+from ._timers import Timers
+
+
+class Resuming:
+    """Drives each extended acquire until it is granted or is known to hold nothing.
+
+    Only the reply to the latest copy can produce a ticket. A grant to an earlier copy is left alone, because the
+    latest copy finds the same hold (XA-5).
+    """
+
+    def __init__(
+        self,
+        links: Links,
+        timers: Timers,
+        releases: Releases,
+        forget: Callable[[Acquire], None],
+        deliver: Callable[[Acquire, Hold], None],
+    ) -> None:
+        self._links, self._timers, self._releases = links, timers, releases
+        self._forget, self._deliver = forget, deliver
+        self.active: dict[Acquire, None] = {}
+        self.due: dict[Acquire, None] = {}  # those with a copy or a cancel to send
+
+    def adopt(self, acquire: Acquire) -> None:
+        if not acquire.request_id:
+            acquire.reset_request_id()
+        self.active[acquire] = self.due[acquire] = None
+
+    def transmit(self, now: float) -> None:
+        while self.due:
+            acquire = next(iter(self.due))
+            if acquire.cancel_until is None and now >= acquire.deadline:
+                self._expire(now, acquire)
+                continue
+            link = self._links.route_extended(acquire.latest.link if acquire.latest else None)
+            if link is None:
+                return
+            del self.due[acquire]
+            if acquire.cancel_until is None:
+                acquire.latest = link.request(now, acquire, b"A", acquire.next_copy(now, link.stamp))
+                acquire.unanswered += 1
+            else:
+                acquire.latest = link.request(now, acquire, b"C", acquire.request_id)
+                acquire.cancels.append(acquire.latest)
+                self._pause(acquire, now + SECOND_TRY)
+
+    def give_up(self, now: float, acquire: Acquire, error: AcquireError | None) -> None:
+        """Reports `error` once no copy can be granted (XA-4). Without an error, starts over with a new request id."""
+        acquire.error = acquire.error or error
+        if not (acquire.unanswered or acquire.may_hold):
+            self._settle(now, acquire)
+        elif acquire.cancel_until is None:
+            acquire.cancel_until, acquire.latest = now + BACKGROUND_TIMEOUT, None
+            self._timers.wake(acquire.cancel_until, acquire)
+            self.due[acquire] = None
+
+    def handle_timeout(self, now: float, acquire: Acquire) -> None:
+        if now >= acquire.deadline and acquire.error is None:
+            # The server's `T` is about to arrive. Waiting for it saves a cancel, which costs a Raft commit.
+            cancel_at = acquire.deadline + acquire.terms.grace / 4
+            if now < cancel_at and acquire.latest and not acquire.may_hold:
+                self._timers.wake(cancel_at, acquire)
+                return
+            self._expire(now, acquire)
+        if acquire.is_answered:
+            return
+        if acquire.cancel_until is not None and now >= acquire.cancel_until:
+            self._releases.expired += 1
+            self._finish(acquire)
+            acquire.fail(Indeterminate())
+            return
+        if now >= acquire.deadline + acquire.terms.grace:
+            acquire.fail(Indeterminate())
+        if now >= acquire.pauses_until and (acquire.latest is None or acquire.cancel_until is not None):
+            self.due[acquire] = None
+
+    def handle_reply(self, now: float, acquire: Acquire, sent: Sent, frame: Frame) -> None:
+        if frame.op == "C":
+            self._settle(now, acquire)
+        elif frame.op == "Q":
+            if sent is acquire.latest or not acquire.position:
+                acquire.position, acquire.sent_away, acquire.pauses = frame.payload, None, 0
+        elif frame.op == "A":
+            self._handle_grant(now, acquire, sent, *GRANT.unpack(frame.payload))
+        elif frame.op in "SU":
+            if self._complete(now, acquire, sent, may_hold=frame.op == "U"):
+                self.due[acquire] = None
+        else:
+            self.reject(now, acquire, sent, Timeout() if frame.op == "T" else Busy() if frame.op == "B" else None)
+
+    def reject(self, now: float, acquire: Acquire, sent: Sent, error: AcquireError | None) -> None:
+        if self._complete(now, acquire, sent, may_hold=False) and sent.op == b"A":
+            self.give_up(now, acquire, error)
+
+    def retry(self, now: float, acquire: Acquire, sent: Sent, reason: str, may_have_run: bool) -> None:
+        if self._complete(now, acquire, sent, may_have_run):
+            acquire.sent_away = reason
+            self._back_off(now, acquire)
+
+    def move(self, acquire: Acquire, sent: Sent) -> None:
+        """Resends immediately, without waiting for a node that is no longer the leader."""
+        if sent is acquire.latest:
+            self.due[acquire] = None
+
+    def _complete(self, now: float, acquire: Acquire, sent: Sent, may_hold: bool) -> bool:
+        """Records the final reply to one frame. Returns whether that frame decides what happens next."""
+        if acquire.is_answered or sent.request_id != acquire.request_id:
+            return False
+        if sent.op == b"A":
+            acquire.unanswered -= 1
+            acquire.may_hold |= may_hold
+            if acquire.cancel_until is not None:
+                self.give_up(now, acquire, None)
+        if sent is not acquire.latest:
+            return False
+        acquire.latest = None
+        return True
+
+    def _handle_grant(self, now: float, acquire: Acquire, sent: Sent, token: int, queued_ms: int) -> None:
+        terms = acquire.terms
+        if acquire.is_answered or sent.request_id != acquire.request_id:
+            if acquire.grant is None or acquire.grant.token != token:
+                self._releases.compensate(now, terms.key, token, None, is_extended=True)
+            return
+        if not self._complete(now, acquire, sent, may_hold=True):
+            if acquire.cancel_until is None and acquire.latest and acquire.latest.link is not sent.link:
+                self.due[acquire] = None  # the leader hint that moved it was stale
+            return
+        hold = acquire.hold(now, sent.at, token, queued_ms)
+        left = hold.remaining(now)
+        is_enough = left > 0 and left >= terms.budget
+        has_drifted = (queued_ms / 1000 + terms.lease) * DRIFT > terms.lease / 10
+        if now >= acquire.deadline:
+            self.give_up(now, acquire, Timeout())
+        elif has_drifted or not (is_enough or acquire.is_refreshed):
+            acquire.is_refreshed = True
+            self.due[acquire] = None  # another copy renews the hold (XA-2, XA-6)
+        elif is_enough:
+            self._finish(acquire)
+            self._deliver(acquire, hold)
+        else:
+            self.give_up(now, acquire, InsufficientLease(terms.budget, left, token))
+
+    def _expire(self, now: float, acquire: Acquire) -> None:
+        if acquire.latest and not (acquire.position or acquire.sent_away):
+            acquire.sent_away = f"{acquire.latest.link.address}: no reply"
+        self.give_up(now, acquire, self._links.why_unsent(acquire))
+
+    def _settle(self, now: float, acquire: Acquire) -> None:
+        """Continues once the request id certainly holds nothing."""
+        if acquire.error:
+            self._finish(acquire)
+            # Once raised, the error references the caller's frames and their tickets.
+            error, acquire.error = acquire.error, None
+            acquire.fail(error)
+        else:
+            self._stop_sending(acquire)
+            acquire.reset_request_id()
+            self._back_off(now, acquire)
+
+    def _back_off(self, now: float, acquire: Acquire) -> None:
+        self._pause(acquire, now + retry_pause(acquire.pauses))
+        acquire.pauses += 1
+
+    def _pause(self, acquire: Acquire, until: float) -> None:
+        acquire.pauses_until = until
+        self._timers.wake(until, acquire)
+
+    def _stop_sending(self, acquire: Acquire) -> None:
+        self.due.pop(acquire, None)
+        acquire.latest = acquire.cancel_until = None
+        while acquire.cancels:
+            acquire.cancels.pop().forget()
+
+    def _finish(self, acquire: Acquire) -> None:
+        self._stop_sending(acquire)
+        del self.active[acquire]
+        self._forget(acquire)

@@ -1,0 +1,160 @@
+"""Threads, sockets and waiting that work across `fork` and with gevent, whenever it patches the process.
+
+The client's own threads are always OS threads that use unpatched primitives. Only callers wait cooperatively.
+"""
+
+from __future__ import annotations
+
+import _thread
+import os
+import select
+import socket
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+from types import FrameType, ModuleType
+from typing import Any, Callable, Generic, TypeVar
+
+T = TypeVar("T")
+
+# The clock that advances during suspend (CD-5), which `time.monotonic` does not.
+_CLOCK = time.CLOCK_MONOTONIC if sys.platform == "darwin" else getattr(time, "CLOCK_BOOTTIME", None)
+now: Callable[[], float] = time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK)
+
+_LONGEST_WAIT = 3600.0
+_sockets: set[weakref.ref[socket.socket]] = set()
+_guards: set[ForkGuard] = set()
+_forking: set[int] = set()
+
+
+def original(module: ModuleType, name: str) -> Any:
+    """Returns a standard library attribute as it was before gevent patched it, or `None` if it does not exist."""
+    current = getattr(module, name, None)
+    get_original = getattr(sys.modules.get("gevent.monkey"), "get_original", None)
+    return get_original(module.__name__, name) if get_original and current else current
+
+
+def active_gevent() -> Any:
+    """Returns the gevent package if it has patched this process."""
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
+
+
+def thread_id() -> int:
+    return int(original(_thread, "get_ident")())
+
+
+def start_thread(function: Callable[..., object], *arguments: object) -> int:
+    return int(original(_thread, "start_new_thread")(_client_thread, (function, arguments)))
+
+
+def _client_thread(function: Callable[..., object], arguments: tuple[object, ...]) -> None:
+    function(*arguments)
+
+
+def has_other_threads() -> bool:
+    """Returns whether the application has a running OS thread besides the current one."""
+
+    def is_internal(frame: FrameType) -> bool:
+        while frame.f_back:
+            frame = frame.f_back
+        return frame.f_code is _client_thread.__code__
+
+    return any(thread != thread_id() and not is_internal(frame) for thread, frame in sys._current_frames().items())
+
+
+def spawner() -> Callable[[Callable[[], object]], object]:
+    """Returns a thread-safe function that runs a callback in a new thread, or in a greenlet of the current hub."""
+    if gevent := active_gevent():
+        return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
+    return lambda callback: threading.Thread(target=callback, name="ticketing-callback", daemon=True).start()
+
+
+class Mailbox(Generic[T]):
+    """Passes a result from any thread to the thread or greenlet that created the mailbox."""
+
+    def __init__(self, is_cooperative: bool = True) -> None:
+        self.values: list[T] = []
+        self._is_open = True
+        if is_cooperative and (gevent := active_gevent()):
+            event = sys.modules["gevent.event"].Event()
+            self._signal, self._wait = partial(gevent.get_hub().loop.run_callback_threadsafe, event.set), event.wait
+        else:
+            lock = original(_thread, "allocate_lock")()
+            lock.acquire()
+            self._signal, self._wait = lock.release, partial(lock.acquire, True)
+
+    def put(self, value: T) -> None:
+        if self._is_open:
+            self._is_open = False
+            self.values.append(value)
+            with suppress(ValueError):  # the caller's gevent hub has been destroyed
+                self._signal()
+
+    def wait(self, timeout: float) -> bool:
+        deadline = now() + timeout
+        # The timer also keeps gevent from raising LoopExit when every greenlet waits for the I/O thread.
+        while not self.values and (left := deadline - now()) > 0:
+            self._wait(min(left, _LONGEST_WAIT))
+        return bool(self.values)
+
+
+def wait_ready(readers: Collection[int], writers: Collection[int], timeout: float | None) -> list[int]:
+    """Blocks the OS thread until a descriptor is ready. `writers` must be a subset of `readers`."""
+    # Not `selectors`: gevent patches its classes in place, and a forked child would share an epoll instance.
+    new_poll = original(select, "poll")
+    if new_poll is None:
+        readable, writable, _ = original(select, "select")(list(readers), list(writers), [], timeout)
+        return list({*readable, *writable})
+    poll = new_poll()
+    for descriptor in readers:
+        poll.register(descriptor, select.POLLIN | select.POLLOUT if descriptor in writers else select.POLLIN)
+    return [descriptor for descriptor, _ in poll.poll(None if timeout is None else timeout * 1000)]
+
+
+class ForkGuard:
+    """Delays `fork`, by at most 1 s, while a client thread may hold an import, resolver or OpenSSL mutex."""
+
+    def __enter__(self) -> None:
+        _guards.add(self)
+        while _forking:
+            _guards.discard(self)
+            original(time, "sleep")(0.001)
+            _guards.add(self)
+
+    def __exit__(self, *_: object) -> None:
+        _guards.discard(self)
+
+
+def open_socket(family: int, descriptor: int | None = None) -> socket.socket:
+    """Returns an unpatched stream socket that a forked child closes."""
+    opened: socket.socket = original(socket, "socket")(family, socket.SOCK_STREAM, 0, descriptor)
+    _sockets.add(weakref.ref(opened, _sockets.discard))
+    return opened
+
+
+def _before_fork() -> None:
+    _forking.add(thread_id())
+    deadline = now() + 1
+    while _guards and now() < deadline:
+        original(time, "sleep")(0.001)
+
+
+def _in_child() -> None:
+    _forking.clear()
+    _guards.clear()
+    # An inherited copy would keep the parent's connection, and its waiters, alive after the parent exits.
+    while _sockets:
+        if inherited := _sockets.pop()():
+            with suppress(OSError):
+                inherited.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=lambda: _forking.discard(thread_id()), after_in_child=_in_child
+    )

@@ -1,0 +1,130 @@
+"""The life cycle of connections: connecting, timing out, draining and reconnecting (CC)."""
+
+from __future__ import annotations
+
+import enum
+from collections import deque
+from typing import Callable, NamedTuple
+
+from ._config import Config
+from ._link import Failure, Kind, Link, State
+from ._links import Links
+from ._timers import Timers
+from ._wire import ProtocolError
+
+CONNECT_TIMEOUT = 10.0  # CC-4
+DRAIN_TIMEOUT = 2.0  # CA-5
+ANSWER_TIMEOUT = 5.0  # CR-2
+LONGEST_PAUSE = 3.2  # CC-3
+
+
+class Do(enum.Enum):
+    """What the driver has to do with a link's transport."""
+
+    CONNECT = enum.auto()
+    SHUT_DOWN = enum.auto()  # for writing
+    HANG_UP = enum.auto()
+    RESET = enum.auto()  # to hang up, so that what the server still writes fails
+
+
+class Action(NamedTuple):
+    do: Do
+    link: Link
+    last_words: bytes = b""  # to be written before, if that does not block
+
+
+class Sessions:
+    """Calls `on_lost` for the requests of a closed connection, and `on_refused` if no server accepts the secret."""
+
+    def __init__(
+        self,
+        config: Config,
+        links: Links,
+        timers: Timers,
+        chance: Callable[[], float],
+        on_lost: Callable[[float, Link, Failure], None],
+        on_refused: Callable[[float], None],
+    ) -> None:
+        self._config, self._links, self._timers, self._chance = config, links, timers, chance
+        self._on_lost, self._on_refused = on_lost, on_refused
+        self.actions: deque[Action] = deque()
+
+    def handle_connected(self, now: float, link: Link) -> None:
+        link.state = State.GREETING
+        link.expect_first_byte(now)
+        if link.first_byte_until is not None:
+            self._timers.wake(link.first_byte_until, link)
+        if self._config.tls:
+            try:
+                link.secure(self._config.tls, self._config.tls_name)
+            except ProtocolError as error:
+                self.end(now, link, Failure(Kind.PROTOCOL, f"{link.address}: {error}"))
+
+    def handle_timeout(self, now: float, link: Link) -> None:
+        if link.until is not None and now >= link.until:
+            if link.state is State.WAITING:
+                link.session += 1
+                link.state, link.until = State.CONNECTING, now + CONNECT_TIMEOUT
+                self._timers.wake(link.until, link)
+                self.actions.append(Action(Do.CONNECT, link))
+            else:
+                text = f"{link.address}: connect or handshake timed out after 10 s"
+                self.end(now, link, Failure(Kind.HANDSHAKE, text))
+        elif link.first_byte_until is not None and now >= link.first_byte_until:
+            link.double_first_byte_timeout()
+            self.end(now, link, Failure(Kind.HANDSHAKE, f"{link.address}: connected but received no data"))
+        elif link.is_extended:
+            if not link.check_liveness(now):
+                self.end(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: no reply to a ping"))
+        elif link.probe.has_failed(now) and self._links.is_suspect(link):
+            text = f"{link.address}: node is unresponsive and another node is the leader"
+            self.end(now, link, Failure(Kind.UNRESPONSIVE, text))
+        elif any(now >= at + ANSWER_TIMEOUT for at in link.releases.values()):
+            # A connection that leaves a release unanswered for so long does not serve.
+            self.drain(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: release timed out"))
+
+    def hang_up(self, link: Link) -> None:
+        # A server that was frozen will read the acquires yet, and takes back only what it cannot deliver (OP-7). Of
+        # releases a reset might lose some.
+        is_acquiring = link.acquires or {sent.op for sent in link.pending.values()} == {b"A"}
+        do = Do.RESET if is_acquiring and not link.releases else Do.HANG_UP
+        self.actions.append(Action(do, link, link.farewell()))
+
+    def drain(self, now: float, link: Link, failure: Failure) -> None:
+        """Writing is shut down at once; what the server had under way is read for 2 s (CA-5)."""
+        if link.state is not State.READY:
+            return
+        link.state, link.until, link.failure = State.DRAINING, now + DRAIN_TIMEOUT, failure
+        self._timers.wake(link.until, link)
+        self.actions.append(Action(Do.SHUT_DOWN, link, link.farewell()))
+        self.end_drained(now, link)
+
+    def end_drained(self, now: float, link: Link) -> None:
+        if link.state is State.DRAINING and not link.is_waited_for and link.failure:
+            self.end(now, link, link.failure)
+
+    def end(self, now: float, link: Link, failure: Failure) -> None:
+        if link.state in (State.WAITING, State.CLOSED):
+            return
+        if link.state is State.DRAINING and link.failure:
+            failure = link.failure
+        has_lived = link.state in (State.READY, State.DRAINING) and now - link.ready_at >= 1
+        self.hang_up(link)
+        self._on_lost(now, link, failure)
+        if link.is_retired:
+            link.clear()
+            link.state = State.CLOSED
+            self._links.remove(link)
+            return
+        # CC-3
+        is_failed = failure.kind is Kind.AUTH or not (has_lived or failure.kind in (Kind.REDIRECTED, Kind.OVERDUE))
+        link.failures = min(link.failures + 1, 6) if is_failed else 0
+        if not is_failed and failure.kind not in (Kind.REDIRECTED, Kind.OVERDUE, Kind.UNRESPONSIVE):
+            del link.tried[-1:]  # it was of use (CC-4)
+        pause = LONGEST_PAUSE if failure.kind is Kind.AUTH else 0.1 * 2 ** max(0, link.failures - 1)
+        link.clear()
+        link.failure, link.state = failure, State.WAITING
+        link.until = now + pause * (1 + self._chance() / 2)
+        self._timers.wake(link.until, link)
+        if self._links.are_refused:
+            self._on_refused(now)

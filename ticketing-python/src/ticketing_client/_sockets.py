@@ -1,0 +1,84 @@
+"""Opening and closing TCP connections."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+from contextlib import suppress
+from typing import Any
+
+from ._link import Link
+from ._runtime import ForkGuard, now, open_socket, original
+
+
+def reach(link: Link, session: int) -> socket.socket:
+    """Tries the addresses that a name has: at the end those that were of no use, and then those not reached (CC-4)."""
+    with ForkGuard():
+        resolved = original(socket, "getaddrinfo")(link.host, link.port, type=socket.SOCK_STREAM)
+    found = {each[-1]: each[0] for each in resolved}
+    link.resolved = list(found)
+    link.tried = [address for address in link.tried if address in found]
+    failure = OSError("hostname resolved to no addresses")
+    in_turn = [*(address for address in found if address not in link.tried), *link.tried]
+    for address in sorted(in_turn, key=lambda address: link.is_unreachable(now(), address)):
+        if link.session != session:
+            break
+        link.tried = [*(other for other in link.tried if other != address), address]
+        try:
+            return _connect_to(found[address], address)
+        except OSError as error:
+            link.unreached[address], failure = now(), error
+    raise failure
+
+
+def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
+    with ForkGuard():
+        made = open_socket(family)
+    try:
+        made.settimeout(3)
+        made.connect(address)
+        if made.getsockname() == made.getpeername():
+            # Where no server listens, the system may give this side the port of the other, and so connect it to itself.
+            # Any other end than a reset would keep that port from the server for a minute.
+            end_with_reset(made)
+            raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
+        _set_options(made)
+    except OSError:
+        made.close()
+        raise
+    return made
+
+
+def end_with_reset(connection: socket.socket) -> None:
+    """Has the connection end so once it is closed."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
+def hang_up(connection: socket.socket) -> None:
+    # A process that was forked off may have a copy, which to close alone would leave open.
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)
+    connection.close()
+
+
+def _set_options(made: socket.socket) -> None:
+    made.setblocking(False)
+    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # TR-1
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # TR-11
+    # Not every system has all of them.
+    for name, value in (("KEEPIDLE", 60), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 90_000)):
+        option = getattr(socket, f"TCP_{name}", None)
+        if option is not None:
+            made.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+def reason(error: Exception) -> str:
+    return str(getattr(error, "strerror", None) or error).lower()
+
+
+def reraise_if_interrupt(error: Exception) -> None:
+    """An `OSError` without errno is not from the socket: alarm handlers commonly raise `TimeoutError`."""
+    if isinstance(error, OSError) and error.errno is None:
+        raise error

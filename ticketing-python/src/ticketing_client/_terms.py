@@ -1,0 +1,155 @@
+"""Validation of call arguments, before anything is sent."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from datetime import timedelta
+from typing import NamedTuple, SupportsFloat, Union
+
+from ._results import InsufficientLease, InvalidKey, InvalidKeyCount, InvalidLabel, UnsupportedDuration
+from ._wire import MAX_KEY
+
+Duration = Union[float, timedelta]
+Keys = Union[str, Collection[str]]
+
+MAX_ID = 2**64 - 1
+MAX_WAIT = 255  # FI-1
+MAX_RENEWING_WAIT = 65535  # XA-9
+MAX_LEASE = 250  # FI-2
+MAX_GRACE = 10  # CA-12
+MAX_KEYS = 16  # XA-8
+MAX_LABEL = 128
+MAX_HOLD = 2**32 - 1
+
+
+def wrong_type(name: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
+
+
+def check_key(text: str) -> bytes:
+    """CK-1"""
+    if not isinstance(text, str):
+        raise wrong_type("key", "a str", text)
+    try:
+        key = text.encode()
+    except UnicodeEncodeError:
+        raise InvalidKey(text, "utf8", 0) from None
+    if not key:
+        raise InvalidKey(text, "empty", 0)
+    if len(key) > MAX_KEY:
+        raise InvalidKey(text, "too_long", len(key))
+    for character, rule in ((" ", "space"), ("\n", "lf"), ("\r", "cr")):
+        if character in text:
+            raise InvalidKey(text, rule, len(key))
+    return key
+
+
+def _check_keys(given: Keys) -> tuple[bytes, ...]:
+    if isinstance(given, str):
+        return (check_key(given),)
+    if isinstance(given, (bytes, bytearray)) or not isinstance(given, Collection):
+        raise wrong_type("key", "a str or a collection of str", given)
+    keys = {check_key(key) for key in given}
+    if not 1 <= len(keys) <= MAX_KEYS:
+        raise InvalidKeyCount(len(keys))
+    return tuple(sorted(keys))
+
+
+def _check_label(text: str) -> bytes:
+    if not isinstance(text, str):
+        raise wrong_type("label", "a str", text)
+    try:
+        label = text.encode()
+    except UnicodeEncodeError:
+        raise InvalidLabel("must be encodable as UTF-8") from None
+    if len(label) > MAX_LABEL:
+        raise InvalidLabel(f"{len(label)} bytes exceeds the maximum of {MAX_LABEL}")
+    return label
+
+
+def check_token(token: int) -> int:
+    if not isinstance(token, int) or isinstance(token, bool) or not 1 <= token <= MAX_ID:
+        raise ValueError(f"invalid token {token!r}: expected an int from 1 to 2^64 - 1")
+    return token
+
+
+def seconds(field: str, given: object) -> float:
+    if isinstance(given, (int, float)):
+        return given
+    if isinstance(given, timedelta):
+        return given.total_seconds()
+    if isinstance(given, SupportsFloat):
+        return float(given)
+    raise wrong_type(field, "a number of seconds or a timedelta", given)
+
+
+def _exact(field: str, given: Duration, least: int, most: int) -> float:
+    value = seconds(field, given)
+    if not least <= value <= most:  # also rejects NaN
+        raise UnsupportedDuration(field, value, least, most)
+    return value
+
+
+def whole_seconds(field: str, given: Duration, least: int, most: int) -> int:
+    """Rounds up to whole seconds and checks the range (CD-1). Nothing is clamped."""
+    value = seconds(field, given)
+    if not least - 1 < value <= most:
+        raise UnsupportedDuration(field, value, least, most)
+    return math.ceil(value)
+
+
+class Terms(NamedTuple):
+    """The validated arguments of an acquire."""
+
+    keys: tuple[bytes, ...]
+    wait: int
+    lease: int
+    budget: float
+    grace: float
+    unless_full: bool
+    label: bytes
+    auto_renew: bool
+    max_hold: float
+    needs_extension: bool
+
+    @property
+    def key(self) -> bytes:
+        return self.keys[0]
+
+    @classmethod
+    def check(
+        cls,
+        key: Keys,
+        min_work_budget: Duration,
+        wait: Duration,
+        lease: Duration,
+        response_grace: Duration,
+        unless_full: bool,
+        label: str | None = None,
+        auto_renew: bool = False,
+        max_hold: Duration | None = None,
+        renewable: bool = False,
+    ) -> Terms:
+        keys = _check_keys(key)
+        if not isinstance(auto_renew, bool):
+            raise wrong_type("auto_renew", "a bool", auto_renew)
+        if not isinstance(renewable, bool):
+            raise wrong_type("renewable", "a bool", renewable)
+        terms = cls(
+            keys,
+            whole_seconds("wait", wait, 0, MAX_RENEWING_WAIT if auto_renew else MAX_WAIT),
+            whole_seconds("lease", lease, 1, MAX_LEASE),
+            _exact("min_work_budget", min_work_budget, 0, MAX_LEASE),
+            _exact("response_grace", response_grace, 0, MAX_GRACE),
+            unless_full,
+            b"" if label is None else _check_label(label),
+            auto_renew,
+            math.inf if max_hold is None else _exact("max_hold", max_hold, 1, MAX_HOLD),
+            renewable or auto_renew or bool(label) or len(keys) > 1 or max_hold is not None,
+        )
+        if terms.budget > terms.lease:  # CD-2
+            raise InsufficientLease(terms.budget, terms.lease)
+        if terms.budget > terms.max_hold:
+            raise UnsupportedDuration("max_hold", terms.max_hold, math.ceil(terms.budget), MAX_HOLD)
+        return terms

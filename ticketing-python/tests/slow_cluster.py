@@ -1,0 +1,126 @@
+"""Renewal and resumed acquires through real leader kills, freezes and restarts."""
+
+from __future__ import annotations
+
+import signal
+import socket
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from unittest import mock
+
+from support import LEASE, PROGRAM, TERMS, ServerTest, until, warm_up
+
+from ticketing_client import Client, Unsupported
+
+RENEWING = {**TERMS, "lease": 15, "auto_renew": True}
+
+
+class Standalone(ServerTest):
+    def test_renewed_hold_survives_a_graceful_restart(self) -> None:
+        address, options = self.dead_address(), ("--state-dir", str(self.files / "state"))
+        client = warm_up(self.client(self.serve(*options, address=address)))
+        with client.acquire("k", **RENEWING) as ticket:
+            self.server.stop()
+            self.serve(*options, address=address)
+            self.assertIsNone(ticket.wait_lost(17))
+            self.assert_held(client, "k")
+
+
+class Cluster(ServerTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.addresses = [self.dead_address() for _ in range(3)]
+        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        (self.files / "peers").write_text("a different secret for the peers")
+        config = 'cluster = "test"\nsecret-file = "peers"\n'
+        for node, address in enumerate(self.addresses, 1):
+            config += f'[[node]]\nid = {node}\npeer = "{self.dead_address()}"\nclient = "{address}"\n'
+        (self.files / "cluster.toml").write_text(config)
+        self.addCleanup(lambda: [self.kill(address) for address in self.nodes])
+        for address in self.addresses:
+            self.start(address)
+        self.observer = self.client(self.addresses)
+        until(self.leader)
+
+    def start(self, address: str) -> None:
+        node = self.addresses.index(address) + 1
+        options = (
+            f"serve --cluster cluster.toml --node {node} --state-dir n{node} --secret-file secret --log-level error"
+        )
+        self.nodes[address] = subprocess.Popen([PROGRAM, *options.split()], cwd=self.files, stdout=subprocess.DEVNULL)
+
+    def kill(self, address: str) -> None:
+        self.nodes[address].kill()
+        self.nodes[address].wait()
+
+    def leader(self) -> str | None:
+        with suppress(Unsupported), self.observer.acquire("probe", renewable=True, **TERMS):
+            link = self.observer._engine.broker.links.serving
+            return link and link.address
+        return None
+
+    def fail_over(self, freeze: bool) -> None:
+        old = until(self.leader)
+        self.nodes[old].send_signal(signal.SIGSTOP if freeze else signal.SIGKILL)
+        until(lambda: self.leader() not in (old, None))
+        if freeze:
+            self.nodes[old].send_signal(signal.SIGCONT)
+        else:
+            self.kill(old)
+            self.start(old)
+        time.sleep(2)
+
+    def test_contenders_and_a_renewed_hold_survive_failovers(self) -> None:
+        stop, tokens = threading.Event(), []
+
+        def contend(client: Client) -> None:
+            while not stop.is_set():
+                with client.acquire("contended", renewable=True, **TERMS) as ticket:
+                    tokens.append(ticket.token)
+                    time.sleep(0.005)
+                    self.assertEqual(tokens[-1], ticket.token)
+
+        with self.client(self.addresses).acquire("job", **RENEWING), ThreadPoolExecutor(4) as threads:
+            contenders = [threads.submit(contend, warm_up(self.client(self.addresses))) for _ in range(4)]
+            try:
+                for number in range(8):
+                    self.fail_over(freeze=number % 2 == 1)
+                    self.assert_held(self.observer, "job")
+            finally:
+                stop.set()
+            for contender in contenders:
+                contender.result()
+        self.assertEqual(tokens, sorted(set(tokens)))
+        self.assertTrue(self.is_free(self.observer, "contended"))
+
+    def test_waiters_keep_their_order(self) -> None:
+        def wait(client: Client) -> int:
+            with client.acquire("k", min_work_budget=5, wait=LEASE, lease=10, renewable=True) as ticket:
+                return ticket.token
+
+        waiters = []
+        with ThreadPoolExecutor(12) as threads, self.observer.acquire("k", **RENEWING):
+            for _ in range(12):
+                client = self.client(self.addresses)
+                waiters.append(threads.submit(wait, client))
+                until(lambda c=client: any(acquire.position for acquire in c._engine.broker._resuming.active.copy()))
+            self.fail_over(freeze=False)
+            self.fail_over(freeze=True)
+        tokens = [waiter.result() for waiter in waiters]
+        self.assertEqual(tokens, sorted(tokens))
+
+    def test_single_name_reaches_each_leader(self) -> None:
+        leader, resolve = until(self.leader), socket.getaddrinfo
+        ports = [int(address.split(":")[1]) for address in sorted(self.addresses, key=lambda each: each == leader)]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port)) for port in ports]
+        with mock.patch(
+            "socket.getaddrinfo", lambda host, *a, **k: found if host == "locks.test" else resolve(host, *a, **k)
+        ):
+            client = self.client("locks.test:1")
+            with client, client.acquire("job", **RENEWING):
+                for freeze in (False, True):
+                    self.fail_over(freeze)
+                    self.assertTrue(self.is_free(client, "k"))
