@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Args as _, Command};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use ticketing_program::input::{MAX_CONFIG_FILE, read_text};
+use ticketing_program::input::{MAX_CONFIG_FILE, read_text, with_lookalike_hint};
 use ticketing_program::{Failure, Form, ServerOption, Source};
 
 use crate::arguments::ServeArgs;
@@ -28,7 +28,7 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
         // An unknown key may be a base64 secret, which ends with `=`.
         let key = line.split_once('=').map(|(key, _)| key.trim()).filter(|key| find(key).is_some());
         let key = key.map_or(String::new(), |key| format!(", {key}"));
-        let (number, why) = (1 + lines_before, error.message());
+        let (number, why) = (1 + lines_before, with_lookalike_hint(error.message(), line));
         Failure::usage(format_args!("invalid configuration file {shown}, line {number}{key}: {why}"))
     })
 }

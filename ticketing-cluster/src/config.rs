@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
-use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, check_address, read_file, read_pem, read_text};
+use ticketing_host::input::{
+    MAX_CONFIG_FILE, MIN_SECRET, check_address, read_file, read_pem, read_text, with_lookalike_hint,
+};
 use ticketing_proto::id::Token;
 use ticketing_proto::server::{NodeNames, Nodes};
 use ticketing_proto::wire::auth::Secret;
@@ -207,7 +209,8 @@ impl ClusterConfig {
         let file: File = toml::from_str(text).map_err(|error| {
             // Without the line itself: it may have a secret that is there by mistake.
             let line = error.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
-            ClusterConfigError::Syntax(format!("line {line}: {}", error.message()))
+            let why = with_lookalike_hint(error.message(), text.lines().nth(line - 1).unwrap_or_default());
+            ClusterConfigError::Syntax(format!("line {line}: {why}"))
         })?;
         check_name(&file.cluster)?;
         check_tcp_addresses(&file.node)?;

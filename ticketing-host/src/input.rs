@@ -3,6 +3,7 @@
 mod address;
 mod duration;
 mod file;
+mod lookalike;
 mod secret;
 
 pub use address::check_address;
@@ -10,6 +11,7 @@ pub use duration::parse_duration;
 pub use file::{
     MAX_CONFIG_FILE, MAX_PEM_FILE, MAX_SECRET_FILE, read_file, read_pem, read_text, read_text_from,
 };
+pub use lookalike::with_lookalike_hint;
 pub use secret::{MIN_SECRET, bearer_token, secret_hint};
 
 /// The UTF-8 byte order mark.

@@ -306,3 +306,37 @@ fn idle_clients_cannot_starve_the_state_directory_of_descriptors() {
     assert!(idle.len() < 128, "excess connections are closed");
     drop(client.acquire("long", OPTIONS.lease(Duration::from_secs(200))).expect("granted"));
 }
+
+#[test]
+fn named_secrets_are_scoped_and_reloaded() {
+    let (old, new) = ("the-old-secret-of-a", "the-new-secret-of-a");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, format!("a {old} a/")).expect("written");
+    let server = Server::start(&["--credentials-file", file.path().to_str().expect("UTF-8")]);
+    let may_lock = |secret, key| {
+        server.client(secret).acquire(key, OPTIONS).is_ok_and(|ticket| ticket.release().is_ok())
+    };
+    assert!(may_lock(old, "a/k") && !may_lock(old, "b/k") && !may_lock("", "a/k"));
+
+    fs::write(&file, format!("a {old} a/\na {new} a/")).expect("written");
+    server.signal(Signal::SIGHUP);
+    eventually("the new secret works", || may_lock(new, "a/k"));
+    assert!(may_lock(old, "a/k"));
+    let client = server.client(new);
+    let ticket = client.acquire("a/job", OPTIONS).expect("granted");
+
+    fs::write(&file, format!("a {new} a/")).expect("written");
+    server.signal(Signal::SIGHUP);
+    eventually("the old secret is rejected", || !may_lock(old, "a/k"));
+    assert_eq!(ticket.release(), Ok(Released::Released));
+}
+
+#[test]
+fn base_protocol_withdraws_the_offer() {
+    for (arguments, is_offered) in [(&[][..], true), (&["--base-protocol"], false)] {
+        let (server, mut challenge) = (Server::start(arguments), String::new());
+        let stream = TcpStream::connect(&server.address).expect("it listens");
+        BufReader::new(stream).read_line(&mut challenge).expect("a challenge");
+        assert_eq!(challenge.contains("Tkt-Ext_"), is_offered);
+    }
+}

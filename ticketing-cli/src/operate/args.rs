@@ -81,7 +81,7 @@ pub(crate) struct KeyArgs {
     key: String,
 
     /// Do not interpret escapes in KEY, for example if it comes from JSON
-    #[arg(long)]
+    #[arg(long, help_heading = "Selection")]
     literal: bool,
 }
 
@@ -118,7 +118,7 @@ pub(crate) struct BreakArgs {
     pub(crate) key: KeyArgs,
 
     /// Fencing token of the hold to revoke [default: the current hold]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Selection")]
     pub(crate) token: Option<u64>,
 
     /// Reason to record in the server log

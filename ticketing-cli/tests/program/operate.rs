@@ -15,7 +15,7 @@ use crate::support::{Evidence, PATIENCE, Running, Server, Wire, eventually, stde
 pub(crate) struct Operated {
     pub(crate) server: Server,
     pub(crate) admin: String,
-    evidence: Evidence,
+    pub(crate) evidence: Evidence,
 }
 
 impl Operated {
@@ -40,7 +40,7 @@ impl Operated {
     }
 
     /// Sends the head of a request, and what follows it. The answer's status, and the rest of it.
-    fn ask(&self, head: &str, body: &str) -> (u16, String) {
+    pub(crate) fn ask(&self, head: &str, body: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.admin).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
         let len = body.len();
@@ -66,7 +66,7 @@ impl Operated {
         self.ask(&head, &format!("{{\"token\":{token}}}")).0
     }
 
-    fn run(&self, arguments: &[&str]) -> Output {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Output {
         let [subcommand, arguments @ ..] = arguments else { panic!("no subcommand") };
         ticketing(subcommand)
             .args(arguments)

@@ -80,3 +80,17 @@ fn both_apply_the_same_rules_to_the_state_directory() {
     cluster.evidence.write("state/tokens", format!("tokens up to {}\n", u64::MAX));
     assert_both_reject(&cluster, 64, "exhausted");
 }
+
+#[test]
+fn both_apply_the_same_rules_to_addresses() {
+    let cluster = Cluster::empty(1);
+    let (file, client) = (cluster.evidence.read("cluster.toml"), cluster.address(1));
+    for extra in [&["--check-config"][..], &[]] {
+        assert_exits(node(&cluster, "state").args(["--admin", &cluster.peer(1)]).args(extra), 71, "overlap");
+    }
+    for (address, cause) in [(format!("tcp://{client}"), "not a URL"), (format!(" {client}"), "contain ' '")]
+    {
+        cluster.evidence.write("cluster.toml", file.replace(&client, &address));
+        assert_both_reject(&cluster, 64, cause);
+    }
+}

@@ -1,0 +1,204 @@
+//! Scoped credentials, their rotation, and the read-only admin token.
+
+use std::thread;
+
+use nix::sys::signal::Signal;
+use ticketing_testkit::peer::{Reply, Said};
+
+use crate::frames::{Frames, field};
+use crate::input::{assert_exit, check_config};
+use crate::operate::Operated;
+use crate::serve::single_node;
+use crate::support::{Evidence, Wire, eventually, stderr};
+
+const OLD: &str = "hunter2-the-old-one";
+const NEW: &str = "hunter2-the-new-one";
+const SHARED: &str = "hunter2-for-all-keys";
+
+/// Starts a server on which `OLD` covers the prefix `a/`.
+fn scoped(arguments: &[&str]) -> Operated {
+    let files = Evidence::new();
+    let file = files.write("credentials", format!("team-a {OLD} a/\n"));
+    let operated = Operated::with(files, &[&["--credentials-file", &file], arguments].concat());
+    eventually("ready", || operated.get("/readyz").0 == 200);
+    operated
+}
+
+fn connect(operated: &Operated, secret: &str) -> Wire {
+    let mut client = Wire::connect(&operated.server.address(), secret.as_bytes());
+    // A cluster node first announces its leader.
+    let mut first = client.peer.release(0, "k");
+    if matches!(first, Said::Reply(Reply::LeaderChanged { .. })) {
+        first = client.peer.hear();
+    }
+    assert_eq!(first, Said::not_held(0, "k"));
+    client
+}
+
+/// Replaces a file, sends SIGHUP, and waits for one more log line with `outcome`.
+fn reload(operated: &Operated, file: &str, content: &str, outcome: &str) {
+    let count = || operated.evidence.read("log").matches(outcome).count();
+    let before = count();
+    operated.evidence.write(file, content);
+    operated.server.signal(Signal::SIGHUP);
+    eventually(outcome, || count() > before);
+}
+
+fn lock_and_unlock(client: &mut Wire, key: &str) {
+    let token = client.peer.take(0, 250, 1, key);
+    assert_eq!(client.peer.release(token, key), Said::released(token, key));
+}
+
+#[test]
+fn every_tcp_protocol_enforces_the_prefixes() {
+    let files = Evidence::new();
+    let shared = files.write("shared", SHARED);
+    let operated =
+        scoped(&["--secret-file", &shared, "--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"]);
+    let [main, v3, t2] = operated.server.addresses[..] else { panic!("three listeners") };
+    let mut owner = Frames::extended(main, SHARED);
+    let held = &owner.acquire(&[1; 16], 0, "", &["b/held"]).1[..8];
+    let token = u64::from_be_bytes(held.try_into().expect("8 bytes"));
+
+    let mut base = connect(&operated, OLD);
+    for (key, reply) in [("b/free", b'B'), ("a", b'B'), ("a/base", b'A')] {
+        base.acquire(0, 250, 1, key);
+        assert_eq!(base.acquired(key).0, reply);
+    }
+    let mut t2 = Wire::connect(&t2.to_string(), OLD.as_bytes());
+    for (key, reply) in [("b/free", b'T'), ("a/t2", b'A')] {
+        t2.peer.send(&[&[b'A', 0, 0, 0, 250][..], &[7; 8], key.as_bytes(), b"\n"].concat());
+        assert_eq!(t2.acquired(key).0, reply);
+    }
+    for client in [&mut base, &mut t2] {
+        assert_eq!(client.peer.release(token, "b/held"), Said::not_held(token, "b/held"));
+    }
+
+    let mut v3 = Frames::v3(v3, OLD);
+    assert_eq!(v3.call(b'A', &[&[0, 250], b"a/v3"]).0, b'A');
+    for reply in [
+        v3.call(b'A', &[&[0, 250], b"b/free"]),
+        v3.call(b'S', &[&[0, 250, 2], &field("a/free"), &field("b/free")]),
+        v3.call(b'R', &[held, b"b/held"]),
+        v3.call(b'G', &[held, &[1], &field("b/held")]),
+    ] {
+        assert_eq!(reply, (b'E', vec![1]));
+    }
+
+    // A set that reaches beyond the prefix cannot be controlled through the key inside it.
+    let set = &owner.acquire(&[2; 16], 0, "", &["a/set", "b/set"]).1[..8];
+    base.release(u64::from_be_bytes(set.try_into().expect("8 bytes")), "a/set");
+    assert_eq!(base.released("a/set"), b'N');
+    let mut extended = Frames::extended(main, OLD);
+    assert_eq!(extended.acquire(&[3; 16], 0, "", &["a/extended"]).0, b'A');
+    for reply in [
+        extended.acquire(&[4; 16], 0, "", &["a/free", "b/free"]),
+        extended.call(b'R', &[held, &field("b/held")]),
+        extended.call(b'C', &[&[1; 16]]),
+        extended.call(b'R', &[set, &field("a/set")]),
+        extended.call(b'K', &[&[2; 16], set, &[250], &field("a/set")]),
+    ] {
+        assert_eq!(reply, (b'E', b"forbidden".to_vec()));
+    }
+
+    let page = operated.json("/api/locks?order=key");
+    let keys: Vec<_> = page["locks"].as_array().expect("locks").iter().map(|lock| &lock["key"]).collect();
+    assert_eq!(keys, ["a/base", "a/extended", "a/set", "a/t2", "a/v3", "b/held", "b/set"]);
+    eventually("the log names the credential", || operated.evidence.read("log").contains("team-a"));
+}
+
+/// Runs `change` while new connections with `secret` keep taking a lock.
+fn under_load(operated: &Operated, secret: &str, change: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let change = scope.spawn(change);
+        while !change.is_finished() {
+            lock_and_unlock(&mut connect(operated, secret), "a/load");
+        }
+    });
+    lock_and_unlock(&mut connect(operated, secret), "a/load");
+}
+
+fn rotate(operated: &Operated) {
+    let is_rejected = |secret: &str| {
+        Wire::connect(&operated.server.address(), secret.as_bytes()).last_word().as_deref()
+            == Some("auth_failed")
+    };
+    let replace = |content: &str, outcome| reload(operated, "credentials", content, outcome);
+    assert!(is_rejected(NEW) && is_rejected(""));
+    let mut old = connect(operated, OLD);
+    let token = old.peer.take(0, 250, 1, "a/job");
+    under_load(operated, OLD, || {
+        replace("", "the file is empty");
+        replace(&format!("team-a {NEW} a/\n{OLD}\n"), "line 2: expected");
+        assert!(is_rejected(NEW), "a bad file is not applied in part");
+        replace(&format!("team-a {OLD} a/\nteam-a {NEW} a/\n"), "credentials reloaded");
+    });
+    lock_and_unlock(&mut old, "a/other");
+    let mut new = connect(operated, NEW);
+    new.acquire(0, 250, 1, "b/job");
+    assert_eq!(new.acquired("b/job").0, b'B');
+
+    under_load(operated, NEW, || replace(&format!("team-a {NEW} a/ b/\n"), "credentials reloaded"));
+    assert_eq!(old.last_word().as_deref(), Some("not_active"));
+    assert!(is_rejected(OLD) && is_rejected(""));
+    assert_eq!(new.peer.release(token, "a/job"), Said::released(token, "a/job"));
+    lock_and_unlock(&mut new, "b/job");
+    assert!(!operated.evidence.read("log").contains("hunter2"));
+}
+
+#[test]
+fn a_standalone_server_rotates_a_secret_without_downtime() {
+    rotate(&scoped(&[]));
+}
+
+#[test]
+fn a_cluster_node_rotates_a_secret_without_downtime() {
+    let cluster = single_node();
+    let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
+    rotate(&scoped(&["--cluster", &file, "--node", "1", "--state-dir", &state]));
+}
+
+#[test]
+fn the_check_validates_the_file_and_counts_it_as_authentication() {
+    let files = Evidence::new();
+    let check = |line: String| {
+        check_config(&["--listen", "0.0.0.0:0", "--credentials-file", &files.write("file", line)])
+    };
+    assert_exit(&check(format!("a {OLD} *")), 0, "");
+    let output = check(format!("a {OLD}"));
+    assert_exit(&output, 64, "line 1");
+    assert!(!stderr(&output).contains(OLD));
+}
+
+#[test]
+fn the_read_only_token_reads_but_changes_nothing() {
+    let (files, cluster) = (Evidence::new(), single_node());
+    let (full, read) = (files.write("full", SHARED), files.write("read", OLD));
+    assert_exit(&check_config(&["--admin", "0", "--admin-read-token-file", &read]), 64, "requires");
+    let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
+    let node = ["--cluster", &file, "--node", "1", "--state-dir", &state];
+    let tokens = ["--admin-token-file", &full, "--admin-read-token-file", &read];
+    let operated = Operated::with(files, &[&node[..], &tokens].concat());
+    eventually("ready", || operated.get("/readyz").0 == 200);
+    connect(&operated, "").peer.take(0, 250, 1, "k");
+    let status = |request: &str, token: &str| {
+        operated.ask(&format!("{request} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}"), "").0
+    };
+    for request in ["GET /metrics", "GET /api/locks/k", "GET /api/cluster"] {
+        assert_eq!([OLD, SHARED, NEW, ""].map(|token| status(request, token)), [200, 200, 401, 401]);
+    }
+    assert_eq!(status("POST /api/lock/break?key=k", OLD), 403);
+    let run =
+        |command: &[&str], token| operated.run(&[command, &["--yes", "--admin-token-file", token]].concat());
+    for command in [&["locks", "break", "k"][..], &["cluster", "transfer"]] {
+        assert_exit(&run(command, &read), 77, "this admin token is read-only");
+    }
+    assert_exit(&run(&["locks", "break", "k"], &full), 0, "");
+    run(&["cluster", "transfer"], &full);
+    let audited = r#"change="transfer leadership to the most up-to-date voter""#;
+    eventually("the audit line", || operated.evidence.read("log").contains(audited));
+
+    reload(&operated, "read", &format!("{SHARED} \n"), "must differ");
+    reload(&operated, "read", NEW, "credentials reloaded");
+    assert_eq!([OLD, NEW].map(|token| status("GET /metrics", token)), [401, 200]);
+}

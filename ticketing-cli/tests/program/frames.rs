@@ -1,0 +1,66 @@
+//! A raw client for the length-prefixed protocols: extended and V3.
+
+use std::io::Read as _;
+use std::net::SocketAddr;
+
+use ticketing_proto::wire::auth::{Secret, respond};
+use ticketing_proto::wire::v3::{Greeting, Place};
+use ticketing_testkit::peer::Peer;
+
+/// Sends one request at a time.
+pub(crate) struct Frames {
+    peer: Peer,
+    last_id: u64,
+}
+
+impl Frames {
+    pub(crate) fn extended(address: SocketAddr, secret: &str) -> Self {
+        let mut peer = Peer::connect(address);
+        let response = respond(&Secret::new(secret.as_bytes()), &peer.challenge());
+        peer.send(&[&response[..], b" AB\n"].concat());
+        Self { peer, last_id: 0 }
+    }
+
+    pub(crate) fn v3(address: SocketAddr, secret: &str) -> Self {
+        let mut client = Self { peer: Peer::connect(address), last_id: 0 };
+        let nonce = client.read(28)[12..].try_into().expect("16 bytes");
+        client.peer.send(&Greeting::new(Place::Single, nonce).proof(&Secret::new(secret.as_bytes())));
+        assert_eq!(client.read(1), [1]);
+        client
+    }
+
+    /// Returns the reply's op and the fields after its id.
+    pub(crate) fn call(&mut self, op: u8, fields: &[&[u8]]) -> (u8, Vec<u8>) {
+        self.last_id += 1;
+        let body = [&self.last_id.to_be_bytes()[..], &fields.concat()].concat();
+        self.peer.send(&[&[op][..], &(body.len() as u16).to_be_bytes(), &body].concat());
+        let head = self.read(3);
+        (head[0], self.read(u16::from_be_bytes([head[1], head[2]]).into()).split_off(8))
+    }
+
+    /// Sends an extended acquire with a wait and a lease of 250 s.
+    pub(crate) fn acquire(
+        &mut self,
+        request: &[u8; 16],
+        attempt: u8,
+        label: &str,
+        keys: &[&str],
+    ) -> (u8, Vec<u8>) {
+        let set: Vec<u8> = keys.iter().flat_map(|key| field(key)).collect();
+        self.call(
+            b'A',
+            &[&[0; 4], request, &[0, attempt, 0, 250, 250], &field(label), &[keys.len() as u8], &set],
+        )
+    }
+
+    fn read(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        self.peer.stream.read_exact(&mut bytes).expect("a reply");
+        bytes
+    }
+}
+
+/// Encodes a key or label.
+pub(crate) fn field(text: &str) -> Vec<u8> {
+    [&[text.len() as u8], text.as_bytes()].concat()
+}

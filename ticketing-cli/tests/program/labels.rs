@@ -1,0 +1,78 @@
+//! What operators see of the extended protocol.
+
+use ticketing_program::admin::{LockDetails, Locks};
+
+use crate::frames::{Frames, field};
+use crate::operate::Operated;
+use crate::support::{Server, Wire, eventually, stdout};
+
+#[test]
+fn labels_are_exact_in_json_and_escaped_on_terminals() {
+    let operated = Operated::start(&[]);
+    let mut client = Frames::extended(operated.server.addresses[0], "");
+    let (holder, waiter) = ("<b>हिन्दी\"\n\x1b[2J", "next\u{202e}\u{9b}");
+    assert_eq!(client.acquire(&[1; 16], 0, holder, &["k"]).0, b'A');
+    assert_eq!(client.acquire(&[2; 16], 0, waiter, &["k"]).0, b'Q');
+
+    let (page, lock) = (operated.json("/api/locks"), operated.json("/api/lock?key=k"));
+    assert_eq!(
+        [&page["locks"][0]["label"], &lock["label"], &lock["queue"][0]["label"]],
+        [holder, holder, waiter]
+    );
+    serde_json::from_value::<Locks>(page).expect("the released type still parses it");
+    serde_json::from_value::<LockDetails>(lock).expect("the released type still parses it");
+
+    let holder = r#"<b>हिन्दी"\u{a}\u{1b}[2J"#;
+    for (arguments, expected) in [
+        (&["locks", "list"][..], holder),
+        (&["locks", "show", "k"], holder),
+        (&["locks", "show", "k"], r"next\u{202e}\u{9b}"),
+        (&["locks", "list", "--json"], r#""<b>हिन्दी\"\n\u001b[2J""#),
+        (&["locks", "show", "k", "--json"], r#""next\u202e\u009b""#),
+    ] {
+        let text = stdout(&operated.run(arguments));
+        assert!(text.contains(expected), "{arguments:?}: {text}");
+    }
+}
+
+#[test]
+fn renewals_and_resumes_are_counted_keep_the_hold_time_and_hide_request_ids() {
+    let operated = Operated::start(&["--log-level", "trace"]);
+    let connect = || Frames::extended(operated.server.addresses[0], "");
+    let (mut first, mut second) = (connect(), connect());
+    let (holder, waiter) = (b"ZZZZZZZZZZZZZZZ1", b"ZZZZZZZZZZZZZZZ2");
+    let token = &first.acquire(holder, 0, "", &["k"]).1[..8];
+    let held = || operated.json("/api/locks/k")["held_seconds"].as_f64().expect("a number");
+    eventually("the hold ages", || held() >= 0.5);
+    assert_eq!(first.call(b'K', &[holder, token, &[250], &field("k")]).0, b'K');
+    assert_eq!(first.call(b'K', &[waiter, token, &[250], &field("k")]).0, b'N');
+    assert_eq!(&second.acquire(holder, 1, "", &["k"]).1[..8], token);
+    assert!(held() >= 0.5);
+    assert_eq!(first.acquire(waiter, 0, "", &["k"]).0, b'Q');
+    assert_eq!(second.acquire(waiter, 1, "", &["k"]).0, b'Q');
+
+    let paths = ["/metrics", "/api/status", "/api/locks", "/api/locks/k", "/api/connections"];
+    let mut text = paths.map(|path| operated.get(path).1).concat();
+    for sample in [
+        r#"renewals_total{outcome="renewed"}"#,
+        r#"renewals_total{outcome="refused"}"#,
+        r#"resumes_total{found="hold"}"#,
+        r#"resumes_total{found="waiter"}"#,
+    ] {
+        assert!(text.contains(&format!("\nticketing_{sample} 1\n")), "{sample}: {text}");
+    }
+    operated.run(&["locks", "break", "k", "--yes"]);
+    eventually("the log catches up", || operated.evidence.read("log").contains("lock broken"));
+    text += &operated.evidence.read("log");
+    for form in ["ZZZZ", "5a5a", "5A5A", "90, 90", "90,90", &u128::from_be_bytes(*holder).to_string()] {
+        assert!(!text.contains(form), "{form}: {text}");
+    }
+}
+
+#[test]
+fn base_protocol_withdraws_the_offer() {
+    for (arguments, is_offered) in [(&[][..], true), (&["--base-protocol"], false)] {
+        let server = Server::with(arguments);
+        assert_eq!(Wire::silent(&server.address()).peer.challenge().starts_with(b"Tkt-Ext_"), is_offered);
+    }
+}
