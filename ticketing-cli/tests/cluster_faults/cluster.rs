@@ -23,6 +23,10 @@ pub(crate) fn current() -> PathBuf {
     env::var_os("TICKETING_UNDER_TEST").map_or(env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
 
+pub(crate) fn released() -> PathBuf {
+    env::var_os("TICKETING_RELEASED").expect("TICKETING_RELEASED is not set").into()
+}
+
 pub(crate) fn others(id: usize) -> [usize; 2] {
     [id % 3 + 1, (id + 1) % 3 + 1]
 }
@@ -81,7 +85,7 @@ impl Cluster {
         cluster
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
@@ -123,6 +127,27 @@ impl Cluster {
         for node in &self.nodes {
             node.relay.link().round_trip = Duration::from_millis(millis);
         }
+    }
+
+    /// Partitions one node from its peers, or heals the partition. Clients still reach the node.
+    pub(crate) fn isolate(&self, isolated: Option<usize>) {
+        for id in IDS {
+            self.node(id).relay.link().blocked =
+                if isolated == Some(id) { IDS.into() } else { Vec::from_iter(isolated) };
+        }
+    }
+
+    /// Returns the leader's view of a lock, or null if the key is free.
+    pub(crate) fn lock(&self, key: &str) -> Value {
+        let mut listed = Vec::new();
+        wait_until("the leader lists its locks", || {
+            let output = self.admin(self.leader(), "locks list --json");
+            listed = output.stdout;
+            output.status.success()
+        });
+        let mut locks =
+            serde_json::Deserializer::from_slice(&listed).into_iter::<Value>().map(Result::unwrap);
+        locks.find(|lock| lock["key"] == key).unwrap_or_default()
     }
 
     /// Delays each sync of the node's files whose path contains `text`.
@@ -173,9 +198,13 @@ impl Cluster {
     }
 
     pub(crate) fn leader(&self) -> usize {
+        self.leader_among(&IDS)
+    }
+
+    pub(crate) fn leader_among(&self, ids: &[usize]) -> usize {
         let mut leader = None;
         wait_until("there is a leader", || {
-            leader = IDS.into_iter().find(|&id| self.status(id)["node"]["is_leading"] == true);
+            leader = ids.iter().copied().find(|&id| self.status(id)["node"]["is_leading"] == true);
             leader.is_some()
         });
         leader.unwrap()

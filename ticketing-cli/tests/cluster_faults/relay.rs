@@ -1,4 +1,4 @@
-//! A TCP relay that adds latency and limits bandwidth.
+//! A TCP relay that adds latency, limits bandwidth and partitions nodes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,7 +10,10 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The offset of the connecting node's id in the peer handshake: length, magic, protocol and cluster name precede it.
+const NODE_ID_AT: usize = 4 + "ticketing peer".len() + 2 + 1 + "tests".len();
 
 /// The link that all connections through one relay share.
 #[derive(Default)]
@@ -19,6 +22,8 @@ pub(crate) struct Link {
     pub(crate) bytes_per_second: Option<u32>,
     /// Bytes carried so far, in both directions.
     pub(crate) carried: usize,
+    /// Connections opened by these nodes stall in both directions.
+    pub(crate) blocked: Vec<usize>,
     busy_until: Option<Instant>,
 }
 
@@ -65,11 +70,19 @@ async fn relay(mut near: TcpStream, target: SocketAddr, link: Arc<Mutex<Link>>) 
     let mut far = TcpStream::connect(target).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
+    let mut hello = [0; NODE_ID_AT + 1];
+    near.peek(&mut hello).await?;
+    let node = hello[NODE_ID_AT].into();
     let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.split());
-    tokio::try_join!(copy(from_near, to_far, &link), copy(from_far, to_near, &link)).map(drop)
+    tokio::try_join!(copy(from_near, to_far, node, &link), copy(from_far, to_near, node, &link)).map(drop)
 }
 
-async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: &Mutex<Link>) -> io::Result<()> {
+async fn copy(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    node: usize,
+    link: &Mutex<Link>,
+) -> io::Result<()> {
     let (sender, mut in_flight) = mpsc::unbounded_channel();
     let read = async move {
         let mut buffer = [0; 8192];
@@ -82,11 +95,18 @@ async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: &Mutex<Link>)
         }
         Ok(())
     };
+    let unblocked = move || async move {
+        while link.lock().unwrap().blocked.contains(&node) {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
     let write = async move {
         while let Some((arrives, bytes)) = in_flight.recv().await {
             sleep_until(arrives).await;
+            unblocked().await;
             to.write_all(&bytes).await?;
         }
+        unblocked().await;
         to.shutdown().await
     };
     tokio::try_join!(read, write).map(drop)

@@ -1,17 +1,15 @@
 //! Node-by-node upgrade from the released binary, and rollback.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
-use std::{env, thread};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use ticketing_testkit::peer::Said;
 use ticketing_testkit::process::Process;
 
-use crate::cluster::{Cluster, IDS, current, signal, wait_until};
+use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
+use crate::jobs::{Holder, run_jobs};
 
 /// Restarts a node with `program`, and checks that it works first as a follower and then as the leader.
 fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
@@ -26,27 +24,6 @@ fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
     assert_eq!(cluster.leader(), id);
 }
 
-/// Runs jobs on `key` one after another. The returned function stops them and asserts that all succeeded.
-fn run_jobs(cluster: &Cluster, key: &str) -> impl FnOnce() + use<> {
-    let mut command = cluster.client(&format!("run --wait 10 {key} -- sleep 0.05"));
-    let (running, stopped) = mpsc::channel::<()>();
-    let jobs = thread::spawn(move || {
-        let mut count = 0;
-        while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
-            let job = command.output().unwrap();
-            assert!(job.status.success(), "{job:?}");
-            count += 1;
-        }
-        count
-    });
-    move || {
-        drop(running);
-        let count = jobs.join().expect("a job failed");
-        println!("{count} jobs succeeded");
-        assert!(count > 0);
-    }
-}
-
 fn level_has_risen(cluster: &Cluster) -> bool {
     IDS.iter().any(|&id| cluster.log(id).contains("raised the cluster's feature level"))
 }
@@ -54,23 +31,26 @@ fn level_has_risen(cluster: &Cluster) -> bool {
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_cluster_is_upgraded_and_rolled_back_under_load() {
-    let released = PathBuf::from(env::var_os("TICKETING_RELEASED").expect("TICKETING_RELEASED is not set"));
+    let released = released();
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let token = cluster.acquire("held", 250);
     let mut bench = cluster.client("bench --quiet --json --across-restarts holds --duration 240 --rate 200");
     bench.stdout(Stdio::piped());
     let mut load = Process::start(bench);
-    let jobs = ["alone", "shared", "shared"].map(|key| run_jobs(&cluster, key));
+    let jobs = ["alone", "shared", "shared"].map(|key| run_jobs(&cluster, "--wait 10", key));
 
     for program in [&current(), &released, &current()] {
         switch(&mut cluster, 1, program);
         switch(&mut cluster, 2, program);
     }
     assert!(!level_has_risen(&cluster));
+    let refused = cluster.client("run --renew --wait 10 renewed -- true").output().unwrap();
+    assert_eq!(refused.status.code(), Some(78), "{refused:?}");
     switch(&mut cluster, 3, &current());
     wait_until("the feature level rises", || level_has_risen(&cluster));
     assert_eq!(cluster.connect(3).release(token, "held"), Said::released(token, "held"));
+    let renewed = Holder::start(&cluster, "renewed");
 
     for finish in jobs {
         finish();
@@ -91,4 +71,6 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     cluster.start(1, &current());
     cluster.wait_until_healthy();
     assert!(cluster.acquire("held", 60) > token);
+    assert_eq!(cluster.lock("renewed")["token"], renewed.token);
+    renewed.finish();
 }

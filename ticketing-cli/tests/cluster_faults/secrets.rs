@@ -1,0 +1,72 @@
+//! The documented rotation of the peer secret.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+
+use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
+use crate::jobs::run_jobs;
+
+const RELOADED: &str = "peer secrets reloaded";
+const STEPS: [&str; 3] = [
+    "secret-file = 'secret'\nextra-secret-files = ['next']",
+    "secret-file = 'next'\nextra-secret-files = ['secret']",
+    "secret-file = 'next'",
+];
+
+fn configure(cluster: &Cluster, settings: &str) {
+    fs::write(cluster.path("next"), "the next secret,\nwhich has two lines\n").unwrap();
+    let file = fs::read_to_string(cluster.path("cluster.toml")).unwrap();
+    let rest: String = file.split_inclusive('\n').filter(|line| !line.contains("secret-file")).collect();
+    fs::write(cluster.path("cluster.toml"), format!("{settings}\n{rest}")).unwrap();
+}
+
+fn reload(cluster: &mut Cluster, ids: &[usize], settings: &str, expected: &str) {
+    configure(cluster, settings);
+    for &id in ids {
+        let before = cluster.log(id).matches(expected).count();
+        signal(cluster.process(id), Signal::SIGHUP);
+        wait_until(expected, || cluster.log(id).matches(expected).count() > before);
+        cluster.wait_until_healthy();
+    }
+}
+
+#[test]
+#[ignore = "three server processes: .ci/full faults"]
+fn the_peer_secret_rotates_without_an_election() {
+    let mut cluster = Cluster::running("election-timeout = 5");
+    let term = cluster.status(1)["node"]["term"].as_u64().unwrap();
+    let finish = run_jobs(&cluster, "--base-protocol --wait 10", "job");
+    reload(&mut cluster, &[1], "secret-file = 'missing'", "keeping the current peer secrets");
+    for settings in STEPS {
+        reload(&mut cluster, &IDS, settings, RELOADED);
+    }
+    finish();
+    assert_eq!(cluster.status(1)["node"]["term"], term);
+
+    cluster.stop(3, Signal::SIGTERM);
+    configure(&cluster, "secret-file = 'secret'");
+    cluster.start(3, &current());
+    wait_until("the old secret is rejected", || {
+        cluster.log(3).contains("rejected by the peer: authentication failed")
+    });
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_released_node_takes_part_in_a_rotation() {
+    let mut cluster = Cluster::new("election-timeout = 5");
+    for (id, program) in [(1, current()), (2, current()), (3, released())] {
+        cluster.start(id, &program);
+    }
+    // This job connects while the new nodes still offer the extension.
+    let finish = run_jobs(&cluster, "--wait 60", "job");
+    cluster.wait_until_healthy();
+    reload(&mut cluster, &[1, 2], STEPS[0], RELOADED);
+    reload(&mut cluster, &[1, 2], STEPS[1], RELOADED);
+    cluster.stop(3, Signal::SIGTERM);
+    configure(&cluster, STEPS[2]);
+    cluster.start(3, &released());
+    reload(&mut cluster, &[1, 2], STEPS[2], RELOADED);
+    finish();
+}
