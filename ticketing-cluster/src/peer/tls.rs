@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use ticketing_proto::tls::normalize_pem;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -60,7 +61,7 @@ impl PeerTls {
     /// Fails if an input is malformed or the key does not match the certificate.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, PeerTlsError> {
         let chain = certificates(certificate, "certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(key)
+        let key = PrivateKeyDer::from_pem_slice(&normalize_pem(key))
             .map_err(|error| PeerTlsError::Malformed { what: "key", why: error.to_string() })?;
         let mut roots = RootCertStore::empty();
         for authority in certificates(authority, "CA certificate")? {
@@ -155,7 +156,7 @@ fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
 
 fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'static>>, PeerTlsError> {
     let malformed = |why: String| PeerTlsError::Malformed { what, why };
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(pem)).collect();
     let certificates = certificates.map_err(|error| malformed(error.to_string()))?;
     if certificates.is_empty() {
         Err(malformed("no PEM certificate found".to_owned()))

@@ -51,6 +51,8 @@ fn certified(authority: &Authority, id: u64) -> PeerTls {
     let params = CertificateParams::new([format!("node-{id}")]).unwrap();
     let certificate = params.signed_by(&key, authority).unwrap().pem();
     let pem = [certificate, key.serialize_pem(), authority.pem()];
+    // As saved by an editor that adds a byte order mark.
+    let pem = pem.map(|text| format!("\u{feff}{text}"));
     let [certificate, key, authority] = pem.each_ref().map(String::as_bytes);
     PeerTls::from_pem(certificate, key, authority).unwrap()
 }
