@@ -1,6 +1,8 @@
 //! Three server processes, each with a relay in front of its peer port and a controllable fsync.
 
 use std::fs::{self, File};
+use std::io::Read as _;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -98,13 +100,17 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, id: usize, program: &Path) {
+        self.start_with(id, program, &[]);
+    }
+
+    pub(crate) fn start_with(&mut self, id: usize, program: &Path, options: &[&str]) {
         let log = File::options().create(true).append(true).open(self.path(&format!("{id}.log"))).unwrap();
         let (peer, admin) = (self.node(id).peer.address(), self.node(id).admin.address());
         let arguments = format!(
             "serve --cluster cluster.toml --node {id} --state-dir {id} --listen-peers {peer} --admin {admin}"
         );
         let mut command = Command::new(program);
-        command.args(arguments.split(' ')).current_dir(&self.directory);
+        command.args(arguments.split(' ')).args(options).current_dir(&self.directory);
         command.env("LD_PRELOAD", self.path("slow_fsync.so")).env("SLOW_FSYNC", format!("{id}.fsync"));
         command.stdout(log.try_clone().unwrap()).stderr(log);
         self.nodes[id - 1].process = Some(Process::start(command));
@@ -179,6 +185,13 @@ impl Cluster {
         let mut peer = Peer::authenticated(self.node(id).client.address(), &Secret::default());
         assert!(matches!(peer.hear(), Said::Reply(Reply::LeaderChanged { .. })));
         peer
+    }
+
+    /// Returns whether the node's challenge offers the extension, or `None` if the node is not running.
+    pub(crate) fn offers_extension(&self, id: usize) -> Option<bool> {
+        let mut challenge = [0; 43];
+        TcpStream::connect(self.node(id).client.address()).ok()?.read_exact(&mut challenge).ok()?;
+        Some(String::from_utf8_lossy(&challenge).contains("Tkt-Ext_"))
     }
 
     pub(crate) fn admin(&self, id: usize, arguments: &str) -> Output {

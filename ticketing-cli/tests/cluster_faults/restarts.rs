@@ -1,11 +1,11 @@
-//! Leases across node restarts (`CL-7`).
+//! Leases (`CL-7`) and the feature level (`XN-4`) across node restarts.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::cluster::{Cluster, IDS, current};
+use crate::cluster::{Cluster, IDS, current, wait_until};
 
 #[test]
 #[ignore = "real-time faults: .ci/full faults"]
@@ -24,4 +24,19 @@ fn a_lease_expires_while_nodes_restart_in_turn() {
         }
     }
     panic!("a 10 s lease is still held after {:?}", requested.elapsed());
+}
+
+#[test]
+#[ignore = "three server processes: .ci/full faults"]
+fn a_node_restarted_alone_offers_the_extension_unless_disabled() {
+    let mut cluster = Cluster::running("");
+    wait_until("the level is stored", || cluster.path("2/snapshot").exists());
+    IDS.into_iter().for_each(|id| cluster.stop(id, Signal::SIGKILL));
+    for (options, expected) in [(&[][..], true), (&["--base-protocol"], false)] {
+        cluster.start_with(2, &current(), options);
+        wait_until("the node accepts clients", || {
+            cluster.offers_extension(2).inspect(|&is_offered| assert_eq!(is_offered, expected)).is_some()
+        });
+        cluster.stop(2, Signal::SIGKILL);
+    }
 }

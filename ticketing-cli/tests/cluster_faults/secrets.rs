@@ -59,7 +59,10 @@ fn a_released_node_takes_part_in_a_rotation() {
     for (id, program) in [(1, current()), (2, current()), (3, released())] {
         cluster.start(id, &program);
     }
-    // This job connects while the new nodes still offer the extension.
+    // The new nodes offer the extension only until they meet the released one.
+    for id in [1, 2] {
+        wait_until("the offer is withdrawn", || cluster.offers_extension(id) == Some(false));
+    }
     let finish = run_jobs(&cluster, "--wait 60", "job");
     cluster.wait_until_healthy();
     reload(&mut cluster, &[1, 2], STEPS[0], RELOADED);

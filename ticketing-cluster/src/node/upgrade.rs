@@ -20,19 +20,27 @@ const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 impl Node {
     /// Returns whether this node's server may offer the extended protocol (`XN-4`).
     ///
-    /// That requires feature level 3. A new node also offers it until it learns the cluster's level, so that clients
-    /// can wait for a bootstrap. [`drive`](crate::drive) keeps the server up to date.
+    /// That requires feature level 3. A new node also offers it until it learns the cluster's level or meets an older
+    /// peer, so that clients can wait for a bootstrap. [`drive`](crate::drive) keeps the server up to date.
     #[must_use]
     pub fn offers_extension(&self) -> bool {
-        self.steward.is_new() || self.steward.state.level() >= EXTENSION_LEVEL
+        let is_expected =
+            self.steward.is_new() && !self.steward.outside.acquaintance.met_base_peer.is_cancelled();
+        is_expected || self.steward.state.level() >= EXTENSION_LEVEL
     }
 
     /// Calls `update` with [`offers_extension`](Self::offers_extension), now and whenever that may have changed.
     pub(crate) async fn watch_extension(&self, update: impl Fn(bool)) -> Infallible {
         loop {
             let changed = self.steward.state.features_changed();
+            let met_base_peer = &self.steward.outside.acquaintance.met_base_peer;
+            let was_met = met_base_peer.is_cancelled();
             update(self.offers_extension());
-            changed.await;
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = met_base_peer.cancelled(), if !was_met => {}
+            }
         }
     }
 }

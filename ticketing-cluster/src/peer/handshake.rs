@@ -26,10 +26,11 @@ use serde::{Deserialize, Serialize};
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
+use tokio_util::sync::CancellationToken;
 
 use super::message::{MAX_MESSAGE, decode, encode};
 use super::secrets::{PeerSecret, Secrets};
-use super::versions::{MAX_PROTOCOL, MIN_PROTOCOL, Versions};
+use super::versions::{EXTENSION_PROTOCOL, MAX_PROTOCOL, MIN_PROTOCOL, Versions};
 use crate::network::Stream;
 use crate::record::BASE_LEVEL;
 
@@ -76,6 +77,8 @@ pub(crate) struct Acquaintance {
     known: Mutex<BTreeMap<u64, u128>>,
     /// The applied feature level.
     level: AtomicU16,
+    /// Cancelled once a peer without the extension has authenticated.
+    pub(crate) met_base_peer: CancellationToken,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -148,6 +151,7 @@ impl Acquaintance {
             secrets: Secrets::new(secrets),
             known: Mutex::new(BTreeMap::new()),
             level: AtomicU16::new(BASE_LEVEL),
+            met_base_peer: CancellationToken::new(),
         }
     }
 
@@ -232,8 +236,7 @@ impl Acquaintance {
         if !is_expected || self.is_member(peer) == Some(false) {
             return Err(HandshakeError::Unwanted(self.lost(peer.id)));
         }
-        frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok(Authenticated { frames, peer, protocol, secret })
+        Ok(self.complete(Authenticated { frames, peer, protocol, secret }))
     }
 
     /// Receives whoever has opened a connection to this node.
@@ -281,8 +284,15 @@ impl Acquaintance {
         }
         let mine = secret.proof("acceptor", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
-        frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
-        Ok(Authenticated { frames, peer, protocol, secret })
+        Ok(self.complete(Authenticated { frames, peer, protocol, secret }))
+    }
+
+    fn complete(&self, mut connection: Authenticated) -> Authenticated {
+        connection.frames.codec_mut().set_max_frame_length(MAX_MESSAGE);
+        if connection.protocol < EXTENSION_PROTOCOL {
+            self.met_base_peer.cancel();
+        }
+        connection
     }
 
     /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the protocol version.

@@ -9,6 +9,8 @@ use crate::record::{BASE_LEVEL, MAX_LEVEL};
 
 pub(super) const MIN_PROTOCOL: u16 = 1;
 pub(super) const MAX_PROTOCOL: u16 = 3;
+/// The protocol of the first release that supports the extension.
+pub(super) const EXTENSION_PROTOCOL: u16 = 3;
 
 /// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it but include
 /// it in their proofs. Later versions can append fields in the same way.

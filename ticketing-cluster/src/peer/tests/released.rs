@@ -151,6 +151,7 @@ async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
         release.send(welcome.clone()).await.unwrap();
         drop(release.send(proof("acceptor", &hello, &welcome)).await);
     });
+    assert_eq!(current.met_base_peer.is_cancelled(), accepted.is_ok());
     [accepted, dialled].map(|met| met.map(|met| met.protocol).map_err(|error| error.to_string()))
 }
 
