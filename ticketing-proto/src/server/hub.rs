@@ -483,12 +483,26 @@ impl<L: Locks> Hub<L> {
         connection.waiters_left(now, left.len());
     }
 
+    /// Routes deferred results. This runs several times per read and usually finds none.
+    #[inline]
     fn keep_answers(&mut self, now: Instant) {
-        while let Some(answer) = self.locks.poll_answer() {
-            keep(&mut self.locks, &mut self.peers, &mut self.statistics, now, Deferred::Base(answer));
+        if let Some(answer) = self.locks.poll_answer() {
+            self.keep_from(now, Deferred::Base(answer));
+        } else if let Some(completion) = self.locks.poll_completion() {
+            self.keep_from(now, Deferred::Extended(completion));
         }
-        while let Some(completion) = self.locks.poll_completion() {
-            keep(&mut self.locks, &mut self.peers, &mut self.statistics, now, Deferred::Extended(completion));
+    }
+
+    #[inline(never)]
+    fn keep_from(&mut self, now: Instant, first: Deferred) {
+        let Self { locks, peers, statistics, .. } = self;
+        let mut next = Some(first);
+        while let Some(answer) = next {
+            keep(locks, peers, statistics, now, answer);
+            next = locks
+                .poll_answer()
+                .map(Deferred::Base)
+                .or_else(|| locks.poll_completion().map(Deferred::Extended));
         }
     }
 }
