@@ -275,3 +275,20 @@ fn shims_receive_the_secret_under_both_names() {
     assert!(open["secret"].is_string(), "{open}");
     assert_eq!(open["token"], open["secret"]);
 }
+
+#[test]
+#[cfg(unix)]
+fn an_endless_input_file_is_refused() {
+    let (_port, address) = nobody();
+    for option in ["--secret-file", "--known-gaps", "--ca"] {
+        let output = program(&["server", &address, "--tls", option, "/dev/zero"]);
+        assert!(String::from_utf8_lossy(&output.stderr).contains("exceeds 4 MiB"), "{output:?}");
+    }
+}
+
+#[test]
+fn a_known_gaps_file_may_start_with_a_bom() {
+    let ((_port, address), gaps) = (nobody(), File::new("bom", "\u{feff}# none\r\n".as_bytes()));
+    let output = program(&["server", &address, "--known-gaps", gaps.path()]);
+    assert_eq!(output.status.code(), Some(3), "only the connection fails: {output:?}");
+}

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -87,8 +87,7 @@ impl RunOptions {
 
     pub(crate) fn gaps(&self) -> Result<Gaps> {
         let Some(path) = &self.known_gaps else { return Ok(Gaps::default()) };
-        let text =
-            fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = read_text(path)?;
         Gaps::parse(&text).map_err(|error| format!("{}: {error}", path.display()).into())
     }
 
@@ -158,12 +157,36 @@ impl Table {
             write(Path::new("-"), &clauses::table())?;
             return Ok(ExitCode::SUCCESS);
         };
-        let text =
-            fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = read_text(path)?;
         let updated = clauses::updated(&text).ok_or_else(|| {
-            format!("{} has no coverage table markers; pass SPEC.md or WIRES.md", path.display())
+            format!(
+                "{} has no coverage table markers; pass SPEC.md, WIRES.md or EXTENSION.md",
+                path.display()
+            )
         })?;
         write(path, &updated)?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Reads a file of at most 4 MiB.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
+    const LIMIT: u64 = 4 << 20;
+    let mut bytes = Vec::new();
+    match fs::File::open(path).and_then(|file| file.take(LIMIT + 1).read_to_end(&mut bytes)) {
+        Ok(len) if len as u64 <= LIMIT => Ok(bytes),
+        Ok(_) => Err(format!("cannot read {}: the file exceeds 4 MiB", path.display()).into()),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display()).into()),
+    }
+}
+
+/// Like [`read`], but skips a UTF-8 byte order mark.
+pub(crate) fn read_without_bom(path: &Path) -> Result<Vec<u8>> {
+    let bytes = read(path)?;
+    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+}
+
+fn read_text(path: &Path) -> Result<String> {
+    String::from_utf8(read_without_bom(path)?)
+        .map_err(|_| format!("cannot read {}: the file is not UTF-8", path.display()).into())
 }

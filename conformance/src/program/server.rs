@@ -1,6 +1,5 @@
 //! The subcommand `server`.
 
-use std::fs;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -8,7 +7,7 @@ use std::process::Command;
 
 use ticketing_conformance::server::{self, Limits, Node, Suite, TlsConnector, Wire};
 
-use crate::common::{Result, RunOptions};
+use crate::common::{Result, RunOptions, read, read_without_bom};
 
 /// `server`
 #[derive(clap::Args)]
@@ -114,8 +113,7 @@ impl Server {
 
     fn secret(&self) -> Result<Vec<u8>> {
         let Some(path) = &self.secret_file else { return Ok(Vec::new()) };
-        let mut secret =
-            fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let mut secret = read(path)?;
         if secret.pop_if(|byte| *byte == b'\n').is_some() {
             secret.pop_if(|byte| *byte == b'\r');
         }
@@ -123,10 +121,7 @@ impl Server {
     }
 
     fn tls_connector(&self, address: SocketAddr, host: &str) -> Result<TlsConnector> {
-        let ca = self
-            .ca
-            .as_ref()
-            .map(|path| fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display())));
+        let ca = self.ca.as_deref().map(read_without_bom);
         let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
         let name = self.name.as_deref().unwrap_or(host.trim_matches(['[', ']']));
         TlsConnector::new(address, name, ca.transpose()?.as_deref())
