@@ -38,7 +38,7 @@ pub struct CaseInfo {
     pub level: Level,
     /// The scheduling class.
     pub pace: Pace,
-    /// The clauses of SPEC.md or WIRES.md that the case covers.
+    /// The clauses of SPEC.md, WIRES.md or EXTENSION.md that the case covers.
     pub clauses: &'static [&'static str],
     /// A short statement of the required behavior.
     pub requirement: &'static str,

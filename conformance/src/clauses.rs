@@ -1,4 +1,4 @@
-//! Clause coverage. Every clause of SPEC.md and WIRES.md has a case or a documented exemption.
+//! Clause coverage. Every clause of SPEC.md, WIRES.md and EXTENSION.md has a case or a documented exemption.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,8 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The protocol, and what else a server may speak.
-const DOCUMENTS: [&str; 2] = [include_str!("../SPEC.md"), include_str!("../WIRES.md")];
+const DOCUMENTS: [&str; 3] =
+    [include_str!("../SPEC.md"), include_str!("../WIRES.md"), include_str!("../EXTENSION.md")];
 /// Between these lines of each document stands its table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
@@ -24,9 +25,13 @@ const UNSEEN: &[(&str, &str)] = &[
     ("CC-7", "recommended, not required; the scripted servers answer probes but do not expect them"),
     ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
+    ("XN-3", "applies to clients"),
+    ("XR-3", "requires control over the timing of elections"),
+    ("XR-4", "applies to clients"),
+    ("XR-5", "applies to clients"),
 ];
 
-/// Returns all clause ids of SPEC.md and WIRES.md, in document order.
+/// Returns all clause ids of SPEC.md, WIRES.md and EXTENSION.md, in document order.
 #[must_use]
 pub fn ids() -> Vec<&'static str> {
     DOCUMENTS.into_iter().flat_map(ids_in).collect()
@@ -58,7 +63,7 @@ pub fn cases() -> Vec<CaseInfo> {
     [server::cases(), client::cases()].concat()
 }
 
-/// Renders the coverage table for both documents as Markdown.
+/// Renders the coverage table for all documents as Markdown.
 #[must_use]
 pub fn table() -> String {
     table_of(&ids())
@@ -128,7 +133,7 @@ mod tests {
     #[test]
     fn the_clauses_are_those_of_the_document() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 118));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 140));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WA-1", "W3-9", "W2-7"]
                 .iter()

@@ -7,8 +7,8 @@ use super::Settings;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
 use super::peer::{Heard, Peer};
-use super::v3;
 use super::wires::{Connectors, Wire};
+use super::{extended, v3};
 use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
@@ -69,6 +69,24 @@ impl Bench {
         let mut peer = v3::Peer::new(self.stranger_over(Wire::V3)?);
         peer.authenticate()?;
         Ok(peer)
+    }
+
+    /// Opens a connection and selects the extension.
+    pub(crate) fn extended(&mut self) -> Result<extended::Peer, Stop> {
+        extended::Peer::select(self.stranger()?, &self.settings.secret)
+    }
+
+    /// Returns an extended acquire of the [key](Self::key) `name`, with a new request id and a 60 s lease.
+    pub(crate) fn request(&mut self, name: &str, wait: u16) -> extended::Acquire {
+        extended::Acquire {
+            request_id: self.random.u128(1..).to_be_bytes(),
+            attempt: 0,
+            wait,
+            lease: 60,
+            label: Vec::new(),
+            keys: vec![self.key(name)],
+            position: Vec::new(),
+        }
     }
 
     /// A connection that has sent its response.

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::bench::Bench;
+use super::extended;
 use super::peer::{Heard, Peer};
 use super::wires::Wire;
 use crate::case::{Failure, Stop, Verdict};
@@ -28,6 +29,9 @@ pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
         format!("no valid challenge: {} (does --tls match the server's configuration?)", reason(stop))
     })?;
     let space = line.iter().position(|&byte| byte == b' ').map_or(line.len(), |space| space + 1);
+    if wire == Wire::Text {
+        bench.settings().offers_extension.get_or_init(|| extended::is_offered(&line[space..]));
+    }
     let response = peer.response(&line[space..]);
     peer.send_meaning(&response, "the response").map_err(reason)?;
     match first_answer(&bench, &mut peer).map_err(reason)? {

@@ -5,6 +5,7 @@ mod cases;
 mod cluster;
 mod connector;
 mod control;
+mod extended;
 mod limits;
 mod peer;
 #[cfg(feature = "tls")]
@@ -13,11 +14,11 @@ mod v3;
 mod wires;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::aliases::has_prefix;
-use crate::case::CaseInfo;
+use crate::case::{CaseInfo, Stop};
 use crate::gaps::Gaps;
 use crate::report::Report;
 use crate::run::{Course, Plan};
@@ -54,9 +55,18 @@ pub(crate) struct Settings {
     pub(crate) cluster: Option<Arc<Cluster>>,
     /// Whether the server belongs to a cluster, even if its other nodes are unknown.
     pub(crate) is_cluster: bool,
+    /// Whether the server offered the extension during setup.
+    pub(crate) offers_extension: OnceLock<bool>,
     pub(crate) seed: u64,
     pub(crate) stop: Option<Stopper>,
     pub(crate) stop_node: Option<NodeStopper>,
+}
+
+impl Settings {
+    /// Returns whether a case needs the extension and the server does not offer it.
+    fn lacks_extension_for(&self, id: &str) -> bool {
+        id.starts_with("extension/") && self.offers_extension.get() != Some(&true)
+    }
 }
 
 /// Has a server shut down.
@@ -89,6 +99,7 @@ impl Suite {
                 limits: Limits::default(),
                 cluster: None,
                 is_cluster: false,
+                offers_extension: OnceLock::new(),
                 seed: fastrand::u64(..),
                 stop: None,
                 stop_node: None,
@@ -206,7 +217,8 @@ impl Suite {
     pub fn run(self) -> Report {
         let Self { connectors, settings, course } = self;
         let wires = connectors.clone();
-        let is_asked_for = |id: &str| course.selection.prefixes.iter().any(|prefix| has_prefix(id, prefix));
+        let prefixes = course.selection.prefixes.clone();
+        let is_asked_for = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
         // A server alone has ended when the last cases begin, and those of clusters are among them.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))
@@ -219,11 +231,12 @@ impl Suite {
             limit: CASE_LIMIT + settings.timeout,
             tolerance: settings.tolerance,
         };
+        let shared = Arc::clone(&settings);
         let bench = move |transcript: &Transcript, id, tries| {
-            Bench::new(connectors.clone(), Arc::clone(&settings), transcript.clone(), id, tries)
+            Bench::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, tries)
         };
         let for_cases = bench.clone();
-        course.run(
+        let mut report = course.run(
             seed,
             cases.into_iter(),
             plan,
@@ -234,10 +247,16 @@ impl Suite {
             },
             move |case, transcript, tries| {
                 let wire = Wire::of(case.info().id);
-                control::is_served(&mut for_cases(transcript, "control", tries), wire)?;
+                let mut control = for_cases(transcript, "control", tries);
+                if control.settings().lacks_extension_for(case.info().id) {
+                    return Err(Stop::not_run("requires a server that offers the extension"));
+                }
+                control::is_served(&mut control, wire)?;
                 transcript.clear();
                 case.run(&mut for_cases(transcript, case.info().id, tries))
             },
-        )
+        );
+        report.cases.retain(|case| !settings.lacks_extension_for(case.info.id) || is_asked_for(case.info.id));
+        report
     }
 }

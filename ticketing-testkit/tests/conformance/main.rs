@@ -1,6 +1,7 @@
 //! What the conformance suite says of an adapter's server and client.
 
 mod client;
+mod extension;
 #[cfg(target_os = "linux")]
 mod pauses;
 mod server;

@@ -31,9 +31,9 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
     Case::new(
         "cluster/fail-over",
-        &["RD-1", "RD-3", "OP-6", "FI-6"],
+        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2"],
         "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
-         holds survive, and tokens keep increasing.",
+         holds survive, and tokens keep increasing. An extended hold can be resumed and renewed.",
         fail_over,
     )
     .last(),
@@ -111,6 +111,13 @@ fn fail_over(bench: &mut Bench) -> Verdict {
     waiter.acquire(60, 60, 2, &held)?;
     waiter.sentinel(&bench.key("queued"))?;
     let mut quiet: Vec<_> = cluster.followers().map(|node| told(bench, node)).collect::<Result<_, _>>()?;
+    let mut extended = None;
+    if bench.settings().offers_extension.get() == Some(&true) {
+        let (mut peer, request) = (bench.extended()?, bench.request("extended", 0));
+        let token = peer.acquire(&request)?.token()?;
+        peer.renew(&request, token, 120)?.is(b'K', &[])?;
+        extended = Some((request, token));
+    }
     bench.stop_node(old)?;
 
     match waiter.hear("M, Enot_active, Eno_leader, or the connection is closed")? {
@@ -123,6 +130,12 @@ fn fail_over(bench: &mut Bench) -> Verdict {
     let new = &cluster.nodes[cluster.leader()].address;
     quiet.iter_mut().try_for_each(|peer| names(peer, new))?;
     bench.expect_held(&held, "holds survive a failover")?;
+    if let Some((request, token)) = extended {
+        let mut peer = bench.extended()?;
+        peer.renew(&request, token, 60)?.is(b'K', &[])?;
+        peer.acquire(&request.resumed())?.finds(token)?;
+        peer.release(token, request.key())?;
+    }
     let (mut peer, key) = (bench.peer()?, bench.key("next"));
     let next = peer.take(60, 3, &key)?;
     if next <= token {

@@ -4,6 +4,7 @@ mod back_pressure;
 mod bytes;
 mod closing;
 mod cluster;
+mod extension;
 mod fields;
 mod framing;
 mod handshake;
@@ -43,6 +44,9 @@ pub(super) fn all() -> impl Iterator<Item = Case<Bench>> {
         slow::CASES,
         v3::CASES,
         t2::CASES,
+        extension::frames::CASES,
+        extension::acquires::CASES,
+        extension::renewal::CASES,
     ]
     .into_iter()
     .flatten()

@@ -1,0 +1,5 @@
+//! The cases for `EXTENSION.md`. They run only if the server offers the extension.
+
+pub(super) mod acquires;
+pub(super) mod frames;
+pub(super) mod renewal;

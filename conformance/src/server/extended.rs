@@ -1,0 +1,179 @@
+//! A test connection that uses the extended protocol of `EXTENSION.md`.
+
+use std::time::Duration;
+
+use super::{peer, v3};
+use crate::case::{Stop, Verdict};
+use crate::wire;
+use crate::wire::v3::{Frame, set};
+
+/// Returns whether a nonce offers feature bit 0 (`XN-1`).
+pub(super) fn is_offered(nonce: &[u8]) -> bool {
+    const ODD_DIGITS: &[u8] = b"BDFHJLNPRTVXZbdfhjlnprtvxz13579_";
+    nonce.strip_prefix(b"Tkt-Ext_").and_then(|mask| mask.get(1)).is_some_and(|low| ODD_DIGITS.contains(low))
+}
+
+/// One copy of an acquire. The fields are not validated.
+#[derive(Clone)]
+pub(crate) struct Acquire {
+    pub(crate) request_id: [u8; 16],
+    pub(crate) attempt: u16,
+    pub(crate) wait: u16,
+    pub(crate) lease: u8,
+    pub(crate) label: Vec<u8>,
+    pub(crate) keys: Vec<Vec<u8>>,
+    /// Empty if the copy presents no position.
+    pub(crate) position: Vec<u8>,
+}
+
+impl Acquire {
+    /// Returns the next copy of this request.
+    pub(crate) fn resumed(&self) -> Self {
+        Self { attempt: self.attempt + 1, ..self.clone() }
+    }
+
+    /// Returns the first key.
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.keys[0]
+    }
+
+    /// Encodes the fields that follow the id.
+    pub(crate) fn fields(&self, stamp: u32) -> Vec<u8> {
+        [
+            &stamp.to_be_bytes()[..],
+            &self.request_id,
+            &self.attempt.to_be_bytes(),
+            &self.wait.to_be_bytes(),
+            &[self.lease],
+            &with_length(&self.label),
+            &set(&self.keys.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+            &self.position,
+        ]
+        .concat()
+    }
+}
+
+fn with_length(bytes: &[u8]) -> Vec<u8> {
+    [&[bytes.len() as u8], bytes].concat()
+}
+
+/// A reply frame, with checks that fail the case.
+pub(crate) struct Reply(Frame);
+
+impl Reply {
+    /// Checks the op and the fields.
+    pub(crate) fn is(&self, op: u8, fields: &[u8]) -> Verdict {
+        let expected = Frame { op, id: self.0.id, fields: fields.to_vec() };
+        if self.0 == expected { Ok(()) } else { Err(Stop::failed(self.0.to_string(), expected.to_string())) }
+    }
+
+    /// Returns the token and queued time of an `A`.
+    pub(crate) fn grant(&self) -> Result<(u64, Duration), Stop> {
+        let [token @ .., a, b, c, d] = self.fields::<12>(b'A', "A with a token and the time queued")?;
+        Ok((u64::from_be_bytes(token), Duration::from_millis(u32::from_be_bytes([a, b, c, d]).into())))
+    }
+
+    /// Returns the token of an `A`.
+    pub(crate) fn token(&self) -> Result<u64, Stop> {
+        Ok(self.grant()?.0)
+    }
+
+    /// Checks for the `A` that finds the existing hold of `token`.
+    pub(crate) fn finds(&self, token: u64) -> Verdict {
+        self.is(b'A', &[&token.to_be_bytes()[..], &[0; 4]].concat())
+    }
+
+    /// Returns the id and position of a `Q`.
+    pub(crate) fn queued(&self) -> Result<(u64, Vec<u8>), Stop> {
+        Ok((self.0.id.unwrap_or(0), self.fields::<16>(b'Q', "Q with a position")?.to_vec()))
+    }
+
+    /// Returns the stamp of an `S`.
+    pub(crate) fn stamp(&self) -> Result<u32, Stop> {
+        self.fields(b'S', "S with a stamp").map(u32::from_be_bytes)
+    }
+
+    fn fields<const N: usize>(&self, op: u8, expected: &str) -> Result<[u8; N], Stop> {
+        let fields = self.0.fields[..].try_into().ok().filter(|_| self.0.op == op);
+        fields.ok_or_else(|| Stop::failed(self.0.to_string(), expected))
+    }
+}
+
+/// A connection that has selected the extension.
+pub(crate) struct Peer {
+    /// The framing is the same as in V3.
+    pub(crate) frames: v3::Peer,
+    stamp: u32,
+    /// Replies that arrived while the case waited for another id (`TR-6`).
+    early: Vec<Frame>,
+}
+
+impl Peer {
+    /// Reads the challenge and selects the extension, authenticating with `secret`.
+    pub(crate) fn select(mut stream: peer::Peer, secret: &[u8]) -> Result<Self, Stop> {
+        let nonce = stream.challenge()?;
+        if !is_offered(&nonce) {
+            return Err(Stop::failed("a nonce without the offer", "the offer on every connection"));
+        }
+        let response = format!("{} AB\n", wire::response(secret, &nonce));
+        stream.send_secretly(response.as_bytes(), "the response and the mask AB")?;
+        stream.authenticated();
+        Ok(Self { frames: v3::Peer::new(stream), stamp: 0, early: Vec::new() })
+    }
+
+    /// Waits for the next reply with this id.
+    pub(crate) fn reply(&mut self, id: u64) -> Result<Reply, Stop> {
+        const MAX_EARLY: usize = 64;
+        let expected = format!("a reply with id {id}");
+        while self.early.len() < MAX_EARLY {
+            if let Some(index) = self.early.iter().position(|frame| frame.id == Some(id)) {
+                return Ok(Reply(self.early.remove(index)));
+            }
+            self.early.push(self.frames.hear(&expected)?);
+        }
+        Err(Stop::failed(format!("{MAX_EARLY} other replies"), expected))
+    }
+
+    /// Sends a request and returns its first reply.
+    pub(crate) fn call(&mut self, op: u8, fields: &[&[u8]]) -> Result<Reply, Stop> {
+        let id = self.frames.ask(op, fields.concat())?;
+        self.reply(id)
+    }
+
+    /// Sends an acquire, and resends it once if its stamp is stale (`XA-4`).
+    pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
+        let reply = self.call(b'A', &[&acquire.fields(self.stamp)])?;
+        let Ok(stamp) = reply.stamp() else { return Ok(reply) };
+        self.stamp = stamp;
+        self.call(b'A', &[&acquire.fields(stamp)])
+    }
+
+    /// Releases a hold and checks for `R`.
+    pub(crate) fn release(&mut self, token: u64, key: &[u8]) -> Verdict {
+        self.call(b'R', &[&token.to_be_bytes(), &with_length(key)])?.is(b'R', &[])
+    }
+
+    pub(crate) fn renew(&mut self, acquire: &Acquire, token: u64, lease: u8) -> Result<Reply, Stop> {
+        self.call(b'K', &[&acquire.request_id, &token.to_be_bytes(), &[lease], &with_length(acquire.key())])
+    }
+
+    pub(crate) fn cancel(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
+        self.call(b'C', &[&acquire.request_id])
+    }
+
+    pub(crate) fn withdraw(&mut self, acquire: &Acquire, id: u64, token: u64) -> Result<Reply, Stop> {
+        self.call(b'W', &[&acquire.request_id, &id.to_be_bytes(), &token.to_be_bytes()])
+    }
+
+    /// Checks that the connection is open and that no unexpected reply has arrived.
+    pub(crate) fn ping(&mut self) -> Verdict {
+        self.call(b'P', &[])?.is(b'P', &[])?;
+        self.early.first().map_or(Ok(()), |frame| Err(Stop::failed(frame.to_string(), "no other reply")))
+    }
+
+    /// Checks for a connection error, followed by a close (`XF-3`).
+    pub(crate) fn expect_fatal(&mut self, reason: &str) -> Verdict {
+        self.reply(0)?.is(b'E', reason.as_bytes())?;
+        self.frames.expect_silent_close()
+    }
+}
