@@ -15,11 +15,14 @@ use ticketing_testkit::server::Running;
 
 const SECRET: &[u8] = b"the secret of this test";
 
-/// Rewrites every frame with one op.
+type Rewrite = fn(&mut Frame);
+
+/// A server bug. `Request` and `Reply` rewrite every frame with the given op.
 #[derive(Clone, Copy)]
 enum Mutant {
-    Request(u8, fn(&mut Frame)),
-    Reply(u8, fn(&mut Frame)),
+    None,
+    Request(u8, Rewrite),
+    Reply(u8, Rewrite),
     /// Selects the extension whatever the mask is.
     AnyMask,
 }
@@ -71,7 +74,7 @@ const MUTANTS: &[(&str, Mutant)] = &[
 ];
 
 /// Copies a stream to its end, applying `rewrite` to the frames with its op.
-fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, fn(&mut Frame))>) -> io::Result<()> {
+fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>) -> io::Result<()> {
     let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
     loop {
         let mut bytes = vec![0; 3];
@@ -93,7 +96,7 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     client.write_all(challenge.as_bytes())?;
     requests.read_line(&mut response)?;
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) => (None, None),
+        (None, _) | (_, Mutant::None) => (None, None),
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
         (Some(space), Mutant::AnyMask) => {
@@ -130,7 +133,7 @@ fn each_case_fails_on_its_mutant_and_passes_without_it() {
     thread::scope(|scope| {
         for &(case, mutant) in MUTANTS {
             scope.spawn(move || {
-                let report = run(case, Mutant::Reply(b'P', |_| ()));
+                let report = run(case, Mutant::None);
                 assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
                 let report = run(case, mutant);
                 assert!(report.cases[0].is_failed(), "{case}: {report}");
