@@ -44,6 +44,7 @@ class Network:
     def __init__(self, hosts: str = "ab", base: str = "") -> None:
         self.broker = Broker(0, Config([(f"{host}:1", host, 1) for host in hosts]), chance=lambda: 0)
         self.now, self.base, self.frozen = 0.0, base, ""
+        self.dropped: tuple[Link, int] | None = None
         self.links: dict[str, Link] = {}
         self.requests: list[Request] = []
         self.base_frames: list[bytes] = []
@@ -81,7 +82,7 @@ class Network:
     def _receive(self, link: Link, data: bytes) -> None:
         if not link.is_extended:
             self.base_frames.append(data)
-        while data and link.is_extended and link.host not in self.frozen:
+        while data and link.is_extended and link.host not in self.frozen and (link, link.session) != self.dropped:
             op, length, number = struct.unpack_from(">cHQ", data)
             request, data = Request(link, op.decode(), number, data[11 : 3 + length]), data[3 + length :]
             if op == b"P":
@@ -101,8 +102,8 @@ class Network:
         assert [request.op for request in self.requests] == [op], self.requests
         return self.requests.pop()
 
-    def acquire(self, wait: int = 60, **options: Any) -> Acquire:
-        acquire = Acquire(Terms.check("k", 0, wait, 30, 1, False, **options), self.now)
+    def acquire(self, wait: int = 60, lease: int = 30, **options: Any) -> Acquire:
+        acquire = Acquire(Terms.check("k", 0, wait, lease, 1, False, **options), self.now)
         self.broker.acquire(acquire, lambda outcome: (acquire.take(), self.outcomes.append(outcome)))
         return acquire
 
@@ -280,6 +281,17 @@ class Renewing(unittest.TestCase):
         self.assertLess(hold.valid_until, 30)
         net.reply(retry, "K")
         self.assertGreater(hold.valid_until, 40)
+
+    def test_short_lease_survives_a_connection_that_drops_traffic(self) -> None:
+        for lease in (2, 5, 7, 30):
+            net = Network()
+            net.hold(lease=lease)
+            net.dropped = net.links["a"], net.links["a"].session
+            net.serve = lambda request, net=net: net.reply(
+                request, *(["K"] if request.link.host == "a" else ["M", b"a:1"])
+            )
+            net.advance(60)
+            self.assertEqual((net.outcomes, net.closed), ([], ["a"]), lease)
 
     def test_cancel_at_any_step_stops_renewal(self) -> None:
         steps = [

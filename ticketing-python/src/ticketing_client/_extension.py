@@ -28,8 +28,8 @@ class Extension:
 
     def handle_frame(self, now: float, link: Link, frame: Frame) -> None:
         """Handles any reply except a connection error."""
-        if link.pinged_at is not None:
-            link.pinged_at = link.check_at = None
+        if link.pong_due is not None:
+            link.pong_due = link.check_at = None
         link.heard_at = now
         if frame.op == "L":
             link.named_leader = frame.payload.decode().lower() or link.named_leader

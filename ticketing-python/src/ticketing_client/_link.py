@@ -139,7 +139,7 @@ class Link:
         self.stamp = 0
         self.pending: dict[int, Sent] = {}
         self.heard_at = 0.0
-        self.pinged_at: float | None = None
+        self.pong_due: float | None = None
         self.check_at: float | None = None  # the pending timer for `check_liveness`
 
     def successor(self, at: float) -> Link:
@@ -177,16 +177,22 @@ class Link:
         if self.check_at is None or now < self.check_at:
             return True
         self.check_at = None
-        if self.pinged_at is not None:
+        if self.pong_due is not None:
             return now < self.next_check()
         if self.pending and now >= self.next_check():
-            self.last_id += 1
-            self.write(encode(b"P", self.last_id))
-            self.pinged_at = now
+            self.ping(now, PING_TIMEOUT)
         return True
 
+    def ping(self, now: float, timeout: float) -> None:
+        """Requires a sign of life within `timeout`, unless an earlier ping is due sooner."""
+        if self.pong_due is None:
+            self.last_id += 1
+            self.write(encode(b"P", self.last_id))
+        if self.pong_due is None or now + timeout < self.pong_due:
+            self.pong_due, self.check_at = now + timeout, None
+
     def next_check(self) -> float:
-        return self.heard_at + PING_DELAY if self.pinged_at is None else self.pinged_at + PING_TIMEOUT
+        return self.heard_at + PING_DELAY if self.pong_due is None else self.pong_due
 
     def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
         return address in self.unreached and now < self.unreached[address] + UNREACHED

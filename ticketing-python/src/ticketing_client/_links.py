@@ -125,7 +125,7 @@ class Links:
     def probe_suspects(self, now: float) -> None:
         for link in self._links:
             if link.is_extended:
-                if link.check_at is None and (link.pending or link.pinged_at is not None):
+                if link.check_at is None and (link.pending or link.pong_due is not None):
                     link.check_at = link.next_check()
                     self._timers.wake(link.check_at, link)
                 continue

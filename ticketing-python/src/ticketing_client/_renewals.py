@@ -6,7 +6,7 @@ import math
 
 from ._frames import Frame, renew_payload
 from ._holds import DRIFT, Hold
-from ._link import Sent
+from ._link import PING_TIMEOUT, Sent
 from ._links import Links
 from ._releases import SECOND_TRY, retry_pause
 from ._requests import Renewal, Tell
@@ -14,6 +14,7 @@ from ._results import AcquireError, Busy, LockLost, Loss, TicketingError, Unconf
 from ._timers import Timers
 
 RENEW_TIMEOUT = 5.0
+MIN_PING_TIMEOUT = 0.25
 
 
 class Renewals:
@@ -68,6 +69,9 @@ class Renewals:
         if now >= renewal.deadline:
             self._finish(now, renewal, Unconfirmed())
         elif now >= renewal.pauses_until:
+            if renewal.latest and (left := renewal.hold.remaining(now)):
+                # A short lease would expire before the regular ping detects a dead connection to the leader.
+                renewal.latest.link.ping(now, min(max(left / 2, MIN_PING_TIMEOUT), PING_TIMEOUT))
             self.due[renewal] = None
 
     def handle_reply(self, now: float, renewal: Renewal, sent: Sent, frame: Frame) -> None:

@@ -40,12 +40,14 @@ def original(module: ModuleType, name: str) -> Any:
 
 def active_gevent() -> Any:
     """Returns the gevent package if it has patched this process."""
-    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    if "gevent.monkey" not in sys.modules:
+        return None
+    is_patched = getattr(sys.modules["gevent.monkey"], "is_module_patched", None)
     return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
 
 
 def thread_id() -> int:
-    return int(original(_thread, "get_ident")())
+    return original(_thread, "get_ident")() if "gevent.monkey" in sys.modules else _thread.get_ident()
 
 
 def start_thread(function: Callable[..., object], *arguments: object) -> int:
