@@ -2,13 +2,13 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use ticketing_program::Escaped;
 
-use super::ask::Voice;
 use super::start::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
@@ -209,7 +209,10 @@ impl RunArgs {
     ///
     /// In `run -- WORD…`, clap takes the first word as KEY. Scripts rely on that for keys that start with a
     /// dash, so the form is rejected only if the key is a program and the command does not exist.
-    pub(super) fn key_and_command(&self, voice: Voice) -> Result<(Option<&str>, Vec<OsString>), Failure> {
+    pub(super) fn key_and_command(
+        &self,
+        warn: impl FnOnce(fmt::Arguments<'_>),
+    ) -> Result<(Option<&str>, Vec<OsString>), Failure> {
         let mut before_command = env::args_os().rev().skip(self.command.len());
         let follows_separator =
             [&self.key, "--"].iter().all(|word| before_command.next().is_some_and(|given| given == **word));
@@ -224,7 +227,7 @@ impl RunArgs {
             if find(program).is_none() {
                 return Err(Failure::usage(format_args!("missing KEY before `-- {key}`; {FORM}")));
             }
-            voice.warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
+            warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
         }
         Ok((Some(&self.key), self.command.clone()))
     }

@@ -90,7 +90,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let report = args.report.as_deref().map(Report::create).transpose()?;
     let plan = Plan::new(args)?;
     let voice = Voice::new(args.quiet, args.verbose);
-    let (key, command) = args.key_and_command(voice)?;
+    let (key, command) = args.key_and_command(|warning| voice.warn(warning))?;
     let request = Request::new(key, &args.lock, plan, getpid())?;
     let secret = args.client.secret(|warning| voice.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;

@@ -1,5 +1,6 @@
 //! `ticketing run` on the extended protocol: renewal, loss, labels and key sets.
 
+use std::io::Read as _;
 use std::net::TcpListener;
 use std::process::Stdio;
 use std::thread::{self, sleep};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use ticketing_testkit::peer::Peer;
 use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
@@ -175,6 +177,36 @@ fn a_job_that_ends_during_an_election_releases_its_lock() {
     cluster.nodes[follower] = Some(cluster.node(follower + 1));
     job.finish();
     cluster.acquire("k");
+}
+
+/// Accepts a connection as an extended server. Returns it with the op and body of its first request.
+fn first_request(listener: &TcpListener) -> (Peer, u8, Vec<u8>) {
+    let mut peer = Peer::over(listener.accept().expect("a client").0);
+    peer.send(format!("sha256 Tkt-Ext_AB{}\n", "A".repeat(33)).as_bytes());
+    // The 47-byte response line precedes the frame header.
+    let mut head = [0; 47 + 3];
+    peer.stream.read_exact(&mut head).expect("a request");
+    let [.., op, high, low] = head;
+    let mut body = vec![0; u16::from_be_bytes([high, low]).into()];
+    peer.stream.read_exact(&mut body).expect("a body");
+    (peer, op, body)
+}
+
+#[test]
+fn an_interrupted_wait_is_cancelled_at_the_next_leader() {
+    let [old, new] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let addresses = [&old, &new].map(|node| node.local_addr().expect("bound").to_string()).join(",");
+    let mut run = Running::spawn_piped(ticketing("run").args(["-s", &addresses, "-w", "60", "k", "true"]));
+    let (mut leader, _, acquire) = first_request(&old);
+    run.signal(Signal::SIGTERM);
+    leader.stream.read_exact(&mut [0]).expect("a cancel");
+    drop((leader, old));
+    sleep(Duration::from_secs(1));
+    let (mut leader, op, cancel) = first_request(&new);
+    assert_eq!((op, &cancel[8..]), (b'C', &acquire[12..28]));
+    leader.send(&[b"C\0\x09", &cancel[..8], &[2]].concat());
+    drop(leader);
+    assert_eq!(run.code(), Some(143));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use loom::future::block_on;
-use ticketing_proto::client::{AcquireError, AcquireOptions, Broker, BrokerConfig, Event, Released};
+use ticketing_proto::client::{AcquireError, AcquireOptions, BrokerConfig, Event, Released};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::{Acquire, Decoder, FromClient, Release, Reply, Request};
 
@@ -34,7 +34,7 @@ fn driver(shared: &Arc<Shared>) -> Driver<Model> {
 fn acquire(handle: &Arc<Handle>) -> Acquiring {
     let options =
         AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(200)).lease(Duration::from_secs(250));
-    Acquiring::begin(handle, "k", options, Broker::acquire)
+    Acquiring::begin(handle, None, |broker, now| broker.acquire(now, "k", options))
 }
 
 /// A server that grants and releases what it is asked for.
