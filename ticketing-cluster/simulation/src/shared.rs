@@ -80,7 +80,7 @@ impl Shared {
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
         let (mut batch, mut space) = (Vec::new(), [0; 4096]);
         let mut is_challenge_sent = false;
-        loop {
+        'connected: loop {
             self.call(|hub| hub.update(self.clock.now(), &mut connection));
             while connection.poll_transmit(&mut batch) {
                 let stall = oracle::with(|oracle| {
@@ -89,8 +89,10 @@ impl Shared {
                 is_challenge_sent = true;
                 if let Some(stall) = stall {
                     sleep(stall).await;
+                    connection.handle_transmitted(self.clock.now(), 0);
+                    break 'connected;
                 }
-                let taken = if stall.is_none() && pipe.write(&batch).is_ok() { batch.len() } else { 0 };
+                let taken = if pipe.write(&batch).is_ok() { batch.len() } else { 0 };
                 batch.clear();
                 connection.handle_transmitted(self.clock.now(), taken);
                 if taken == 0 {

@@ -8,12 +8,7 @@ use ticketing_simulation::job::Job;
 use ticketing_simulation::plan::{Fault, Plan};
 use ticketing_simulation::world::Report;
 
-use crate::run_traced;
-use crate::scenarios::ms;
-
-fn job(starts: u64, lease: u64, lasts: u64) -> Job {
-    Job { key: "job", starts: ms(starts), lease, lasts: ms(lasts), releases: true, outage: ms(0)..ms(0) }
-}
+use crate::{job, ms, run_traced};
 
 fn kill(at: u64, node: u64) -> (Duration, Fault) {
     (ms(at), Fault::Crash { node, has_power: true, lasts: ms(700) })
@@ -58,6 +53,7 @@ fn a_deposed_leader_does_not_expire_a_hold_renewed_elsewhere() {
 
 /// <https://github.com/etcd-io/etcd/issues/9395>, <https://github.com/etcd-io/etcd/issues/17132>
 #[test]
+#[ignore = "several simulated runs: .ci/full simulation"]
 fn elections_and_restarts_do_not_refill_an_abandoned_lease() {
     for snapshot_after in [100, usize::MAX] {
         let jobs = vec![Job { releases: false, ..job(2000, 24, 9000) }, job(3000, 6, 0)];
@@ -78,6 +74,7 @@ fn a_cut_off_holder_is_told_before_the_next_grant() {
 
 /// <https://github.com/hashicorp/consul/issues/912>
 #[test]
+#[ignore = "several simulated runs: .ci/full simulation"]
 fn a_hold_survives_a_leader_kill_as_its_renewal_is_due() {
     let jobs = vec![job(2000, 3, 4000), job(2500, 3, 0)];
     let confirmed = run_without_loss(&plan(jobs.clone(), Vec::new())).timelines[&0].renewed[0];
@@ -121,6 +118,7 @@ fn an_undelivered_grant_is_not_revoked_after_a_resume() {
 
 /// `XA-7`: the holder releases during the second failover, as a newcomer arrives.
 #[test]
+#[ignore = "several simulated runs: .ci/full simulation"]
 fn twelve_waiters_keep_their_order_through_two_failovers() {
     let lasts = ms(4000);
     let failures = [

@@ -21,12 +21,23 @@ mod core_mutants;
 mod planting;
 
 use std::env;
+use std::time::Duration;
 
+use ticketing_simulation::job::Job;
 use ticketing_simulation::plan::Plan;
 use ticketing_simulation::tally::Tally;
 use ticketing_simulation::world::{Report, run};
 
 const SEEDS: u64 = 60;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// `lease` is in seconds, and the other times are in milliseconds.
+fn job(starts: u64, lease: u64, lasts: u64) -> Job {
+    Job { key: "job", starts: ms(starts), lease, lasts: ms(lasts), releases: true, outage: ms(0)..ms(0) }
+}
 
 fn number(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;

@@ -1,14 +1,8 @@
 //! Fixed scenarios on slow networks and disks. Node 1 bootstraps the cluster and is its first leader.
 
-use std::time::Duration;
-
 use ticketing_simulation::plan::{Fault, Plan};
 
-use crate::run_traced;
-
-pub(crate) const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::{job, ms, run_traced};
 
 /// The oracle checks that every applied entry is durable on a quorum.
 #[test]
@@ -18,7 +12,9 @@ fn a_restarted_follower_acknowledges_only_synced_entries() {
         (ms(5000), Fault::SlowDisk { node: 2, sync_time: ms(8000), lasts: ms(3000) }),
         (ms(5700), Fault::Crash { node: 2, has_power: true, lasts: ms(50) }),
     ];
-    let report = run_traced(&Plan { faults, election_timeout: ms(3000), ..Plan::quiet(ms(9000)) });
+    // The second grant is the only entry in flight at the crash. A later entry would force a sync.
+    let jobs = vec![job(4500, 30, 0), job(5200, 30, 0)];
+    let report = run_traced(&Plan { jobs, faults, election_timeout: ms(3000), ..Plan::quiet(ms(9000)) });
     assert!(report.tally.unsynced_restarts > 0, "node 2 had nothing in its page cache");
 }
 
