@@ -1,13 +1,14 @@
 //! One acquire: what was asked for, where it is, and how long it has.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::config::{AcquireOptions, check_grace};
 use super::error::AcquireError;
-use super::options::Extras;
 use crate::id::{ConnectionId, Owner, RequestId, Token};
 use crate::key::{Key, KeyRef};
+use crate::label::Label;
 use crate::limits::{Lease, Wait, WorkBudget, whole_secs_up};
 use crate::time::Instant;
 use crate::wire::{self, Request};
@@ -37,6 +38,21 @@ pub(super) struct Terms {
     pub(super) budget: Duration,
     pub(super) grace: Duration,
     pub(super) extras: Option<Arc<Extras>>,
+}
+
+/// The validated terms that only the extended protocol can express.
+#[derive(Debug)]
+pub(super) struct Extras {
+    /// The keys after the first, in ascending order.
+    pub(super) more_keys: Vec<Key>,
+    pub(super) label: Label,
+    /// The wait in whole seconds, which may exceed the base protocol's limit.
+    pub(super) wait: Duration,
+    pub(super) is_auto_renewed: bool,
+    pub(super) max_hold: Option<Duration>,
+    /// The request ID that a gateway's caller chose.
+    pub(super) request: Option<RequestId>,
+    pub(super) requires_extension: bool,
 }
 
 impl Terms {

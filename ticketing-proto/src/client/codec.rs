@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::error::ProtocolError;
-use super::extension::FrameId;
+use super::frame_id::FrameId;
 use crate::id::{Owner, Token};
 use crate::wire::auth::{BadChallenge, LineDecoder, Secret, parse_challenge, respond};
 use crate::wire::extended::{self, Features};

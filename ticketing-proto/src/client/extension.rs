@@ -8,11 +8,13 @@ use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 use self::calls::{CALL_TIMEOUT, Calls, Origin};
-use self::holds::{HoldId, Holds, Renewal};
+use self::holds::{Holds, Renewal};
+use self::ids::HoldId;
 use self::resumables::{Context, Resumables};
 use super::acquires::{Acquires, Handoff};
 use super::error::{CallError, ProtocolError};
 use super::event::{CallId, Event, Stats};
+use super::frame_id::FrameId;
 use super::links::Links;
 use super::sender::Item;
 use crate::id::{Owner, RequestId, Token};
@@ -28,7 +30,6 @@ mod resumable;
 mod resumables;
 
 pub(super) use calls::{Answer, Op, Outcome};
-pub(super) use ids::FrameId;
 
 /// How long cancels and releases of extended holds are retried. This outlasts several elections.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -229,7 +230,7 @@ impl Extension {
             let cx = &mut Context { now, acquires, calls: &mut self.calls, links };
             match handoff {
                 Handoff::Begin { terms, deadline, link } => {
-                    self.resumables.begin(owner, terms, deadline, link, cx)
+                    self.resumables.begin(owner, terms, deadline, link, cx);
                 }
                 Handoff::Abandon => self.resumables.abandon(owner, cx),
                 Handoff::Ticket { grant, from, extras } => {

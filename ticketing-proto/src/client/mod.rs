@@ -95,6 +95,7 @@ mod config;
 mod error;
 mod event;
 mod extension;
+mod frame_id;
 mod link;
 mod links;
 mod machines;

@@ -4,11 +4,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::acquire::Terms;
+use super::acquire::{Extras, Terms};
 use super::config::AcquireOptions;
 use super::error::AcquireError;
 use crate::id::RequestId;
-use crate::key::{Key, KeyRef, MAX_KEYS};
+use crate::key::{KeyRef, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
 
@@ -40,21 +40,6 @@ pub struct LockOptions {
     pub(super) fails_if_full: bool,
     max_hold: Option<Duration>,
     request: Option<RequestId>,
-}
-
-/// The validated terms that only the extended protocol can express.
-#[derive(Debug)]
-pub(super) struct Extras {
-    /// The keys after the first, in ascending order.
-    pub(super) more_keys: Vec<Key>,
-    pub(super) label: Label,
-    /// The wait in whole seconds, which may exceed the base protocol's limit.
-    pub(super) wait: Duration,
-    pub(super) is_auto_renewed: bool,
-    pub(super) max_hold: Option<Duration>,
-    /// The request ID that a gateway's caller chose.
-    pub(super) request: Option<RequestId>,
-    pub(super) requires_extension: bool,
 }
 
 impl From<AcquireOptions> for LockOptions {

@@ -3,10 +3,9 @@
 use alloc::sync::Arc;
 
 use super::{Acquires, Unwanted, unsent_error};
-use crate::client::acquire::{Acquire, Grant, State, Terms};
+use crate::client::acquire::{Acquire, Extras, Grant, State, Terms};
 use crate::client::error::AcquireError;
 use crate::client::links::Links;
-use crate::client::options::Extras;
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::time::Instant;

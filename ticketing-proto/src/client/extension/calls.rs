@@ -4,10 +4,11 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::holds::HoldId;
-use super::{BACKGROUND_TIMEOUT, Fate, FrameId, RECHECK, less_drift};
+use super::ids::HoldId;
+use super::{BACKGROUND_TIMEOUT, Fate, RECHECK, less_drift};
 use crate::client::error::{CallError, ProtocolError};
 use crate::client::event::CallId;
+use crate::client::frame_id::FrameId;
 use crate::client::link::retry_pause;
 use crate::client::links::{Links, Route};
 use crate::client::sender::Item;
@@ -247,7 +248,7 @@ impl Calls {
                 Route::Link(link) => self.send(now, id, link, links),
                 Route::Wait => return,
                 Route::Unsupported if call.can_fail_early() => {
-                    self.end(id, Err(CallError::Unsupported), links)
+                    self.end(id, Err(CallError::Unsupported), links);
                 }
                 Route::Unsupported => self.schedule(id, Some(now + RECHECK)),
             }

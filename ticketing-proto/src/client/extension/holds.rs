@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::calls::{Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
+use super::ids::HoldId;
 use super::less_drift;
-use crate::client::acquire::Grant;
+use crate::client::acquire::{Extras, Grant};
 use crate::client::error::{CallError, Loss};
 use crate::client::event::{AcquireId, CallId, Event};
 use crate::client::links::Links;
-use crate::client::options::Extras;
 use crate::client::timers::Timers;
 use crate::id::{ConnectionId, Owner, RequestId, Token};
 use crate::key::Key;
@@ -23,9 +23,6 @@ use crate::time::Instant;
 const WINDOW: usize = 2048;
 /// The pause after a server refuses an automatic renewal without ending the hold.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(250);
-
-/// Identifies a ticket. The token alone does not, because a restarted server may repeat one.
-pub(in crate::client) type HoldId = (Token, Owner);
 
 /// The state that only an extended hold has.
 #[derive(Clone, Copy, Debug)]

@@ -1,41 +1,13 @@
-//! Correlation IDs of extended frames, and the generator of request IDs.
+//! Identifies tickets and generates request IDs.
 
 use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use crate::id::RequestId;
+use crate::id::{Owner, RequestId, Token};
 
-/// The ID of an extended frame. The low two bits name the component that sent it, so each component can
-/// number its frames independently.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::client) enum FrameId {
-    Copy(u64),
-    Call(u64),
-    Release(u64),
-    Probe,
-}
-
-impl FrameId {
-    pub(in crate::client) const fn encode(self) -> u64 {
-        match self {
-            Self::Copy(number) => number << 2,
-            Self::Call(number) => number << 2 | 1,
-            Self::Release(number) => number << 2 | 2,
-            Self::Probe => 3,
-        }
-    }
-
-    pub(in crate::client) const fn decode(id: u64) -> Option<Self> {
-        match (id & 3, id >> 2) {
-            (3, 0) => Some(Self::Probe),
-            (3, _) | (_, 0) => None,
-            (0, number) => Some(Self::Copy(number)),
-            (1, number) => Some(Self::Call(number)),
-            (_, number) => Some(Self::Release(number)),
-        }
-    }
-}
+/// Identifies a ticket. The token alone does not, because a restarted server may repeat one.
+pub(in crate::client) type HoldId = (Token, Owner);
 
 /// Derives request IDs by hashing a secret seed and a counter, so one ID reveals nothing about another
 /// (`XA-1`).

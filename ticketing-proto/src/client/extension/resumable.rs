@@ -4,10 +4,11 @@ use alloc::vec::Vec;
 use core::iter;
 use core::time::Duration;
 
-use super::{FrameId, less_drift};
+use super::less_drift;
 use crate::client::acquire::Terms;
 use crate::client::error::AcquireError;
 use crate::client::event::CallId;
+use crate::client::frame_id::FrameId;
 use crate::id::{Position, RequestId, Token};
 use crate::key::{Key, Keys};
 use crate::limits::{Wait, whole_secs_up};

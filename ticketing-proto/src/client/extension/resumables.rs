@@ -208,11 +208,11 @@ impl Resumables {
         match acquire.stage {
             Stage::Pausing { .. } if cx.now < acquire.deadline => self.enter(owner, Stage::Pending),
             Stage::Pending | Stage::Pausing { .. } | Stage::Sent(_) => {
-                self.give_up(owner, Ending::Timeout, cx)
+                self.give_up(owner, Ending::Timeout, cx);
             }
             Stage::Withdrawing { until } if until <= cx.now => self.cancel(owner, cx),
             Stage::Withdrawing { .. } | Stage::Cancelling(_) => {
-                self.report(owner, AcquireError::Indeterminate, cx)
+                self.report(owner, AcquireError::Indeterminate, cx);
             }
             Stage::Claimed { .. } => _ = self.remove(owner, cx),
             Stage::Granted => {}
@@ -290,7 +290,7 @@ impl Resumables {
         let is_answered = acquire.copies.is_empty();
         match acquire.stage {
             Stage::Withdrawing { .. } | Stage::Cancelling(_) if acquire.holds_nothing() => {
-                self.finish(owner, cx)
+                self.finish(owner, cx);
             }
             Stage::Withdrawing { .. } if acquire.is_in_doubt && (is_answered || !acquire.is_shared()) => {
                 self.cancel(owner, cx);

@@ -2,7 +2,8 @@
 
 use super::Machines;
 use crate::client::error::{Failure, ProtocolError};
-use crate::client::extension::{Fate, FrameId};
+use crate::client::extension::Fate;
+use crate::client::frame_id::FrameId;
 use crate::client::sender::Item;
 use crate::id::Token;
 use crate::key::Key;
@@ -38,7 +39,7 @@ impl Machines {
                 self.links.note_redirect(now, link, true);
             }
             Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
-                self.links.note_redirect(now, link, false)
+                self.links.note_redirect(now, link, false);
             }
             Reply::Stale { stamp, .. } => {
                 let highest = self.links.stamp(link);

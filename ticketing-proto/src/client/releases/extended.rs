@@ -4,7 +4,8 @@ use alloc::vec::Vec;
 
 use super::{Release, Releases, State};
 use crate::client::error::{Failure, ProtocolError, ReleaseError, Released};
-use crate::client::extension::{BACKGROUND_TIMEOUT, Fate, FrameId, MAX_BACKGROUND};
+use crate::client::extension::{BACKGROUND_TIMEOUT, Fate, MAX_BACKGROUND};
+use crate::client::frame_id::FrameId;
 use crate::client::links::Links;
 use crate::client::sender::Item;
 use crate::id::{ConnectionId, Token};

@@ -193,9 +193,7 @@ fn renewal_never_outlives_its_ticket_or_client() {
         |rig, grant| rig.broker.discard(rig.now, grant.key, grant.token),
         |rig, grant| _ = rig.broker.detach(rig.now, &grant.key, grant.token),
         |rig, grant| {
-            _ = rig
-                .broker
-                .cancel_by_id(rig.now, rig.broker.request_id(&grant.key, grant.token).expect("held"))
+            rig.broker.cancel_by_id(rig.now, rig.broker.request_id(&grant.key, grant.token).expect("held"));
         },
         |rig, _| rig.broker.close(rig.now),
     ];

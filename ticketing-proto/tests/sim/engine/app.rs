@@ -115,7 +115,7 @@ impl World {
         let options =
             AcquireOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(plan.grace);
         self.strike_copy(&plan);
-        match self.acquire_with(plan.client, &plan.key, options, plan.is_try, plan.extended.as_ref()) {
+        match self.acquire_with(plan.client, &plan.key, options, plan.is_try, plan.extended.as_deref()) {
             Ok(call) => {
                 if let Some(after) = plan.cancels_after {
                     self.wake_at(self.now + after, Wake::Cancel(call));
@@ -227,7 +227,7 @@ impl World {
                 Ending::Leak => valid_until,
                 _ => self.now + script.works_for,
             };
-            if let Some((after, _)) = script.extended.as_ref().and_then(|plan| plan.renewal) {
+            if let Some((after, _)) = script.extended.as_deref().and_then(|plan| plan.renewal) {
                 self.wake_at(self.now + after, Wake::Renew(call));
             }
             self.wake_at(until, Wake::LetGo(call));
@@ -265,8 +265,8 @@ impl World {
         }
         let Some(script) = self.scripts.get(&call) else { return };
         match script.ending {
-            Ending::Leak if script.extended.as_ref().is_some_and(ExtendedPlan::is_endless) => {
-                self.discard(call)
+            Ending::Leak if script.extended.as_deref().is_some_and(ExtendedPlan::is_endless) => {
+                self.discard(call);
             }
             Ending::Leak => {}
             Ending::Drop => self.discard(call),

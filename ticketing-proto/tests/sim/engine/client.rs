@@ -137,7 +137,7 @@ impl World {
             }
             BrokerEvent::ReleaseEnded(id) => self.claim_release(client, id),
             BrokerEvent::Renewed { ticket, valid_until, .. } => {
-                self.handle_renewed(client, ticket, valid_until)
+                self.handle_renewed(client, ticket, valid_until);
             }
             BrokerEvent::Lost { ticket, reason, .. } => self.handle_lost(client, ticket, reason),
             BrokerEvent::Closed => {

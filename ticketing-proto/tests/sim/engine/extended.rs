@@ -69,14 +69,14 @@ impl Plan {
                 plan.key = format!("key-{}", random.between(12, 99));
                 plan.works_for = millis(random, 8000);
             }
-            plan.extended = Some(ExtendedPlan {
+            plan.extended = Some(Box::new(ExtendedPlan {
                 second_key: random.chance(15).then(|| format!("set-{}", random.below(9))),
                 is_auto_renewed: random.chance(40),
                 max_hold: random.chance(15).then(|| plan.budget + millis(random, 6000)),
                 renewal: random.chance(50).then(|| (millis(random, 2000), millis(random, 6000))),
                 fault: random.chance(25).then(|| (random.pick(&faults), millis(random, 4000))),
                 renewal_stall: random.chance(30).then(|| (random.chance(50), millis(random, 3000))),
-            });
+            }));
         }
     }
 }
@@ -174,7 +174,7 @@ impl World {
             match event {
                 Event::Executed { status: Status::Found(_), .. } => self.count("a copy found its hold"),
                 Event::Executed { status: Status::Finished, .. } => {
-                    self.count("a copy found its request finished")
+                    self.count("a copy found its request finished");
                 }
                 Event::Executed { status: Status::Superseded, .. } => self.count("a copy was superseded"),
                 _ => {}

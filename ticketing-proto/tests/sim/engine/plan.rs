@@ -108,7 +108,7 @@ pub(crate) struct AcquirePlan {
     pub(crate) cancels_after: Option<Duration>,
     pub(crate) works_for: Duration,
     pub(crate) ending: Ending,
-    pub(crate) extended: Option<ExtendedPlan>,
+    pub(crate) extended: Option<Box<ExtendedPlan>>,
 }
 
 /// The life of one acquire of several keys, which comes from within the server.

@@ -41,7 +41,7 @@ impl Resumables {
             }
             Reply::Stale { .. } => match self.take_copy(number, cx.links) {
                 Some((owner, acquire, _)) if acquire.stage == Stage::Sent(number) => {
-                    self.send(owner, link, cx.links)
+                    self.send(owner, link, cx.links);
                 }
                 Some((owner, ..)) => self.settle(owner, cx),
                 None => {}

@@ -48,7 +48,7 @@ impl Peer {
             match &request {
                 Request::Acquire(copy) if copy.request == shared_id() => assert_eq!(copy.attempt, u16::MAX),
                 Request::Acquire(copy) => {
-                    assert!(state.attempts.insert((copy.request, copy.attempt)), "XA-2")
+                    assert!(state.attempts.insert((copy.request, copy.attempt)), "XA-2");
                 }
                 Request::Cancel { request, .. } => assert_ne!(*request, shared_id(), "XA-5"),
                 _ => {}

@@ -23,7 +23,7 @@ impl Invariant for Copies {
             // This error only promises that the grant's release has started.
             Event::Claimed { outcome: Err(AcquireError::InsufficientLease { .. }), .. } => {}
             Event::Claimed { call, outcome: Err(error), .. } if error.is_certain() => {
-                _ = self.failed.insert(*call)
+                self.failed.insert(*call);
             }
             Event::Executed {
                 call: number,
