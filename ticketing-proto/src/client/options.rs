@@ -124,6 +124,9 @@ impl LockOptions {
     /// Other acquires, in this client or another, may use the same ID. This acquire therefore gives up by
     /// withdrawing its own copies (`XA-5`) and never cancels the ID. It can fail with
     /// [`AcquireError::Superseded`] or [`AcquireError::Finished`].
+    ///
+    /// Only the server's timeout finishes the ID, and it may come up to 1 s after the deadline. Use a longer
+    /// [grace period](Self::response_grace) than that, or a contended wait can end as `Indeterminate`.
     pub fn request_id(self, request: RequestId) -> Self {
         Self { request: Some(request), ..self.renewable() }
     }

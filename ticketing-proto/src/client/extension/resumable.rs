@@ -130,6 +130,8 @@ impl Resumable {
     pub(super) fn wakes_at(&self) -> Option<Instant> {
         let answer_by = self.has_caller.then(|| self.answer_by());
         match self.stage {
+            // Other gateways may have copies too. Only the server's own timeout finishes the ID for them (XA-4).
+            Stage::Sent(_) if self.is_shared() => answer_by,
             Stage::Pending | Stage::Sent(_) => Some(self.deadline),
             Stage::Pausing { until } => Some(until.min(self.deadline)),
             Stage::Withdrawing { until } => Some(answer_by.map_or(until, |at| at.min(until))),

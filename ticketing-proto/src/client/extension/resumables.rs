@@ -305,6 +305,10 @@ impl Resumables {
         let Some(acquire) = self.remove(owner, cx).filter(|acquire| acquire.has_caller) else { return };
         let Resumable { terms, deadline, ending, position, pauses, .. } = acquire;
         match ending {
+            // A withdrawal does not finish the ID, so another gateway's copy may still be granted.
+            Ending::Timeout if terms.request().is_some() && pauses == 0 => {
+                cx.acquires.fail(owner, AcquireError::Indeterminate);
+            }
             Ending::Timeout => cx.acquires.time_out(owner, pauses, cx.links),
             Ending::Fail(error) => cx.acquires.fail(owner, error),
             Ending::Restart => {

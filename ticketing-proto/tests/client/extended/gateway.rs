@@ -31,17 +31,28 @@ fn final_errors_are_typed_and_cancel_nothing() {
 fn every_way_of_giving_up_only_withdraws() {
     let ways: [fn(&mut Rig, AcquireId); 3] = [
         |rig, id| rig.broker.cancel(rig.now, id),
-        |rig, _| rig.pass(millis(1900)),
+        |rig, _| rig.pass(secs(1)),
         |rig, _| rig.broker.close(rig.now),
     ];
     for give_up in ways {
         let (mut rig, a) = Rig::standalone();
-        let (id, copy) = rig.lock_on(a, &shared());
+        let (id, copy) = rig.lock_on(a, &shared().response_grace(secs(0)));
         give_up(&mut rig, id);
         assert_eq!(rig.only(a, 'W').acquire, copy.id);
         rig.answer(a, acquired(&copy, 7));
         let frames = rig.serve(a, secs(60), |frame| Some(cancelled(frame)));
         assert!(matches!(frames[..], [Frame { op: 'W', token: 7, .. }]), "{frames:?}");
+    }
+}
+
+#[test]
+fn only_the_servers_own_timeout_is_definite() {
+    for (delay, ops, error) in [(1400, "", TIMEOUT), (1500, "W", AcquireError::Indeterminate)] {
+        let (mut rig, a) = Rig::standalone();
+        let (id, copy) = rig.lock_on(a, &shared().response_grace(millis(500)));
+        rig.pass(millis(delay));
+        rig.answer(a, Reply::TimedOut { id: copy.id });
+        assert_eq!((rig.ops(a), rig.error(id)), (ops.into(), error));
     }
 }
 
