@@ -71,9 +71,13 @@ class _Connection:
         """Returns the final reply, or `Q` if still queued at the deadline. After `None` the connection is unusable."""
         link, queued = self.link, None
         link.last_id += 1
-        link.write(encode(op, link.last_id, payload))
+        request = encode(op, link.last_id, payload)
         try:
-            self.flush()
+            if link.is_secure:
+                link.write(request)
+                self.flush()
+            else:
+                self.stream.sendall(request)
             while self._wait(deadline - now()):
                 self.receive()
                 while frame := take_frame(link.input):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import re
 import struct
-from typing import NamedTuple
 
 from ._wire import ProtocolError, is_address
 
@@ -27,12 +26,13 @@ _LENGTHS: dict[str, int | None] = {
 }
 
 
-class Frame(NamedTuple):
+class Frame:
     """A reply. `id` is 0 for `L` and for connection errors."""
 
-    op: str
-    id: int
-    payload: bytes
+    __slots__ = ("id", "op", "payload")
+
+    def __init__(self, op: str, number: int, payload: bytes) -> None:
+        self.op, self.id, self.payload = op, number, payload
 
 
 def is_offered(challenge: bytes) -> bool:
@@ -85,9 +85,9 @@ def take_frame(buffer: bytearray) -> Frame | None:
         raise ProtocolError(f"invalid length {end - 3} in {op!r} reply")
     if len(buffer) < end:
         return None
-    number, payload = int.from_bytes(buffer[3:start], "big"), bytes(buffer[start:end])
+    number, payload = 0 if op == "L" else _HEADER.unpack_from(buffer)[2], bytes(buffer[start:end])
     del buffer[:end]
-    if not (number or op in "EL") or not _is_valid(op, payload):
+    if not (number or op in "EL") or (op in "ACEML" and not _is_valid(op, payload)):
         raise ProtocolError(f"malformed {op!r} reply")
     return Frame(op, number, payload)
 

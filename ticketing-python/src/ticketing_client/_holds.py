@@ -21,19 +21,18 @@ class Hold:
     are never reset. Only the I/O thread uses `watchers`.
     """
 
-    loss: Loss | None = None
-    is_released = False
-    is_entered = False  # a `with` block is running
-    owner: object = None  # the thread, greenlet or task that uses the ticket
-    origin: tuple[Link, int] | None = None  # the base connection that granted it, and its session (CR-2)
-    renew_at = math.inf
-    check_at = -math.inf  # the pending expiry timer for `watchers`
-
     def __init__(self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"") -> None:
         self.terms, self.key, self.token = terms, terms.keys[0], token
         self.request_id = request_id  # empty for a base grant
         self.limit = now + terms.max_hold
         self.valid_until = min(valid_until, self.limit)
+        self.loss: Loss | None = None
+        self.is_released = False
+        self.is_entered = False  # a `with` block is running
+        self.owner: object = None  # the thread, greenlet or task that uses the ticket
+        self.origin: tuple[Link, int] | None = None  # the base connection that granted it, and its session (CR-2)
+        self.renew_at = math.inf
+        self.check_at = -math.inf  # the pending expiry timer for `watchers`
         self.watchers: list[Callable[[Loss | None], object]] = []
 
     @property

@@ -85,7 +85,7 @@ def seconds(field: str, given: object) -> float:
 
 
 def _exact(field: str, given: Duration, least: int, most: int) -> float:
-    value = seconds(field, given)
+    value = given if isinstance(given, int) else seconds(field, given)
     if not least <= value <= most:  # also rejects NaN
         raise UnsupportedDuration(field, value, least, most)
     return value
@@ -93,6 +93,8 @@ def _exact(field: str, given: Duration, least: int, most: int) -> float:
 
 def whole_seconds(field: str, given: Duration, least: int, most: int) -> int:
     """Rounds up to whole seconds and checks the range (CD-1). Nothing is clamped."""
+    if type(given) is int and least <= given <= most:
+        return given
     value = seconds(field, given)
     if not least - 1 < value <= most:
         raise UnsupportedDuration(field, value, least, most)
