@@ -50,18 +50,8 @@ impl Server {
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
     /// unavailable.
-    pub fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
-        let is_offered = !config.is_base_only;
-        let server = Self::bind_base(addresses, config)?;
-        server.shared.change(|hub| hub.offer_extension(is_offered));
-        Ok(server)
-    }
-
-    /// Like [`bind`](Self::bind), but never offers the extended protocol, so the linker can drop its code.
-    ///
-    /// # Errors
-    /// Fails like [`bind`](Self::bind).
-    pub fn bind_base(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
+    pub fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
+        let is_base_only = config.is_base_only;
         let (secret, credentials) = (config.secret.clone(), config.credentials.take());
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
         let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
@@ -73,6 +63,7 @@ impl Server {
         let now = clock.now();
         core.change(now, |hub| {
             hub.set_wires(wires);
+            hub.offer_extension(!is_base_only);
             hub.set_credentials(secret, credentials);
             recorder.as_mut().map_or(Ok(()), |recorder| recorder.recall(now, hub, &Log::new()))
         })?;

@@ -174,7 +174,7 @@ impl Shared {
 
     /// For handles. What they do is short, and may change what the loop does next: it is woken by what they change
     /// besides, if need be.
-    pub(super) fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
+    fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
         let result = self.visit(|core| core.change(self.clock.now(), change));
         // There may be something to write, or a timeout that is earlier.
         self.wake();
