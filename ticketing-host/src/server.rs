@@ -51,6 +51,7 @@ pub use serve::Server;
 
 /// What is known about holds granted before a restart (`FI-8`).
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "boxing the holds would break the public API")]
 pub enum Earlier {
     /// The holds are unknown and may last for this duration. The server grants nothing until it has passed
     /// (the quarantine). Clients receive `Enot_active` and retry within their wait time.

@@ -162,7 +162,7 @@ impl Protocol {
     pub(super) fn answer(self, deferred: &Deferred, out: &mut Vec<u8>) {
         match (deferred, self) {
             (Deferred::Extended(completion), _) => {
-                extended::reply(completion.id, &completion.status).encode(out)
+                extended::reply(completion.id, &completion.status).encode(out);
             }
             (Deferred::Base(answer), Self::V3) => v3::Requests::answer(&answer.into(), out),
             (Deferred::Base(answer), _) => text::Requests::answer(&answer.into(), out),

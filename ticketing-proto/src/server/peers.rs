@@ -246,7 +246,7 @@ mod tests {
         let mut delivered = Vec::new();
         peers.deliver(ConnectionId::new(connection), |answer| match answer {
             Deferred::Base(Answer { id, .. }) | Deferred::Extended(Completion { id, .. }) => {
-                delivered.push(*id)
+                delivered.push(*id);
             }
         });
         delivered

@@ -70,11 +70,11 @@ impl<L: Locks> Service for Serving<'_, L> {
                 self.turn_away(Asked::Release, id, answers);
             }
             Request::Acquire { id, key, .. } if forbids(answers, key) => {
-                self.forbid(Asked::Acquire, id, key, answers)
+                self.forbid(Asked::Acquire, id, key, answers);
             }
             // Token 0 is the leader probe, and releases nothing (`CC-7`).
             Request::Release { id, token, key } if forbids(answers, key) && token != 0 => {
-                self.forbid(Asked::Release, id, key, answers)
+                self.forbid(Asked::Release, id, key, answers);
             }
             Request::Acquire { id, wait, lease, key } => {
                 answers.delivery.acquire_received();

@@ -30,7 +30,7 @@ pub(crate) fn extended_frames(data: &[u8]) {
             while let Some(frame) = replies.next(&mut input)? {
                 match Reply::parse(frame) {
                     Err(_) | Ok(Reply::Error { reason: Reason::Unknown, .. }) => {
-                        encoded.extend(raw(frame.op(), frame.body()))
+                        encoded.extend(raw(frame.op(), frame.body()));
                     }
                     Ok(reply) => reply.encode(&mut encoded),
                 }
@@ -121,9 +121,9 @@ impl World {
             13 => {
                 client.is_closing = true;
                 return if a < 128 {
-                    self.server.handle_eof(now, client.id)
+                    self.server.handle_eof(now, client.id);
                 } else {
-                    self.server.handle_data(now, client.id, b"?")
+                    self.server.handle_data(now, client.id, b"?");
                 };
             }
             14 => {
