@@ -303,10 +303,10 @@ impl Resumables {
     /// Ends a request ID that is known to hold nothing.
     fn finish(&mut self, owner: Owner, cx: &mut Context<'_>) {
         let Some(acquire) = self.remove(owner, cx).filter(|acquire| acquire.has_caller) else { return };
-        let Resumable { terms, deadline, ending, position, pauses, .. } = acquire;
+        let Resumable { terms, deadline, ending, position, pauses, next_attempt, .. } = acquire;
         match ending {
             // A withdrawal does not finish the ID, so another gateway's copy may still be granted.
-            Ending::Timeout if terms.request().is_some() && pauses == 0 => {
+            Ending::Timeout if terms.request().is_some() && next_attempt > 0 && pauses == 0 => {
                 cx.acquires.fail(owner, AcquireError::Indeterminate);
             }
             Ending::Timeout => cx.acquires.time_out(owner, pauses, cx.links),
