@@ -132,7 +132,8 @@ impl Acquires {
         self.next_owner = owner.next();
         let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
         self.requests.insert(owner, Acquire::new(now, terms, sessions_before));
-        self.enter(owner, State::HeldBack);
+        let must_wait = self.are_full() || !self.held_back.is_empty();
+        self.enter(owner, if must_wait { State::HeldBack } else { State::Pending });
         Ok(AcquireId(owner))
     }
 

@@ -207,7 +207,7 @@ impl Releases {
                 self.set_compensation(token, false);
             }
             _ if self.is_closed => self.answer_claim(id, Err(ReleaseError::Unconfirmed)),
-            _ => self.enqueue(key.clone(), token, from, deadline, Some(id)),
+            _ => self.enqueue(now, key.clone(), token, from, deadline, Some(id)),
         }
         if let Some(claim) = self.claims.get_mut(&id)
             && claim.outcome.is_none()
@@ -266,7 +266,7 @@ impl Releases {
         if self.is_closed {
             self.expired += 1;
         } else if self.has_place() {
-            self.enqueue(key, token, from, now + RELEASE_TIMEOUT, None);
+            self.enqueue(now, key, token, from, now + RELEASE_TIMEOUT, None);
         } else {
             self.overflowed += 1;
         }
@@ -274,6 +274,7 @@ impl Releases {
 
     fn enqueue(
         &mut self,
+        now: Instant,
         key: Key,
         token: Token,
         from: Option<ConnectionId>,
@@ -286,7 +287,7 @@ impl Releases {
             Some(over) => (over.attempts, over.timer, over.number),
             None => (Vec::new(), None, order),
         };
-        let release = Release {
+        let mut release = Release {
             key,
             order,
             number,
@@ -301,9 +302,11 @@ impl Releases {
             may_be_done: false,
             pauses: 0,
         };
+        // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
+        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + SECOND_TRY_AFTER));
         self.requests.insert(token, release);
+        self.pending.insert(order, token);
         self.set_compensation(token, claim.is_none());
-        self.enter(token, State::Pending);
     }
 
     const fn number(&mut self) -> u64 {

@@ -15,18 +15,24 @@ pub(in crate::client) type HoldId = (Token, Owner);
 pub(super) struct RequestIds {
     seed: [u8; 32],
     counter: u64,
+    /// The unused half of the last digest.
+    spare: Option<RequestId>,
 }
 
 impl RequestIds {
     pub(super) const fn new(seed: [u8; 32]) -> Self {
-        Self { seed, counter: 0 }
+        Self { seed, counter: 0, spare: None }
     }
 
     pub(super) fn next(&mut self) -> RequestId {
+        if let Some(id) = self.spare.take() {
+            return id;
+        }
         loop {
             self.counter += 1;
             let digest =
                 Sha256::new().chain_update(self.seed).chain_update(self.counter.to_be_bytes()).finalize();
+            self.spare = digest.last_chunk().copied().and_then(RequestId::from_bytes);
             if let Some(id) = digest.first_chunk().copied().and_then(RequestId::from_bytes) {
                 return id;
             }

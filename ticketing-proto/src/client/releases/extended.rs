@@ -26,7 +26,7 @@ impl Releases {
         if self.is_closed || self.extended >= MAX_BACKGROUND || self.requests.contains_key(&token) {
             return false;
         }
-        self.enqueue(key.clone(), token, Some(from), now + BACKGROUND_TIMEOUT, None);
+        self.enqueue(now, key.clone(), token, Some(from), now + BACKGROUND_TIMEOUT, None);
         self.set_compensation(token, false);
         self.requests.entry(token).and_modify(|release| release.is_extended = true);
         self.extended += 1;
