@@ -18,8 +18,8 @@ use super::handshake::{Acquaintance, Authenticated, Expected, HandshakeError, Id
 use super::message::{Answer, Numbered, Request};
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
-use super::tunnel::Tunnels;
-use crate::network::Network;
+use super::tunnel::{self, Tunnels};
+use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 
 /// How long a peer that owes responses may be silent before the connection is replaced.
@@ -165,6 +165,19 @@ impl Outside {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Opens a tunnel to a member. The tunnel closes when `until` resolves.
+    pub(crate) async fn open_tunnel(
+        &self,
+        id: u64,
+        member: &Member,
+        until: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<Stream> {
+        let expected = Some(Expected { id, instance: Some(member.instance) });
+        let connected = self.connect(&member.peer_address, expected, STEP_TIMEOUT).await;
+        let (connection, _) = connected.map_err(io::Error::other)?;
+        tunnel::open(connection, id, until).await
     }
 
     /// Sends one request on a new connection to whichever node is at `address`. `within` starts once connected.

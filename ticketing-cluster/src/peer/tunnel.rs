@@ -12,11 +12,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, co
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::handshake::{Expected, Frames, STEP_TIMEOUT};
-use super::link::Outside;
+use super::connection::Connection;
+use super::handshake::Frames;
 use super::message::{Answer, Numbered, Request, encode};
 use crate::network::Stream;
-use crate::record::Member;
 
 /// The maximum number of incoming tunnels.
 const MAX_TUNNELS: usize = 512;
@@ -63,37 +62,31 @@ impl Tunnels {
     }
 }
 
-impl Outside {
-    /// Opens a tunnel to a member. The tunnel closes when `until` resolves.
-    pub(crate) async fn open_tunnel(
-        &self,
-        id: u64,
-        member: &Member,
-        until: impl Future<Output = ()> + Send + 'static,
-    ) -> io::Result<Stream> {
-        let expected = Some(Expected { id, instance: Some(member.instance) });
-        let connected = self.connect(&member.peer_address, expected, STEP_TIMEOUT).await;
-        let (mut connection, _) = connected.map_err(io::Error::other)?;
-        if connection.protocol < Request::Tunnel.protocol() {
-            let message = format!("node {id} does not support tunnels; upgrade it");
-            return Err(io::Error::new(ErrorKind::Unsupported, message));
-        }
-        connection.queue(Request::Tunnel);
-        match connection.receive().await?.body {
-            Answer::Tunnel => {}
-            Answer::Refused(why) => return Err(refused(format!("node {id}: {why}"))),
-            _ => return Err(io::Error::other(format!("node {id} sent an unexpected response"))),
-        }
-        let (near, far) = duplex(BUFFER);
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                _ = splice(connection.into_frames(), Box::new(far)) => {}
-                () = until => {}
-            }
-        });
-        Ok(Box::new(near))
+/// Turns a new connection to node `id` into a tunnel.
+pub(super) async fn open(
+    mut connection: Connection,
+    id: u64,
+    until: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<Stream> {
+    if connection.protocol < Request::Tunnel.protocol() {
+        let message = format!("node {id} does not support tunnels; upgrade it");
+        return Err(io::Error::new(ErrorKind::Unsupported, message));
     }
+    connection.queue(Request::Tunnel);
+    match connection.receive().await?.body {
+        Answer::Tunnel => {}
+        Answer::Refused(why) => return Err(refused(format!("node {id}: {why}"))),
+        _ => return Err(io::Error::other(format!("node {id} sent an unexpected response"))),
+    }
+    let (near, far) = duplex(BUFFER);
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = splice(connection.into_frames(), Box::new(far)) => {}
+            () = until => {}
+        }
+    });
+    Ok(Box::new(near))
 }
 
 async fn splice(frames: Frames, local: Stream) -> io::Result<()> {

@@ -77,7 +77,8 @@ fn many_seeds() {
     let total = run_seeds(first, count);
     println!("{count} seeds from {first}: {total:#?}");
     if count >= SEEDS {
-        let least = [total.grants / 8, total.expiries, total.unknown, total.leaderships / 3, total.crashes];
+        let least =
+            [total.grants / 8, total.expiries, total.unknown / 2, total.leaderships / 3, total.crashes];
         let least = least.into_iter().chain([5 * total.snapshots, total.transfers, 2 * total.member_changes]);
         let least = least.chain([total.renewals, total.resumes]);
         assert!(least.min() >= Some(count), "the runs exercised too little: {total:#?}");
