@@ -37,7 +37,7 @@ lost() {
 }
 
 key="\"key\":$(jq --null-input --arg key "$1" '$key')"
-id="\"request_id\":\"$(cat /proc/sys/kernel/random/uuid)\""
+id=$(printf '"request_id":"%s"' "$(cat /proc/sys/kernel/random/uuid)")
 # On any exit, leave the queue or release the lock.
 trap 'post cancel "$id" 10 || true' EXIT
 

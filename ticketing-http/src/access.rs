@@ -53,7 +53,10 @@ impl Access {
     /// Checks that `secret` is still valid and covers `keys`.
     pub(crate) fn authorize(&self, secret: &Secret, keys: &[Key]) -> Result<(), Problem> {
         let credential = self.keyring.find(secret.expose()).ok_or_else(unauthorized)?;
-        keys.iter().all(|key| credential.covers(key.as_key_ref())).then_some(()).ok_or_else(Problem::forbidden)
+        keys.iter()
+            .all(|key| credential.covers(key.as_key_ref()))
+            .then_some(())
+            .ok_or_else(Problem::forbidden)
     }
 }
 

@@ -67,7 +67,7 @@ impl Call<'_> {
         let mut interruption = Interruption { state, pending: Some(pending), may_retry };
         let result = tokio::select! {
             biased;
-            problem = self.revoked(keys) => Err(problem),
+            problem = self.revoked(keys) => Err(problem.indeterminate()),
             result = granted => result.map_err(Problem::from),
             () = state.stopping(), if may_queue => return Err(Problem::shutting_down()),
         };

@@ -72,14 +72,18 @@ codes! {
 pub(crate) struct Problem {
     pub(crate) code: Code,
     detail: String,
-    pub(crate) field: Option<String>,
+    is_definite: bool,
+    field: Option<String>,
     /// The id under which to repeat or cancel an acquire whose outcome is unknown.
     request_id: Option<RequestId>,
 }
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Self { code, detail: detail.to_string(), field: None, request_id: None }
+        // `Unavailable` is never definite, even if nothing was forwarded: the caller's HTTP stack may have
+        // sent an earlier copy of the request without reporting it.
+        let is_definite = !matches!(code, Code::Unavailable | Code::Superseded);
+        Self { code, detail: detail.to_string(), is_definite, field: None, request_id: None }
     }
 
     pub(crate) fn of_field(code: Code, field: &str, reason: impl Display) -> Self {
@@ -117,13 +121,12 @@ impl Problem {
     }
 
     pub(crate) fn with_request_id(self, request_id: RequestId) -> Self {
-        Self { request_id: (!self.is_definite()).then_some(request_id), ..self }
+        Self { request_id: (!self.is_definite).then_some(request_id), ..self }
     }
 
-    /// `Unavailable` is never definite, even if nothing was forwarded: the caller's HTTP stack may have sent
-    /// an earlier copy of the request without reporting it.
-    const fn is_definite(&self) -> bool {
-        !matches!(self.code, Code::Unavailable | Code::Superseded)
+    /// Marks a request that was abandoned after it had been forwarded.
+    pub(crate) fn indeterminate(self) -> Self {
+        Self { is_definite: false, ..self }
     }
 
     pub(crate) fn into_response(self) -> Response {
@@ -133,7 +136,7 @@ impl Problem {
             "status": status.as_u16(),
             "code": self.code.name(),
             "detail": self.detail,
-            "definite": self.is_definite(),
+            "definite": self.is_definite,
         });
         if let Some(field) = self.field {
             body["field"] = field.into();

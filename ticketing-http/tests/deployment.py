@@ -136,6 +136,8 @@ class Deployment(contextlib.ExitStack):
         return self.send(port, path, **body)()
 
     def leader(self) -> int:
+        if not (self.dir / "cluster.toml").exists():
+            return 1
         return eventually(lambda: self.call(ADMIN + min(self.nodes), "/api/cluster").get("leader"))
 
     def await_waiters(self, key: str, count: int) -> None:

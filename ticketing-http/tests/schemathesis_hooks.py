@@ -19,7 +19,7 @@ def after_call(_context, case, response):
 
 @schemathesis.hook
 def filter_failure(_context, failure, case, response):
-    """Permits the rejection of text over 128 bytes, the nil UUID and digit strings beyond 64 bits."""
+    """Permits the rejection of text over 128 bytes, the nil UUID, and tokens that are floats or exceed 64 bits."""
     if not isinstance(failure, RejectedPositiveData):
         return True
     field = response.json().get("field")
@@ -27,5 +27,5 @@ def filter_failure(_context, failure, case, response):
     if field in ("key", "keys", "label"):
         return all(len(text.encode()) <= 128 for text in (value if field == "keys" else [value]))
     if field == "token":
-        return int(value) < 2**64
+        return not isinstance(value, float) and int(value) < 2**64
     return field != "request_id" or bool(value.strip("0-"))

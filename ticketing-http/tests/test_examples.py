@@ -44,7 +44,7 @@ class Examples(unittest.TestCase):
     def test_they_contend_with_a_tcp_client_while_leaders_are_killed(self):
         key = 'jobs/"a"\\b'
         servers = ",".join(f"{HOST}:{CLIENT + node}" for node in (1, 2, 3))
-        script = "for _ in 1 2 3 4 5; do echo $TICKETING_TOKEN; sleep 0.4; done"
+        script = "for _ in 1 2 3 4 5; do echo $TICKETING_FENCE; sleep 0.4; done"
         tcp = ["ticketing", "run", "--server", servers, "--renew", "--wait=200", key, "--", "sh", "-c", script]
         for tuned in (False, True):
             with self.subTest(tuned=tuned), Deployment() as site:

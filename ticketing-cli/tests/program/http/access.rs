@@ -59,7 +59,7 @@ fn a_reload_applies_to_waiting_requests() {
     api.await_waiters(2);
     files.write("named", format!("a {NEW} k\nb {SHARED} other"));
     server.signal(Signal::SIGHUP);
-    waiting.0.problem(401, "unauthorized");
+    assert_eq!(waiting.0.problem(401, "unauthorized")["definite"], false);
     waiting.1.problem(403, "forbidden");
     api.await_waiters(0);
     assert!(added.release("k", &holder));
