@@ -90,3 +90,14 @@ class Forwarding(unittest.TestCase):
             self.assert_granted_in_order(site, HTTP + 1, held, waiting)
             site.spawn("curl", ["curl", f"http://{HOST}:{HTTP + 1}/readyz"]).wait(TIMEOUT)
             self.assertIn("use https://", (site.dir / "curl.out").read_text())
+
+    def test_a_request_that_got_locked_is_never_granted_through_another_node(self):
+        with Deployment() as site:
+            site.start(3)
+            for attempt in range(9):
+                first, second = HTTP + 1 + attempt % 3, HTTP + 1 + (attempt + 1) % 3
+                held = site.call(first, "/v1/acquire", key="k", lease=250, wait=60)
+                request = {"key": "k", "wait": attempt // 3, "request_id": str(uuid.uuid4())}
+                self.assertEqual(site.call(first, "/v1/acquire", **request).get("code"), "locked")
+                site.call(first, "/v1/release", key="k", token=held["token"])
+                self.assertEqual(site.call(second, "/v1/acquire", **request).get("code"), "request_finished")
