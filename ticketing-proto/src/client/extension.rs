@@ -17,6 +17,7 @@ use super::event::{CallId, Event, Stats};
 use super::frame_id::FrameId;
 use super::links::Links;
 use super::sender::Item;
+use super::timers::earlier;
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
@@ -140,7 +141,7 @@ impl Extension {
         let hold = self.holds.timers.first().map(|(at, id)| (at, Timer::Hold(id)));
         let acquire = self.resumables.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
         let call = self.calls.timers.first().map(|(at, id)| (at, Timer::Call(id)));
-        [hold, acquire, call, self.recheck_at.map(|at| (at, Timer::Recheck))].into_iter().flatten().min()
+        earlier(earlier(hold, acquire), earlier(call, self.recheck_at.map(|at| (at, Timer::Recheck))))
     }
 
     /// Handles the timers that are due.

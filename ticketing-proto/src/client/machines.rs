@@ -13,6 +13,7 @@ use super::extension::{Extension, Fate};
 use super::links::{Carried, Links};
 use super::releases::{self, Releases};
 use super::sender::Item;
+use super::timers::earlier;
 use crate::id::{ConnectionId, Owner};
 use crate::time::Instant;
 use crate::tls::{End, TlsError};
@@ -72,6 +73,7 @@ impl Machines {
         self.life != Life::Open
     }
 
+    #[inline]
     pub(super) fn next_timer(&self) -> Option<(Instant, Timer)> {
         let acquire = self.acquires.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
         let release = self.releases.timers.first().map(|(at, timer)| (at, Timer::Release(timer)));
@@ -81,11 +83,10 @@ impl Machines {
             Life::Closing { until } => Some((until, Timer::Close)),
             _ => None,
         };
-        let base = [acquire, release, link, probe, close].into_iter().flatten().min();
-        let Some((at, _)) = self.extension.as_ref().and_then(|extension| extension.next_timer()) else {
-            return base;
-        };
-        base.into_iter().chain([(at, Timer::Extension)]).min()
+        let extension =
+            self.extension.as_ref().and_then(|it| it.next_timer()).map(|(at, _)| (at, Timer::Extension));
+        // The timers are listed in the order of `Timer`, so only their times need comparing.
+        earlier(earlier(earlier(acquire, extension), earlier(release, link)), earlier(probe, close))
     }
 
     /// Does what was due at `now`. New connections are made at `latest`, which may be later.

@@ -35,3 +35,12 @@ impl<K: Copy + Ord> Timers<K> {
         self.0.first().copied()
     }
 }
+
+/// Returns the timer that is due first, or `first` if both are due at the same time.
+#[inline]
+pub(super) fn earlier<T>(first: Option<(Instant, T)>, second: Option<(Instant, T)>) -> Option<(Instant, T)> {
+    match (&first, &second) {
+        (Some((first_at, _)), Some((second_at, _))) if second_at < first_at => second,
+        _ => first.or(second),
+    }
+}
