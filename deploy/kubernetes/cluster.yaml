@@ -105,7 +105,8 @@ spec:
             - {name: TICKETING_SECRET_FILE, value: /etc/ticketing/secrets/clients}
             - {name: TICKETING_ADMIN, value: "0.0.0.0:5226"}
             - {name: TICKETING_ADMIN_TOKEN_FILE, value: /etc/ticketing/secrets/operators}
-            - {name: TICKETING_ADMIN_READ_TOKEN_FILE, value: /etc/ticketing/secrets/monitoring}
+            # Enables the read-only token for Prometheus. The Secret must have the key `monitoring`.
+            # - {name: TICKETING_ADMIN_READ_TOKEN_FILE, value: /etc/ticketing/secrets/monitoring}
           ports:
             - {name: clients, containerPort: 5225}
             - {name: peers, containerPort: 5301}
