@@ -89,9 +89,6 @@ fn serve_about() -> String {
 /// releases a lock on a random key. Prints the duration of each step. A cluster follower reports the leader's
 /// address instead of granting the lock; this counts as success if another listed server grants it.
 ///
-/// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and otherwise
-/// with `base protocol only`.
-///
 /// If a hostname has several addresses, the first one that responds is used.
 #[derive(Args, Debug)]
 #[command(after_long_help = PING_EXIT_CODES)]
@@ -103,6 +100,13 @@ pub(crate) struct PingArgs {
     /// Prefix for the random key, if the secret is limited to key prefixes
     #[arg(long, value_name = "TEXT")]
     pub(crate) key_prefix: Option<String>,
+
+    /// Also print which protocol each server offers
+    ///
+    /// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and otherwise
+    /// with `base protocol only`.
+    #[arg(short, long)]
+    pub(crate) verbose: bool,
 
     #[command(flatten)]
     pub(crate) client: ClientArgs,

@@ -64,9 +64,10 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
                     None => has_granted = true,
                     Some(leader) => said.push(format!("follower (the leader is {})", Escaped(&leader))),
                 }
-                said.push(
-                    if offers_extension { "extended protocol" } else { "base protocol only" }.to_owned(),
-                );
+                if args.verbose {
+                    let protocol = if offers_extension { "extended protocol" } else { "base protocol only" };
+                    said.push(protocol.to_owned());
+                }
                 report(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
             }
             Err(Failed(step, why)) => {

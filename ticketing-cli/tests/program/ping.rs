@@ -51,9 +51,12 @@ fn it_prints_how_long_each_step_took() {
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let line = stdout(&output);
     assert!(line.starts_with(&format!("{}: connect ", server.address())), "{line}");
-    for step in ["authenticate ", "acquire ", "release ", ", extended protocol\n"] {
+    for step in ["authenticate ", "acquire ", "release "] {
         assert!(line.contains(step), "{line}");
     }
+    assert!(line.ends_with(" ms\n"), "{line}");
+    let line = stdout(&ping(&["--verbose", "--server", &server.address()]));
+    assert!(line.ends_with(" ms, extended protocol\n"), "{line}");
     // Several servers, one of which is not there.
     let closed = Port::reserve();
     let output = ping(&["--server", &server.address(), "--server", &closed.address().to_string()]);
