@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 mod confirm;
 mod diagnostics;
 mod endpoint;
+mod keys;
 pub(crate) mod locks;
 mod screen;
 pub(crate) mod status;

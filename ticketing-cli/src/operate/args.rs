@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use ticketing_program::unescape_key;
 
 use crate::arguments::TlsArgs;
 
@@ -42,6 +41,10 @@ pub(crate) struct ListArgs {
     #[arg(short, long, conflicts_with_all = ["limit", "order"], help_heading = "Selection")]
     pub(crate) all: bool,
 
+    /// Show the LABEL column even if the output is not a terminal
+    #[arg(short, long)]
+    pub(crate) labels: bool,
+
     /// Print one JSON object per lock, in the admin API's format
     #[arg(long)]
     pub(crate) json: bool,
@@ -77,18 +80,13 @@ impl Order {
 pub(crate) struct KeyArgs {
     /// Lock name, as `locks list` prints it
     ///
-    /// `\u{HEX}` stands for one character. Put `--` before a name that starts with a hyphen.
-    key: String,
+    /// `\u{HEX}` stands for one character, unless a held lock has exactly this name. Put `--` before a name
+    /// that starts with a hyphen.
+    pub(crate) key: String,
 
     /// Do not interpret escapes in KEY, for example if it comes from JSON
     #[arg(long, help_heading = "Selection")]
-    literal: bool,
-}
-
-impl KeyArgs {
-    pub(crate) fn decoded(&self) -> String {
-        if self.literal { self.key.clone() } else { unescape_key(&self.key) }
-    }
+    pub(crate) literal: bool,
 }
 
 /// Show a lock's holder and waiters.

@@ -1,15 +1,16 @@
 //! `ticketing locks`.
 
-use std::io;
+use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use ticketing_program::admin::{Break, Broken, Labeled, LabeledDetails, LabeledLocks, Lock};
-use ticketing_program::{Escaped, EscapedKey, Json, report, unescape_key};
+use ticketing_program::{Escaped, EscapedKey, Json, report};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{Endpoint, encoded};
+use super::keys::{find, resolve_key, resolve_prefix};
 use super::table::{self, peer, span};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 
@@ -30,7 +31,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
     let order = args.order.map(|order| format!("&order={}", order.as_str())).unwrap_or_default();
     let limit = if args.all { PAGE } else { args.limit };
-    let prefix = unescape_key(&args.prefix);
+    let prefix = resolve_prefix(&endpoint, &args.prefix)?;
+    // Labels contain spaces, so they would move the fields that scripts read.
+    let has_labels = args.labels || io::stdout().is_terminal();
     let mut from = Some(0);
     let mut is_headed = args.json;
     while let Some(place) = from {
@@ -38,11 +41,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         let LabeledLocks { locks, next, behind, .. } = endpoint.look(&path)?;
         let mut text = String::new();
         if !is_headed && !locks.is_empty() {
-            text = format!("{}\n", table::HEAD);
+            text = format!("{}\n", table::head(has_labels));
             is_headed = true;
         }
         for lock in &locks {
-            text += &if args.json { json(lock)? } else { table::line(lock) };
+            text += &if args.json { json(lock)? } else { table::line(lock, has_labels) };
             text.push('\n');
         }
         report(format_args!("{text}"))?;
@@ -63,7 +66,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 }
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {
-    let found = find(&Endpoint::new(&args.endpoint)?, &args.key.decoded())?;
+    let endpoint = Endpoint::new(&args.endpoint)?;
+    let found = find(&endpoint, &resolve_key(&endpoint, &args.key, None)?)?;
     if args.json {
         return report(format_args!("{}\n", json(&found)?));
     }
@@ -72,10 +76,11 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 
 fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
+    let key = resolve_key(&endpoint, &args.key, args.token)?;
     let token = match (args.token, args.yes) {
         (Some(token), true) => token,
         (given, _) => {
-            let found = find(&endpoint, &args.key.decoded())?;
+            let found = find(&endpoint, &key)?;
             let question =
                 || format!("{}The holder may still be working. Break the lock?", described(&found));
             if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
@@ -84,7 +89,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
             given.unwrap_or(found.lock.inner.token)
         }
     };
-    let path = format!("/api/locks/{}/break", encoded(&args.key.decoded()));
+    let path = format!("/api/locks/{}/break", encoded(&key));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
     let Broken { key, token, others } = endpoint.act(&path, &what)?;
     let mut text = format!("{}: revoked the hold with token {token}\n", EscapedKey(&key));
@@ -92,10 +97,6 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
         text += &format!("{}: also revoked (same token)\n", EscapedKey(other));
     }
     report(format_args!("{text}"))
-}
-
-fn find(endpoint: &Endpoint, key: &str) -> Result<LabeledDetails, Failure> {
-    endpoint.look(&format!("/api/locks/{}", encoded(key)))
 }
 
 fn described(found: &LabeledDetails) -> String {

@@ -3,22 +3,29 @@
 use ticketing_program::admin::{Labeled, Lock};
 use ticketing_program::{Escaped, EscapedKey};
 
-pub(super) const HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   LABEL                    KEY";
+pub(super) fn head(has_labels: bool) -> String {
+    let label = label_cell("LABEL", has_labels);
+    format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {label}KEY")
+}
 
 /// The same for narrow terminals.
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
 /// A lock under that head.
-pub(super) fn line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
-    let label = Escaped(label.as_deref().unwrap_or_default()).to_string();
+pub(super) fn line(Labeled { inner: lock, label, .. }: &Labeled<Lock>, has_labels: bool) -> String {
+    let label = label_cell(label.as_deref().unwrap_or_default(), has_labels);
     let from = peer(lock.peer.as_deref(), lock.connection);
-    format!("{}  {:<17} {from:<22} {label:<24} {}", times(lock), lock.token, EscapedKey(&lock.key))
+    format!("{}  {:<17} {from:<22} {label}{}", times(lock), lock.token, EscapedKey(&lock.key))
 }
 
 /// The same for narrow terminals.
 pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
     let key = EscapedKey(&lock.key).to_string();
     format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
+}
+
+fn label_cell(label: &str, is_shown: bool) -> String {
+    if is_shown { format!("{:<24} ", Escaped(label).to_string()) } else { String::new() }
 }
 
 fn times(lock: &Lock) -> String {
@@ -65,11 +72,11 @@ mod tests {
 
     #[test]
     fn columns_stand_under_their_heads() {
-        let line = line(&example("job/a", 4444));
+        let (header, line) = (head(true), line(&example("job/a", 4444), true));
         for (head, value) in [("HELD", "12.3s"), ("LEFT", "237.7s"), ("WAITING", "4444"), ("OLDEST", "3.2s")]
         {
             let end = |text: &str, part: &str| text.find(part).map(|at| at + part.len());
-            assert_eq!(end(HEAD, head), end(&line, value), "{head}\n{HEAD}\n{line}");
+            assert_eq!(end(&header, head), end(&line, value), "{head}\n{header}\n{line}");
         }
         for (head, value) in [
             ("TOKEN", "1884837828011768"),
@@ -77,7 +84,7 @@ mod tests {
             ("LABEL", r"ada@host\u{a}"),
             ("KEY", "job/a"),
         ] {
-            assert_eq!(HEAD.find(head), line.find(value), "{head}\n{HEAD}\n{line}");
+            assert_eq!(header.find(head), line.find(value), "{head}\n{header}\n{line}");
         }
         assert_eq!(SHORT_HEAD.find("LABEL"), short_line(&example("job/a", 0)).find(r"ada@host\u{a}"));
     }

@@ -127,6 +127,29 @@ fn show_and_break_accept_the_keys_that_list_prints() {
 }
 
 #[test]
+fn a_held_key_that_looks_escaped_is_found_as_typed() {
+    let operated = Operated::start(&[]);
+    let mut holder = Wire::connect(&operated.server.address(), b"").peer;
+    let typed = r"a\u{9}";
+    let [literal, decoded] = [typed, "a\t"].map(|key| holder.take(0, 99, 1, key).to_string());
+    let assert_finds = |arguments: &[&str], token: &str| {
+        let output = operated.run(&[&["locks"], arguments].concat());
+        assert!(stdout(&output).contains(token), "{arguments:?}: {output:?}");
+    };
+    assert_finds(&["show", typed], &literal);
+    assert_finds(&["list", "--prefix", typed], &literal);
+    assert_finds(&["break", "-y", "--token", &decoded, typed], &decoded);
+    holder.take(0, 99, 1, "a\t");
+    assert_finds(&["break", "-y", typed], &literal);
+    assert_eq!(operated.run(&["locks", "break", "-y", "--literal", typed]).status.code(), Some(75));
+
+    // The printed form can exceed the length limit of a key.
+    let (token, printed) = (holder.take(0, 99, 1, &"\t".repeat(128)).to_string(), r"\u{9}".repeat(128));
+    assert_finds(&["show", &printed], &token);
+    assert_finds(&["list", "--prefix", &printed], &token);
+}
+
+#[test]
 fn pasted_characters_that_break_toml_are_named() {
     let files = Evidence::new();
     for (text, cause) in [("\na =\u{a0}'b'", "space (U+00A0)"), ("a = “b”", "typographic quote")] {

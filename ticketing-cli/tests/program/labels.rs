@@ -24,7 +24,7 @@ fn labels_are_exact_in_json_and_escaped_on_terminals() {
 
     let holder = r#"<b>हिन्दी"\u{a}\u{1b}[2J"#;
     for (arguments, expected) in [
-        (&["locks", "list"][..], holder),
+        (&["locks", "list", "--labels"][..], holder),
         (&["locks", "show", "k"], holder),
         (&["locks", "show", "k"], r"next\u{202e}\u{9b}"),
         (&["locks", "list", "--json"], r#""<b>हिन्दी\"\n\u001b[2J""#),
@@ -33,6 +33,17 @@ fn labels_are_exact_in_json_and_escaped_on_terminals() {
         let text = stdout(&operated.run(arguments));
         assert!(text.contains(expected), "{arguments:?}: {text}");
     }
+}
+
+#[test]
+fn a_label_does_not_move_the_columns_of_a_piped_list() {
+    let operated = Operated::start(&[]);
+    let mut client = Frames::extended(operated.server.addresses[0], "");
+    assert_eq!(client.acquire(&[1; 16], 0, "ada@host pid 7", &["k"]).0, b'A');
+    let text = stdout(&operated.run(&["locks", "list"]));
+    let (head, row) = text.split_once('\n').expect("two lines");
+    assert_eq!(head, "    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   KEY");
+    assert_eq!((row.split_whitespace().nth(5), row.find('k')), (Some("k"), head.find("KEY")), "{row}");
 }
 
 #[test]

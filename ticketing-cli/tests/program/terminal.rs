@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, tcgetpgrp};
 use rustix::io::{FdFlags, fcntl_setfd};
 
+use crate::frames::Frames;
 use crate::operate::Operated;
 use crate::support::{PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop};
 
@@ -362,4 +363,13 @@ fn at_the_leases_end_the_terminal_comes_back_too() {
     let session = Session::script(&script, &server);
     session.wait_for("rc=79");
     session.wait_for("front");
+}
+
+#[test]
+fn locks_list_shows_labels_on_a_terminal() {
+    let Operated { server, admin, .. } = &Operated::start(&[]);
+    assert_eq!(Frames::extended(server.addresses[0], "").acquire(&[1; 16], 0, "release 4.2", &["k"]).0, b'A');
+    let command = [env!("CARGO_BIN_EXE_ticketing"), "locks", "list", "--admin", admin];
+    let screen = Session::start(&command, server).end();
+    assert!(screen.contains("LABEL") && screen.contains("release 4.2"), "{screen}");
 }
