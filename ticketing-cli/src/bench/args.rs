@@ -80,7 +80,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "WHAT", help_heading = "Lock")]
     pub(crate) across_restarts: Option<Kept>,
 
-    /// Protocol variant
+    /// Protocol
     #[arg(long, value_name = "WIRE", default_value = "text", help_heading = "Connection")]
     pub(crate) wire: Wire,
 
