@@ -1,0 +1,1 @@
+"""The servers, measurements and reports behind performance.py."""

@@ -1,0 +1,99 @@
+"""etcd, Redis and PostgreSQL, each with a native load generator."""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import http.client
+import json
+import math
+import os
+import re
+import shutil
+from pathlib import Path
+
+from .lab import HOST, Lab, free_port, output, retry
+from .rounds import Sample
+
+
+def version(program: object) -> str:
+    return str(re.findall(r"\d+\.[\d.]+", output(program, "--version"))[0])
+
+
+def etcd(lab: Lab, round_trip_ms: int = 0) -> int:
+    """Starts three etcd nodes with default settings and returns the leader's client port."""
+    directory = lab.directory(lab.disk)
+    clients, peers = ([free_port() for _ in range(3)] for _ in range(2))
+    urls = [f"http://{HOST}:{port}" for port in lab.delayed(peers, round_trip_ms)]
+    members = ",".join(f"node-{node}={url}" for node, url in enumerate(urls))
+    for node, url in enumerate(urls):
+        options = [f"--name=node-{node}", f"--initial-cluster={members}", "--log-level=error"]
+        options += [f"--listen-peer-urls=http://{HOST}:{peers[node]}", f"--initial-advertise-peer-urls={url}"]
+        options += [f"--{kind}-client-urls=http://{HOST}:{clients[node]}" for kind in ("listen", "advertise")]
+        lab.start(directory, "etcd", *options)
+
+    def leader() -> int:
+        for port in clients:
+            with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=5)) as connection:
+                connection.request("POST", "/v3/maintenance/status", "{}")
+                status = json.load(connection.getresponse())
+            if "leader" in status and status["leader"] == status["header"]["member_id"]:
+                return port
+        raise ConnectionError("etcd has no leader")
+
+    return retry(leader)
+
+
+class Redis:
+    """Locks with SET NX PX, and unlocks with a compare-and-delete script."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.port = lab, free_port()
+        lab.start(lab.directory(None), "redis-server", "--bind", HOST, "--port", self.port, "--save", "")
+        script = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1]) or 0"
+        self.unlock = retry(lambda: output("redis-cli", "-p", self.port, "script", "load", script)).strip()
+
+    def load(self, connections: int, window: int) -> Sample:
+        count = int((200_000 if window > 1 else 40_000) * self.lab.seconds)
+        options = ["-p", self.port, "-c", connections, "-P", window, "-n", count, "-r", 10**8, "--csv"]
+        seconds = 0.0
+        for command in ("set l:__rand_int__ 1 nx px 60000", f"evalsha {self.unlock} 1 l:__rand_int__ 1"):
+            rows = csv.DictReader(output("redis-benchmark", *options, *command.split()).splitlines())
+            seconds += 1 / float(next(rows)["rps"])
+        output("redis-cli", "-p", self.port, "flushall")
+        return {"rate": 1 / seconds}
+
+
+def postgres() -> Path:
+    """Finds the PostgreSQL server, which Debian keeps outside the PATH."""
+    found = shutil.which("postgres") or max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
+    if found is None:
+        raise FileNotFoundError("postgres is not installed")
+    return Path(found)
+
+
+class PostgreSQL:
+    """Uses advisory locks."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.port, self.directory = lab, free_port(), lab.directory(None)
+        user = []
+        if os.getuid() == 0:
+            user = ["setpriv", "--reuid=nobody", "--clear-groups"]
+            shutil.chown(self.directory, "nobody")
+        data = self.directory / "data"
+        output(*user, postgres().with_name("initdb"), "--auth=trust", "--username=postgres", "--no-sync", data)
+        server = lab.start(self.directory, *user, postgres(), "-D", data, "-k", self.directory, "-p", self.port)
+        lab.cleanup.callback(server.wait)
+        lab.cleanup.callback(server.terminate)
+        retry(lambda: output(postgres().with_name("pg_isready"), "-h", HOST, "-p", self.port))
+
+    def load(self, keys: int) -> Sample:
+        """Runs 64 connections that share `keys` keys."""
+        script = self.directory / "lock.sql"
+        script.write_text(
+            f"\\set k :client_id % {keys}\nSELECT pg_advisory_lock(:k);\nSELECT pg_advisory_unlock(:k);\n"
+        )
+        options = ["-n", "-M", "prepared", "-f", script, "-c", 64, "-j", 2, "-T", math.ceil(self.lab.seconds)]
+        report = output(postgres().with_name("pgbench"), "-h", HOST, "-p", self.port, "-U", "postgres", *options)
+        return {"rate": float(re.findall(r"tps = ([\d.]+)", report)[0])}

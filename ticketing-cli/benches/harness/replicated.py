@@ -1,0 +1,54 @@
+"""Benchmarks of a three-node cluster. Each returns its raw results and a Markdown report."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from functools import partial
+
+from . import competitors
+from .lab import Lab
+from .rounds import Results, Subjects, interleave, latencies, median, rate, ratio, spread, table
+from .servers import Cluster, bare_replication
+
+
+def replication(lab: Lab) -> tuple[Results, str]:
+    subjects: Subjects = {}
+    for storage, parent in (("Disk", lab.disk), ("Memory", lab.memory)):
+        leader, bare = Cluster(lab, parent).port(), bare_replication(lab, parent)
+        for tasks in (64, 512):
+            subjects[f"{storage}, {tasks}"] = partial(lab.bench, leader, 4, tasks // 4)
+            subjects[f"{storage}, {tasks}: bare"] = partial(lab.bench, bare, 4, tasks // 4)
+    results = interleave(subjects, lab.rounds)
+    rows = (
+        [name, rate(results[name]), *latencies(results[name]), ratio(results[name], results[f"{name}: bare"])]
+        for name in list(results)[::2]
+    )
+    return results, table(["Log, tasks", "Operations/s", "p50 (ms)", "p99 (ms)", "Ratio to bare replication"], rows)
+
+
+def etcd(lab: Lab) -> tuple[Results, str]:
+    results: Results = {}
+    rows = []
+    for round_trip, loads in {0: [(1, 1), (64, 64), (64, 1)], 2: [(64, 64), (8, 1)], 50: [(64, 64), (8, 1)]}.items():
+        with contextlib.ExitStack() as cleanup:
+            scoped = dataclasses.replace(lab, cleanup=cleanup)
+            ports = {"ticketing": Cluster(scoped, lab.disk, round_trip).port()}
+            ports["etcd"] = competitors.etcd(scoped, round_trip)
+            for tasks, keys in loads:
+                subjects = {name: partial(lab.lock_load, name, port, tasks, keys) for name, port in ports.items()}
+                ours, theirs = interleave(subjects, lab.rounds).values()
+                load = f"{round_trip} ms, {tasks}, {keys}"
+                results |= {load: ours, f"{load}: etcd": theirs}
+                latency = f"{median(ours, 'p50'):.1f} / {median(theirs, 'p50'):.1f}"
+                rows.append([*load.split(", "), f"{rate(ours)} / {rate(theirs)}", latency, ratio(ours, theirs)])
+    head = ["Added peer round trip", "Tasks", "Keys", "Operations/s", "p50 (ms)", "Speed-up"]
+    return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
+
+
+def failover(lab: Lab) -> tuple[Results, str]:
+    cluster = Cluster(lab, lab.disk)
+    subjects = {"`kill -9` of the leader": cluster.kill_leader, "Leadership transfer": cluster.transfer}
+    results = interleave(subjects, lab.rounds)
+    rows = ([name, spread(sample["ms"] for sample in samples)] for name, samples in results.items())
+    return results, table(["Event", "Time without grants (ms)"], rows)

@@ -1,0 +1,103 @@
+"""Ticketing servers and clusters under test."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import socket
+import struct
+import subprocess
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from .lab import HOST, Lab, free_port, retry
+from .rounds import Sample
+
+
+def probe(port: int) -> float:
+    """Acquires a new key for 1 s and returns the time of the grant. Raises OSError if the node refuses."""
+    with socket.create_connection((HOST, port), timeout=2) as connection, connection.makefile("rb") as replies:
+        replies.readline()
+        acquire = struct.pack(">cBBQ", b"A", 0, 1, 1) + secrets.token_hex(8).encode()
+        connection.sendall(b"A" * 43 + b"\n" + acquire + b"\n")
+        if not next((line for line in replies if not line.startswith(b"L")), b"").startswith(b"A"):
+            raise ConnectionError(f"port {port} did not grant a lock")
+        return time.monotonic()
+
+
+def standalone(lab: Lab, *options: str, variables: Sequence[str] = ()) -> int:
+    """Starts a server with a state directory and returns its port."""
+    port = free_port()
+    command = [lab.program, "serve", f"--listen={HOST}:{port}", "--state-dir=state", *options]
+    lab.start(lab.directory(lab.disk), "env", *variables, *command)
+    retry(lambda: socket.create_connection((HOST, port)).close())
+    return port
+
+
+def bare_replication(lab: Lab, parent: Path) -> int:
+    """Starts the replication baseline and returns its port."""
+    port = free_port()
+    lab.start(lab.directory(parent), lab.bare, f"{HOST}:{port}", ".")
+    retry(lambda: probe(port))
+    return port
+
+
+class Cluster:
+    """Three nodes whose logs are in `parent`."""
+
+    def __init__(self, lab: Lab, parent: Path, round_trip_ms: int = 0) -> None:
+        self.lab, self.directory = lab, lab.directory(parent)
+        self.clients, self.admins, self.peers = ([free_port() for _ in range(3)] for _ in range(3))
+        (self.directory / "peers.secret").write_text(secrets.token_hex())
+        text = 'cluster = "bench"\nsecret-file = "peers.secret"\n'
+        for node, peer in enumerate(lab.delayed(self.peers, round_trip_ms)):
+            text += f'[[node]]\nid = {node + 1}\npeer = "{HOST}:{peer}"\nclient = "{HOST}:{self.clients[node]}"\n'
+        (self.directory / "cluster.toml").write_text(text)
+        self.processes = [self.start(node) for node in range(3)]
+        self.leader()
+
+    def start(self, node: int) -> subprocess.Popen[bytes]:
+        options = ["--cluster=cluster.toml", f"--node={node + 1}", f"--state-dir=node-{node + 1}"]
+        options += [f"--admin={self.admins[node]}", f"--listen-peers={HOST}:{self.peers[node]}"]
+        return self.lab.start(self.directory, self.lab.program, "serve", *options)
+
+    def leader(self) -> int:
+        """Waits until a node grants a lock, and returns its index."""
+
+        def find() -> int:
+            for node, port in enumerate(self.clients):
+                with contextlib.suppress(OSError):
+                    probe(port)
+                    return node
+            raise ConnectionError(f"the cluster has no leader:\n{(self.directory / 'log').read_text()}")
+
+        return retry(find, pause=0.002)
+
+    def port(self) -> int:
+        return self.clients[self.leader()]
+
+    def kill_leader(self) -> Sample:
+        """Measures the time from SIGKILL to the next grant, then restarts the node."""
+        node, start = self.leader(), time.monotonic()
+        self.processes[node].kill()
+        self.processes[node].wait()
+        self.leader()
+        elapsed = time.monotonic() - start
+        self.processes[node] = self.start(node)
+        time.sleep(3)
+        return {"ms": elapsed * 1e3}
+
+    def transfer(self) -> Sample:
+        """Measures the gap between two grants during a leadership transfer."""
+        node, last = self.leader(), time.monotonic()
+        command = [self.lab.program, "cluster", "transfer", "--yes", f"--admin={self.admins[node]}"]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as transfer:
+            with contextlib.suppress(OSError):
+                while transfer.poll() is None:
+                    last = probe(self.clients[node])
+            self.leader()
+            elapsed = time.monotonic() - last
+        if transfer.returncode != 0:
+            raise ChildProcessError("the leadership transfer failed")
+        return {"ms": elapsed * 1e3}

@@ -1,0 +1,101 @@
+//! One closed-loop load generator for Ticketing's tokio client and etcd's gRPC lock service.
+//!
+//! Prints the operations per second and the acquire latency in milliseconds as JSON.
+
+mod etcd;
+
+use std::num::NonZeroUsize;
+use std::time::{Duration, Instant};
+
+use clap::{Parser, ValueEnum};
+use ticketing_tokio::{AcquireOptions, Client, ClientBuilder, Released, Ticket};
+use tokio::task::JoinSet;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Service {
+    Ticketing,
+    /// Ticketing with the base protocol
+    Base,
+    Etcd,
+}
+
+#[derive(Parser)]
+struct Arguments {
+    service: Service,
+    /// Address of the server or the cluster's leader
+    address: String,
+    /// Concurrent operations
+    tasks: NonZeroUsize,
+    /// Keys that the tasks share
+    keys: NonZeroUsize,
+    /// Duration of the load
+    seconds: f64,
+}
+
+/// One task's handle to a lock service.
+trait Locker: Send + 'static {
+    type Guard: Send;
+
+    fn lock(&mut self, key: &str) -> impl Future<Output = Result<Self::Guard>> + Send;
+
+    fn unlock(&mut self, guard: Self::Guard) -> impl Future<Output = Result<()>> + Send;
+}
+
+impl Locker for Client {
+    type Guard = Ticket;
+
+    async fn lock(&mut self, key: &str) -> Result<Ticket> {
+        Ok(self.acquire(key, AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(20))).await?)
+    }
+
+    async fn unlock(&mut self, ticket: Ticket) -> Result<()> {
+        match ticket.release().await? {
+            Released::NotHeld => Err("a lock was lost".into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    let tasks = arguments.tasks.get();
+    if arguments.service == Service::Etcd {
+        return measure(etcd::sessions(&arguments.address, tasks).await?, &arguments).await;
+    }
+    let builder = ClientBuilder::new().address(&*arguments.address);
+    let client = builder.base_protocol(arguments.service == Service::Base).build()?;
+    tokio::time::timeout(Duration::from_secs(10), client.wait_ready()).await??;
+    measure(vec![client; tasks], &arguments).await
+}
+
+async fn measure(lockers: Vec<impl Locker>, arguments: &Arguments) -> Result<()> {
+    let start = Instant::now();
+    let end = start + Duration::try_from_secs_f64(arguments.seconds)?;
+    let mut tasks = JoinSet::new();
+    for (index, mut locker) in lockers.into_iter().enumerate() {
+        let key = format!("{:08x}{:08x}", std::process::id(), index % arguments.keys);
+        tasks.spawn(async move {
+            let mut latencies = Vec::new();
+            while let Some(requested) = Some(Instant::now()).filter(|&now| now < end) {
+                let guard = locker.lock(&key).await?;
+                latencies.push(requested.elapsed());
+                locker.unlock(guard).await?;
+            }
+            Ok(latencies)
+        });
+    }
+    let results = tasks.join_all().await;
+    let elapsed = start.elapsed().as_secs_f64();
+    let mut latencies = results.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    latencies.sort_unstable();
+    let percentile = |percent| {
+        let latency: Option<&Duration> = latencies.get(latencies.len() * percent / 100);
+        latency.map(|latency| latency.as_secs_f64() * 1e3).ok_or("no operation completed")
+    };
+    let rate = latencies.len() as f64 / elapsed;
+    println!("{}", serde_json::json!({ "rate": rate, "p50": percentile(50_usize)?, "p99": percentile(99)? }));
+    Ok(())
+}
