@@ -32,7 +32,7 @@ def settings(lab: Lab) -> tuple[Results, str]:
     default = standalone(lab, f"--listen-v3={HOST}:{v3}", f"--listen-t2={HOST}:{t2}")
     servers: dict[str, tuple[int, list[str]]] = {
         "Control: a second, identical server": (standalone(lab), []),
-        "Two threads": (standalone(lab, variables=["TOKIO_WORKER_THREADS=2"]), []),
+        "One thread instead of one per core": (standalone(lab, variables=["TOKIO_WORKER_THREADS=1"]), []),
         "Extended protocol": (default, ["--wire=extended"]),
         "default": (default, []),
         "TLS 1.3": (standalone(lab, f"--tls-cert={certificate}", f"--tls-key={key}"), [f"--tls-ca={certificate}"]),
