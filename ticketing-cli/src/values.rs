@@ -29,7 +29,7 @@ where
     }
 }
 
-/// The address of a server to connect to: `host:port`, or `host` for the default port.
+/// The address of a server to connect to: `host:port`, `host` for the default port, or a loopback port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerAddress(pub(crate) String);
 
@@ -37,6 +37,10 @@ impl FromStr for ServerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // The resolver would read a bare number as an IPv4 address.
+        if let Ok(port @ 1..) = text.parse::<u16>() {
+            return Ok(Self(format!("127.0.0.1:{port}")));
+        }
         let with_port = format!("{text}:{DEFAULT_PORT}");
         let bracketed = format!("[{text}]:{DEFAULT_PORT}");
         let is_bare_v6 = text.parse::<std::net::Ipv6Addr>().is_ok();
@@ -96,6 +100,7 @@ mod tests {
         assert_eq!(address("192.0.2.1"), Ok("192.0.2.1:5225".to_owned()));
         assert_eq!(address("[::1]"), Ok("[::1]:5225".to_owned()));
         assert_eq!(address("::1"), Ok("[::1]:5225".to_owned()));
+        assert_eq!(address("17001"), Ok("127.0.0.1:17001".to_owned()));
         assert_eq!(address("db1:7"), Ok("db1:7".to_owned()));
         for wrong in ["", ":", "db1:", "db1:70000", ":5225", "a b"] {
             assert!(address(wrong).is_err(), "{wrong}");
