@@ -424,6 +424,13 @@ fn named_addresses(node: &NodeAddresses) -> impl Iterator<Item = (&'static str, 
 /// Applies to files only: a configuration built in code may name the hosts of a custom [`Network`].
 fn check_tcp_addresses(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
     for (name, address) in nodes.iter().flat_map(named_addresses) {
+        // Only the resolver reads a peer address, and it accepts IPv6 without brackets.
+        let is_bare_v6 = address.rsplit_once(':').is_some_and(|(host, port)| {
+            host.parse::<std::net::Ipv6Addr>().is_ok() && matches!(port.parse::<u16>(), Ok(1..))
+        });
+        if name == "peer" && is_bare_v6 {
+            continue;
+        }
         let checked = match address.strip_suffix(":0") {
             // No peer or redirect refers to a single node, so the OS may choose its ports.
             Some(host) if nodes.len() == 1 => check_address(&format!("{host}:1")),

@@ -134,3 +134,9 @@ fn extra_secrets_are_validated_and_hidden() {
     assert!(parse(&["short"]).unwrap_err().contains("DIRECTORY/short has 13 bytes"));
     assert!(parse(&["missing"]).unwrap_err().starts_with("failed to read DIRECTORY/missing"));
 }
+
+#[test]
+fn an_ipv6_peer_address_needs_no_brackets() {
+    let head = "cluster = 'shop'\nsecret-file = 'peers.secret'\nunencrypted-network = true";
+    assert_eq!(parse(head, &NODES.replace("[::1]", "::1")).unwrap().node(2).unwrap().peer, "::1:5302");
+}
