@@ -70,7 +70,7 @@ pub enum Content {
 }
 
 /// A change of the replicated state.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A node begins to lead. What was proposed under an earlier leadership has no effect behind this entry.
     Lead {
@@ -115,6 +115,13 @@ pub struct Member {
     pub client_address: String,
     /// The least token with which it would begin, if it founds the cluster; 0 if it knows none.
     pub(crate) first_token: u64,
+}
+
+/// Omits the commands, which contain secret request ids (`XA-1`).
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 impl fmt::Display for Change {
