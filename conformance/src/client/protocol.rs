@@ -69,6 +69,7 @@ pub(super) struct Answer {
     /// Of the command that it answers.
     pub(super) id: u64,
     /// A name of CLIENT's table of results, in `snake_case`.
+    #[serde(deserialize_with = "result_name")]
     pub(super) result: String,
     /// Whether the client says that it is certain.
     #[serde(default)]
@@ -106,6 +107,11 @@ fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     }
 }
 
+/// Reads `unavailable`, a timeout during which no server was reached, as `timeout`.
+fn result_name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    String::deserialize(from).map(|name| if name == "unavailable" { "timeout".to_owned() } else { name })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,6 +142,12 @@ mod tests {
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);
+    }
+
+    #[test]
+    fn unavailable_is_a_timeout() {
+        let answer: Answer = serde_json::from_str(r#"{"id":1,"result":"unavailable"}"#).unwrap();
+        assert_eq!(answer.result, "timeout");
     }
 
     #[test]
