@@ -39,6 +39,37 @@ class Processes(ServerTest):
         for prelude in ("", PATCH):
             self.run_program(self.serve(), program, prelude)
 
+    def test_signal_during_fork_does_not_stall_the_client(self) -> None:
+        # Python runs the handler of a signal that arrives during `fork` inside the first fork hook.
+        prelude = "import os, signal; os.register_at_fork(after_in_parent=lambda: signal.raise_signal(signal.SIGUSR1))"
+        program = """
+            ticket, outcomes = client.acquire("k", **TERMS), []
+            signal.signal(signal.SIGUSR1, lambda *_: outcomes.append(ticket.release()))
+            if os.fork() == 0:
+                os._exit(0)
+            os.wait()
+            assert outcomes == [Released.RELEASED]
+        """
+        self.run_program(self.serve(), program, prelude)
+
+    def test_finalizer_may_close_the_client_at_exit(self) -> None:
+        prelude = "import atexit; late = []; atexit.register(lambda: [hook() for hook in late])"
+        program = """
+            class Service:
+                def __init__(self, client):
+                    self.client = client
+
+                def __del__(self):
+                    self.client.__exit__()
+
+            services = [Service(client)]
+            if os.fork():
+                assert os.wait()[1] == 0
+                if sys.version_info[:2] != (3, 12):  # which cannot start threads in an exit handler
+                    late.append(lambda: services.append(Service(Client.from_env())))
+        """
+        self.run_program(self.serve(), program, prelude)
+
     def test_exit_keeps_locks_while_a_daemon_thread_runs(self) -> None:
         program = """
             import threading

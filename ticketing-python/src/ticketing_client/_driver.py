@@ -52,6 +52,9 @@ class Driver:
         self._wake, self._waker = (open_socket(end.family, end.detach()) for end in socket.socketpair())
         self._wake.setblocking(False)
         self._waker.setblocking(False)
+        if sys.is_finalizing():  # a new thread would never run
+            self._stop()
+            return
         self._thread = start_thread(self._run)
         _running.add(self)
         _end_with_worker()
@@ -85,11 +88,14 @@ class Driver:
         self.order(lambda broker, at: question(broker, at, tell))
 
     def wait(self, question: Question[T], unheard: U) -> T | U:
-        """The same, and waits for it. On the thread itself, where the garbage collector may call, that is `unheard`."""
-        is_own_thread = not self._is_over and thread_id() == self._thread
-        told: Mailbox[T] = Mailbox(is_cooperative=not is_own_thread)
+        """Like `ask`, but waits for the result.
+
+        Returns `unheard` if the I/O thread cannot reply: a finalizer may run on it, or after Python has stopped it.
+        """
+        can_wait = not sys.is_finalizing() and (self._is_over or thread_id() != self._thread)
+        told: Mailbox[T] = Mailbox(is_cooperative=can_wait)
         self.ask(question, told.put)
-        return told.values.pop() if not is_own_thread and told.wait(math.inf) else unheard
+        return told.values.pop() if told.wait(math.inf if can_wait else 0) else unheard
 
     def _run(self) -> None:
         timeout: float | None = 0
@@ -110,13 +116,16 @@ class Driver:
                     timeout = self._serve(at)
         finally:
             # Also where a fault has ended this, nobody waits for ever.
-            for connection in (*self._sockets.values(), self._wake, self._waker):
-                hang_up(connection)
-            self.on_stop()
-            self._broker.end(now())
-            self._is_over = True
-            _running.discard(self)
-            self._obey()
+            self._stop()
+
+    def _stop(self) -> None:
+        for connection in (*self._sockets.values(), self._wake, self._waker):
+            hang_up(connection)
+        self.on_stop()
+        self._broker.end(now())
+        self._is_over = True
+        _running.discard(self)
+        self._obey()
 
     def _obey(self) -> None:
         while self._orders:

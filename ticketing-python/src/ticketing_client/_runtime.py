@@ -28,7 +28,7 @@ now: Callable[[], float] = time.monotonic if _CLOCK is None else partial(time.cl
 _LONGEST_WAIT = 3600.0
 _sockets: set[weakref.ref[socket.socket]] = set()
 _guards: set[ForkGuard] = set()
-_forking: set[int] = set()
+_forking: dict[int, float] = {}  # when the pause ends, by forking thread
 
 
 def original(module: ModuleType, name: str) -> Any:
@@ -123,7 +123,8 @@ class ForkGuard:
 
     def __enter__(self) -> None:
         _guards.add(self)
-        while _forking:
+        # The pause is bounded because a signal handler may call the client during a fork hook, or abort the hook.
+        while _forking and now() < max(_forking.copy().values(), default=0):
             _guards.discard(self)
             original(time, "sleep")(0.001)
             _guards.add(self)
@@ -140,8 +141,7 @@ def open_socket(family: int, descriptor: int | None = None) -> socket.socket:
 
 
 def _before_fork() -> None:
-    _forking.add(thread_id())
-    deadline = now() + 1
+    deadline = _forking[thread_id()] = now() + 1
     while _guards and now() < deadline:
         original(time, "sleep")(0.001)
 
@@ -158,5 +158,5 @@ def _in_child() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
-        before=_before_fork, after_in_parent=lambda: _forking.discard(thread_id()), after_in_child=_in_child
+        before=_before_fork, after_in_parent=lambda: _forking.pop(thread_id(), None), after_in_child=_in_child
     )
