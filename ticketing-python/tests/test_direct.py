@@ -78,6 +78,22 @@ class Direct(ServerTest):
             until(lambda: not client._engine.broker.is_idle)
         self.assertTrue(waiting.result())
 
+    def test_slow_reply_to_a_release_still_decides_its_outcome(self) -> None:
+        address = self.serve()
+        for expected in (Released.NOT_HELD, Released.RELEASED):
+            client = self.client(address)
+            ticket = client.acquire("k", **TERMS)
+            if expected is Released.NOT_HELD:
+                self.client(address).release("k", ticket.token)
+            connection = warm_up(client)._engine.direct._idle[0]
+
+            def time_out_once(_: float, connection: Any = connection) -> bool:
+                del connection._wait
+                return not connection._wait(PATIENCE)
+
+            connection._wait = time_out_once
+            self.assertIs(ticket.release(), expected)
+
     def test_stopped_server_is_a_definite_failure(self) -> None:
         client = warm_up(self.client(self.serve(address=self.dead_address())))
         self.server.stop()

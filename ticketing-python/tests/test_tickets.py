@@ -8,6 +8,7 @@ import queue
 import subprocess
 import threading
 import time
+from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from unittest import mock
@@ -86,7 +87,12 @@ class Tickets(ServerTest):
         lock = self.client(self.serve()).lock("k", **TERMS)
         for function in (lambda: (yield), contextlib.contextmanager(lambda: (yield)), asyncio.sleep):
             self.assertRaises(TypeError, lock, function)
-        self.assertRaises(TypeError, lock(lambda: asyncio.sleep(0)))
+
+        async def rows() -> AsyncIterator[int]:
+            yield 1
+
+        for wrapper in (lambda: asyncio.sleep(0), lambda: (lambda: (yield))(), lambda: rows()):
+            self.assertRaises(TypeError, lock(wrapper))
         self.assertRaises(TypeError, bool, lock)
 
     def test_key_set_renewal_and_loss(self) -> None:

@@ -137,10 +137,9 @@ class Ticket(BaseTicket):
             engine, is_first = self._engine, not self._hold.is_released
             self._invalidate()
             if is_first and self._hold.request_id and not engine.driver.is_inherited:
-                outcome = engine.direct.release(self._hold)
-                self._outcome = outcome or self._outcome
-                if outcome and outcome.is_certain:
-                    self._is_given_back = True
+                outcome = unwrap(engine.direct.release(self._hold))
+                if outcome:
+                    self._outcome, self._is_given_back = outcome, True
                     return outcome
             return unwrap(engine.driver.wait(self._give_back, Released.UNCONFIRMED))
         except BaseException:  # an interrupt, perhaps before the release was on its way
@@ -227,6 +226,7 @@ class Lock(BaseLock[Ticket]):
                 result = function(*args, **kwargs)
             if inspect.iscoroutine(result):
                 result.close()
+            if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError(lazy)
             return result
 

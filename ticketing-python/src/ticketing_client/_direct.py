@@ -19,7 +19,7 @@ from ._driver import Driver
 from ._frames import GRANT, Frame, encode, release_payload, take_frame
 from ._holds import Hold
 from ._link import Link, State
-from ._requests import Acquire
+from ._requests import Acquire, ReleaseOutcome, Tell
 from ._results import Busy, Indeterminate, Released, Timeout
 from ._runtime import ForkGuard, active_gevent, now, original, start_thread
 from ._sockets import reach, reraise_if_interrupt
@@ -69,7 +69,7 @@ class _Connection:
 
     def exchange(self, op: bytes, payload: bytes, deadline: float) -> Frame | None:
         """Returns the final reply, or `Q` if still queued at the deadline. After `None` the connection is unusable."""
-        link, queued = self.link, None
+        link = self.link
         link.last_id += 1
         request = encode(op, link.last_id, payload)
         try:
@@ -78,6 +78,15 @@ class _Connection:
                 self.flush()
             else:
                 self.stream.sendall(request)
+        except (OSError, ProtocolError) as error:
+            reraise_if_interrupt(error)
+            return None
+        return self.reply(deadline)
+
+    def reply(self, deadline: float) -> Frame | None:
+        """Waits for the reply to the latest request."""
+        link, queued = self.link, None
+        try:
             while self._wait(deadline - now()):
                 self.receive()
                 while frame := take_frame(link.input):
@@ -152,19 +161,34 @@ class Direct:
             self._driver.order(lambda broker, _: broker.renewals.schedule(hold))
         return hold
 
-    def release(self, hold: Hold) -> Released | None:
-        """Returns `None` if nothing was executed, and `UNCONFIRMED` if that is unknown."""
+    def release(self, hold: Hold) -> ReleaseOutcome | None:
+        """Returns the outcome, or `None` if nothing was executed."""
         connection = self._take() if self._broker.is_idle else None
         if connection is None:
             return None
         frame = connection.exchange(b"R", release_payload(hold.token, hold.key), now() + TIMEOUT)
         if frame is None or frame.op not in "RN":
-            return None if frame and frame.op in "ME" else Released.UNCONFIRMED
+            return None if frame and frame.op in "ME" else self._release_again(hold, connection)
         self._idle.append(connection)
         self._broker.holds.remove(hold)
         if hold.watchers or self._broker.is_closing:
             self._driver.order(lambda *_: hold.notify())
         return Released.RELEASED if frame.op == "R" else Released.NOT_HELD
+
+    def _release_again(self, hold: Hold, connection: _Connection) -> ReleaseOutcome:
+        """Repeats an unconfirmed release through the broker."""
+
+        def release(broker: Broker, at: float, tell: Tell[ReleaseOutcome]) -> None:
+            broker.release(at, hold.key, hold.token, tell)
+
+        outcome = self._driver.wait(release, Released.UNCONFIRMED)
+        if outcome not in (Released.NOT_HELD, Released.OVER):
+            return outcome
+        # Only the late reply to the first copy tells whether that copy ended the hold or the lock had been lost.
+        late = connection.reply(now() + TIMEOUT)
+        if late is None or late.op not in "RNME":
+            return Released.OVER
+        return Released.RELEASED if late.op == "R" else outcome
 
     def record(self, acquire: Acquire) -> None:
         """Notes an acquire that the broker completed, and opens the connection after enough fast ones."""
