@@ -75,3 +75,7 @@ class Configuration(ServerTest):
         self.assertEqual(read({}, TLS="Off", TLS_CA="ca"), {})
         for variables in ({"SECRET": ""}, {"SECRET": "s", "SECRET_FILE": "f"}, {"TLS": "maybe"}, {"SERVERS": "x"}):
             self.assertRaisesRegex(ConfigError, f"TICKETING_{next(iter(variables))}", read, {}, **variables)
+
+    def test_server_variable_may_be_separated_by_whitespace(self) -> None:
+        servers = f"{self.dead_address()} {self.dead_address()}\n{self.serve()}"
+        self.run_program(servers, "client.acquire('k', **TERMS).release()")

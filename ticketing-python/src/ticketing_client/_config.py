@@ -145,7 +145,7 @@ def from_environment(overrides: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         options.update(tls=bool(tls), tls_name=_variable("TICKETING_TLS_NAME"))
         if tls in (None, True):
             options["tls_ca"] = _variable("TICKETING_TLS_CA")
-    addresses = _variable("TICKETING_SERVERS") or DEFAULT_ADDRESS
+    addresses = ",".join((_variable("TICKETING_SERVERS") or DEFAULT_ADDRESS).split())
     try:
         check_addresses([addresses])
     except ConfigError as error:
