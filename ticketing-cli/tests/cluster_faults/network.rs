@@ -63,11 +63,11 @@ fn a_follower_catches_up_at_4_mbit_without_retransmissions() {
 
 #[test]
 #[ignore = "real-time faults: .ci/full faults"]
-fn a_waiter_does_not_stay_on_a_frozen_leader() {
+fn a_base_waiter_does_not_stay_on_a_frozen_leader() {
     let mut cluster = Cluster::running("election-timeout = 2");
     cluster.acquire("held", 250);
     let leader = cluster.leader();
-    let mut waiter = Process::start(cluster.client("acquire --wait 200 held"));
+    let mut waiter = Process::start(cluster.client("acquire --base-protocol --wait 200 held"));
     wait_until("the waiter is queued", || cluster.status(leader)["waiters"]["used"] == 1);
     cluster.process(leader).stop();
     wait_until("the waiter has a result", || waiter.0.try_wait().unwrap().is_some());
