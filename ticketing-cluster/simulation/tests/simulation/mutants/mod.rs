@@ -82,7 +82,13 @@ fn build() -> PathBuf {
         fs::remove_dir_all(&mirror).unwrap();
     }
     Overlay::with_mutants().write(&mirror, Path::new(""));
+    // This package's Cargo variables would rerun ring's build script, and so invalidate the whole workspace.
+    let variables = std::env::vars_os().filter(|(name, _)| {
+        !["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
+    });
     let output = Command::new(env!("CARGO"))
+        .env_clear()
+        .envs(variables)
         .args(["test", "--offline", "--workspace", "--test", "simulation", "--no-run"])
         .args([
             "--message-format=json-render-diagnostics",
