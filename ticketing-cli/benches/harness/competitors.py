@@ -69,7 +69,7 @@ def postgres() -> Path:
     found = shutil.which("postgres") or max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
     if found is None:
         raise FileNotFoundError("postgres is not installed")
-    return Path(found)
+    return Path(found).resolve()
 
 
 class PostgreSQL:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import math
 import sys
 
 from .competitors import version
@@ -25,7 +26,7 @@ def python(lab: Lab) -> tuple[Results, str]:
 def http(lab: Lab) -> tuple[Results, str]:
     version("etcd")
     options = ["--bench", "--etcd", "etcd", "--ticketing", lab.program, "--dir", lab.disk]
-    return quote(built("--bench=http"), *options, "--rounds", lab.rounds, "--seconds", f"{lab.seconds:g}")
+    return quote(built("--bench=http"), *options, "--rounds", lab.rounds, "--seconds", math.ceil(lab.seconds))
 
 
 def renewals(lab: Lab) -> tuple[Results, str]:
