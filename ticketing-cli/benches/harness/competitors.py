@@ -95,5 +95,6 @@ class PostgreSQL:
             f"\\set k :client_id % {keys}\nSELECT pg_advisory_lock(:k);\nSELECT pg_advisory_unlock(:k);\n"
         )
         options = ["-n", "-M", "prepared", "-f", script, "-c", 64, "-j", 2, "-T", math.ceil(self.lab.seconds)]
-        report = output(postgres().with_name("pgbench"), "-h", HOST, "-p", self.port, "-U", "postgres", *options)
+        database = f"postgresql://postgres@{HOST}:{self.port}/postgres"
+        report = output(postgres().with_name("pgbench"), *options, database)
         return {"rate": float(re.findall(r"tps = ([\d.]+)", report)[0])}
