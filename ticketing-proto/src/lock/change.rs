@@ -91,6 +91,7 @@ impl<'a> Change<'a> {
     ///
     /// # Errors
     /// Returns [`Malformed`] for the first invalid field.
+    #[inline(always)]
     pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         if !input.is_extended()? {

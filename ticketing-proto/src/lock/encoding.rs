@@ -112,10 +112,12 @@ impl<'a> Input<'a> {
         Ok(front)
     }
 
+    #[inline]
     pub(super) fn number(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_be_bytes)
     }
 
+    #[inline]
     pub(super) fn version(&mut self) -> Result<(), Malformed> {
         match self.array()? {
             [VERSION] => Ok(()),
@@ -124,6 +126,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads either version, and returns whether it is the extended one.
+    #[inline]
     pub(super) fn is_extended(&mut self) -> Result<bool, Malformed> {
         match self.array()? {
             [VERSION] => Ok(false),
@@ -132,6 +135,7 @@ impl<'a> Input<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn request(&mut self) -> Result<RequestId, Malformed> {
         RequestId::from_bytes(self.array()?).ok_or(Malformed::RequestId)
     }
@@ -141,24 +145,31 @@ impl<'a> Input<'a> {
         Ok(Some(label).filter(|label| !label.is_empty()))
     }
 
+    #[inline]
     pub(super) fn token(&mut self) -> Result<Token, Malformed> {
         let token = self.number()?;
         Token::new(token).ok_or(Malformed::Token { token })
     }
 
+    #[inline]
     pub(super) fn lease(&mut self) -> Result<LeaseSecs, Malformed> {
         LeaseSecs::new(u16::from_be_bytes(self.array()?)).ok_or(Malformed::Lease)
     }
 
+    #[inline(always)]
     pub(super) fn keys(&mut self) -> Result<Keys<'a>, Malformed> {
         match self.array()? {
             [1] => self.key().map(Keys::one),
-            [count] if usize::from(count) <= MAX_KEYS => {
-                let keys: Result<Vec<KeyRef<'a>>, Malformed> = (0..count).map(|_| self.key()).collect();
-                Ok(Keys::set(keys?)?)
-            }
-            [count] => Err(InvalidKeys::Count { count: count.into() }.into()),
+            [count] => self.key_set(count.into()),
         }
+    }
+
+    fn key_set(&mut self, count: usize) -> Result<Keys<'a>, Malformed> {
+        if count > MAX_KEYS {
+            return Err(InvalidKeys::Count { count }.into());
+        }
+        let keys: Result<Vec<KeyRef<'a>>, Malformed> = (0..count).map(|_| self.key()).collect();
+        Ok(Keys::set(keys?)?)
     }
 
     /// That nothing is left.
@@ -169,10 +180,12 @@ impl<'a> Input<'a> {
         }
     }
 
+    #[inline(always)]
     pub(super) fn key(&mut self) -> Result<KeyRef<'a>, Malformed> {
         KeyRef::new(self.bytes()?).map_err(|reason| InvalidKeys::Key(reason).into())
     }
 
+    #[inline(always)]
     fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let [len] = self.array()?;
         let (bytes, rest) = self.0.split_at_checked(usize::from(len)).ok_or(Malformed::Truncated)?;

@@ -101,11 +101,14 @@ impl Holds {
     #[inline(always)]
     fn apply_unchecked(&mut self, command: &Command<Keys<'_>>) -> Done {
         if let &[key] = command.keys().as_slice() {
-            let Done { effect, slot } = self.execute(command.with_keys(self.site(key)), |()| ());
-            if effect == Effect::Ended {
-                self.remove_slot(slot);
+            let hash = self.hash(key);
+            let found = self.find(hash, key);
+            let site = found.map_or(Site::New { hash, key }, |found| Site::Slot(found.slot));
+            let done = self.execute(command.with_keys(site), |()| ());
+            if let (Effect::Ended, Some(found)) = (done.effect, found) {
+                self.remove(found);
             }
-            return Done { effect, slot };
+            return done;
         }
         let keys = command.keys().as_slice().iter();
         let slots: Vec<u32> = keys.map(|&key| self.slot_for(self.site(key))).collect();
