@@ -11,10 +11,10 @@ use super::snapshots::Snapshots;
 use crate::environment::Environment;
 use crate::record::{Content, Record};
 
-/// Keeps the latest snapshot, and what was applied since.
+/// Stores the latest snapshot and builds the next one.
 ///
-/// The next snapshot is the latest one with that carried out on it, on a thread of its own. So it costs those who
-/// apply entries nothing, however many holds there are, and nobody copies the holds.
+/// A large state is rebuilt on another thread from the latest snapshot and the entries applied since, so that it
+/// never delays the state machine. A small state arrives already encoded, which saves applying each entry twice.
 pub struct Archive {
     latest: Box<dyn Snapshots>,
     pub(super) environment: Environment,
@@ -22,7 +22,14 @@ pub struct Archive {
     /// entries, which would wait, too.
     turn: Mutex<()>,
     /// In the order of the log, behind the latest snapshot.
-    behind: Mutex<Vec<Vec<Record>>>,
+    behind: Mutex<Vec<Applied>>,
+}
+
+/// Consecutive applied entries.
+struct Applied {
+    records: Vec<Record>,
+    /// The snapshot after the last of them, if it is already encoded.
+    encoded: Option<Bytes>,
 }
 
 impl Archive {
@@ -36,9 +43,11 @@ impl Archive {
         }
     }
 
-    /// Takes what was applied since the last call.
-    pub(crate) fn add(&self, records: Vec<Record>) {
-        self.behind().push(records);
+    /// Takes the entries applied since the last call, and optionally the resulting snapshot.
+    ///
+    /// The entries are passed in either case, so that [`update`](Self::update) frees them off the Raft thread.
+    pub(crate) fn add(&self, records: Vec<Record>, encoded: Option<Bytes>) {
+        self.behind().push(Applied { records, encoded });
     }
 
     /// The latest snapshot. It blocks.
@@ -49,19 +58,23 @@ impl Archive {
     /// Makes a snapshot of all that was [added](Self::add), and keeps it. It blocks.
     pub(crate) fn update(&self) -> io::Result<Bytes> {
         let _turn = self.turn();
+        let behind = std::mem::take(&mut *self.behind());
+        if let Some(Applied { encoded: Some(encoded), .. }) = behind.last() {
+            self.latest.replace(encoded)?;
+            return Ok(encoded.clone());
+        }
         let base = self.latest.load()?;
         let (header, mut replica) = match &base {
             Some(base) => snapshot::read(base, self.environment.hash_seed())?,
             None => (snapshot::Header::default(), Replica::new(self.environment.hash_seed())),
         };
         let snapshot::Header { mut applied, mut members, .. } = header;
-        let behind = std::mem::take(&mut *self.behind());
         if let Some(base) = base
-            && behind.iter().all(Vec::is_empty)
+            && behind.iter().all(|applied| applied.records.is_empty())
         {
             return Ok(base);
         }
-        for Record { place, content } in behind.into_iter().flatten() {
+        for Record { place, content } in behind.into_iter().flat_map(|applied| applied.records) {
             match content {
                 Content::Blank => {}
                 Content::Members(new) => members = (Some(place), new),
@@ -87,7 +100,7 @@ impl Archive {
         self.turn.lock().expect("nothing panics that makes a snapshot")
     }
 
-    fn behind(&self) -> MutexGuard<'_, Vec<Vec<Record>>> {
+    fn behind(&self) -> MutexGuard<'_, Vec<Applied>> {
         self.behind.lock().expect("nothing panics that has it")
     }
 }
@@ -113,7 +126,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for archive in [Archive::in_memory(), Archive::on_disk(directory.path())] {
             assert_eq!(archive.load().unwrap(), None);
-            archive.add(vec![Record { place: Place { term: 1, index: 1 }, content: Content::Blank }]);
+            archive.add(vec![Record { place: Place { term: 1, index: 1 }, content: Content::Blank }], None);
             let made = archive.update().unwrap();
             let _turn = archive.turn();
             assert_eq!(archive.load().unwrap(), Some(made));

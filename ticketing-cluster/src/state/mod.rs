@@ -26,7 +26,7 @@ use self::replica::Replica;
 use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
-use crate::engine::{EngineLogId, EngineMembership, Types, membership_of};
+use crate::engine::{EngineLogId, EngineMembership, Types, members_of, membership_of};
 use crate::environment::Environment;
 use crate::record::{Content, Place, Record};
 
@@ -34,6 +34,9 @@ type EngineSnapshot = SnapshotOf<Types, Bytes>;
 
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
+
+/// A state is small if it has at most one held key per this many bytes of log between snapshots.
+const LOG_BYTES_PER_KEY: usize = 2048;
 
 /// What a node knows by having applied the log.
 #[derive(Debug)]
@@ -172,6 +175,17 @@ impl View {
     /// The last token that was given, or the one before the first.
     pub(crate) fn last_given(&self) -> u64 {
         self.progress().last_given
+    }
+
+    /// Encodes a snapshot of the live state, unless that would block the Raft thread for too long.
+    async fn encode_if_small(&self) -> Option<Bytes> {
+        let _turn = self.turn.lock().await;
+        let applied = self.progress().applied;
+        let State { members, replica } = &*self.state();
+        (replica.holds().len() <= self.environment.snapshot_after / LOG_BYTES_PER_KEY).then(|| {
+            let members = (members.log_id().map(Into::into), members_of(members.membership()));
+            snapshot::write(applied, members, replica)
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -314,7 +328,8 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.archive.add(std::mem::take(&mut self.recent));
+        let encoded = self.view.encode_if_small().await;
+        self.archive.add(std::mem::take(&mut self.recent), encoded);
         let mut progress = self.view.progress();
         (progress.since_snapshot, progress.snapshot_level) = (0, progress.level);
         Builder { archive: Arc::clone(&self.archive), view: self.view() }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use futures_util::FutureExt as _;
 use openraft::storage::RaftStateMachine as _;
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{RaftLogReader as _, StorageError};
+use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _, StorageError};
 use tempfile::TempDir;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::Secret;
@@ -332,7 +332,7 @@ fn the_base_level_is_written_in_the_released_format() {
     let released = contents(directory.path());
     let applied = reopen(directory.path()).unwrap().machine.applied().unwrap();
     let archive = Archive::on_disk(directory.path());
-    archive.add(vec![Record { place: applied, content: Content::Blank }]);
+    archive.add(vec![Record { place: applied, content: Content::Blank }], None);
     archive.update().unwrap();
     let rewritten = contents(directory.path());
     assert!(released.iter().all(|(path, bytes)| rewritten[path] == *bytes));
@@ -346,4 +346,26 @@ fn the_base_level_is_written_in_the_released_format() {
             .unwrap();
     }
     assert!(encoded == *segment);
+}
+
+#[tokio::test]
+async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() {
+    let mut snapshots = Vec::new();
+    for snapshot_after in [0, usize::MAX] {
+        let directory = fixture("with-snapshot");
+        let mut config = config(directory.path());
+        config.environment.snapshot_after = snapshot_after;
+        let mut opened = open_blocking(&config).unwrap();
+        replay(&mut opened).await;
+        let file = SnapshotFile::new(directory.path()).path();
+        if snapshot_after > 0 {
+            // Only a replay needs the previous snapshot.
+            fs::remove_file(&file).unwrap();
+        }
+        let built = opened.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        assert_eq!(built.meta.last_log_id.map(Place::from), opened.machine.applied());
+        assert_eq!(fs::read(file).unwrap(), built.snapshot);
+        snapshots.push(built.snapshot);
+    }
+    assert_eq!(snapshots[0], snapshots[1]);
 }
