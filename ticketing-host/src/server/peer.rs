@@ -18,6 +18,9 @@ use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, unacknowledged};
 
 /// How often a connection is read before others have their turn.
 const ROUNDS_PER_TURN: usize = 4;
+/// The most full buffers read before replying. With more, a pipelining client would idle while the server works.
+const READS_PER_WRITE: usize = 2;
+const _: () = assert!(ROUNDS_PER_TURN.is_multiple_of(READS_PER_WRITE), "a turn must end with a write");
 
 thread_local! {
     /// What is about to be written. It belongs to the thread, so that a quiet connection has none.
@@ -105,7 +108,7 @@ impl<R: Runtime> Peer<R> {
                 shared.call(|hub| hub.update(now, &mut self.connection));
             }
             is_to_ask = false;
-            if read == Poll::Ready(READ_BUFFER_LEN) && round < ROUNDS_PER_TURN {
+            if read == Poll::Ready(READ_BUFFER_LEN) && !round.is_multiple_of(READS_PER_WRITE) {
                 // There is more: a second look costs nothing, and makes the writes fewer.
                 continue;
             }
