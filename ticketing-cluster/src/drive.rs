@@ -1,5 +1,6 @@
 //! A node and the server in front of it.
 
+mod linger;
 mod window;
 
 use std::collections::VecDeque;
@@ -157,6 +158,9 @@ async fn lead(
     let mut window = Window::default();
     loop {
         let mut is_drained = false;
+        if window.is_lingering() {
+            window.update(server.withheld_replies());
+        }
         while window.is_open() && leaving.as_ref().is_none_or(|leaving| leaving.entries_left > 0) {
             let Some(entry) = server.take_entry() else {
                 is_drained = true;
@@ -196,7 +200,7 @@ async fn lead(
             }
             Some((proposal, is_last)) = first_of(&mut parts) => match proposal {
                 Proposal::Committed if is_last => {
-                    window.committed();
+                    window.committed(server.withheld_replies());
                     server.handle_committed();
                 }
                 Proposal::Committed => {}
@@ -209,7 +213,7 @@ async fn lead(
                     return lost(leaving);
                 }
             }
-            () = server.wait_for_entry(), if is_drained => {}
+            () = server.wait_for_entry(), if is_drained || window.is_lingering() => {}
             () = window.opened(), if !is_drained && leaving.is_none() => {}
         }
     }

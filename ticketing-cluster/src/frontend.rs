@@ -15,6 +15,9 @@ pub trait Frontend: Clone + Send + Sync + 'static {
     /// See [`LeadHandle::take_entry`].
     fn take_entry(&self) -> Option<Vec<u8>>;
 
+    /// See [`LeadHandle::withheld_replies`].
+    fn withheld_replies(&self) -> usize;
+
     /// See [`LeadHandle::handle_committed`].
     fn handle_committed(&self);
 
@@ -41,6 +44,10 @@ impl Frontend for LeadHandle {
 
     fn take_entry(&self) -> Option<Vec<u8>> {
         Self::take_entry(self)
+    }
+
+    fn withheld_replies(&self) -> usize {
+        Self::withheld_replies(self)
     }
 
     fn handle_committed(&self) {

@@ -27,6 +27,10 @@ impl Frontend for Server {
         self.0.call(|hub| hub.with(self.0.clock.now(), Leader::take_entry)).map(add_stale_expiries).map(pad)
     }
 
+    fn withheld_replies(&self) -> usize {
+        self.0.call(|hub| hub.locks().withheld_replies())
+    }
+
     fn handle_committed(&self) {
         let now = self.0.clock.now();
         self.0.call(|hub| hub.with(now, |leader| leader.handle_committed(now)));

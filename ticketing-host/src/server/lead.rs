@@ -48,6 +48,12 @@ impl LeadHandle {
         self.shared.call(|hub| hub.with(now, Leader::take_entry))
     }
 
+    /// Returns the number of replies that wait for a commit.
+    #[must_use]
+    pub fn withheld_replies(&self) -> usize {
+        self.shared.look(|hub| hub.locks().withheld_replies())
+    }
+
     /// Reports that the oldest pending entry is committed and applied, which lets the server send its
     /// replies.
     pub fn handle_committed(&self) {

@@ -143,6 +143,12 @@ impl Leader {
         self.entry - 1 - self.committed
     }
 
+    /// Returns the number of replies that wait for a commit, once all available answers have been polled.
+    #[must_use]
+    pub fn withheld_replies(&self) -> usize {
+        self.kept_back.len() + self.uncommitted.len()
+    }
+
     /// Reports that the oldest in-flight entry was committed and applied.
     pub fn handle_committed(&mut self, now: Instant) {
         self.table.advance_clock(now);
@@ -177,6 +183,7 @@ impl Leader {
     }
 
     /// Takes over what the table has answered. Who is granted a key hears of it when that is committed.
+    #[inline(always)]
     fn collect_answers(&mut self) {
         while let Some(answer) = self.table.poll_answer() {
             if matches!(answer.outcome, Outcome::Granted(_)) {
@@ -187,6 +194,7 @@ impl Leader {
         }
     }
 
+    #[inline(always)]
     fn answer_acquire(
         &mut self,
         acquire: Acquire,
@@ -202,6 +210,7 @@ impl Leader {
         None
     }
 
+    #[inline(always)]
     fn answer_release(
         &mut self,
         release: Release,
@@ -215,6 +224,7 @@ impl Leader {
         None
     }
 
+    #[inline(always)]
     fn keep_back(&mut self, answer: Answer) {
         self.is_needed = true;
         self.kept_back.push_back((self.entry, answer));
@@ -319,6 +329,7 @@ impl Locks for Leader {
         self.table.answered(count);
     }
 
+    #[inline(always)]
     fn poll_answer(&mut self) -> Option<Answer> {
         self.collect_answers();
         if let Some(answer) = self.answers.pop_front() {

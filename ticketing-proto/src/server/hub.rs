@@ -508,6 +508,7 @@ impl<L: Locks> Hub<L> {
 }
 
 /// Keeps an answer for its connection. One that nobody waits for is dropped, and its grant is taken back.
+#[inline]
 fn keep<L: Locks>(
     locks: &mut L,
     peers: &mut Peers,

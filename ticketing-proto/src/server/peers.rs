@@ -115,6 +115,7 @@ impl Peers {
     }
 
     /// Keeps the answer for its connection, and wakes that. Gives it back if there is no such connection.
+    #[inline]
     pub(super) fn keep(&mut self, answer: Deferred) -> Result<(), Deferred> {
         let id = answer.connection();
         let Some(peer) = self.peers.get_mut(&id) else { return Err(answer) };
@@ -187,6 +188,7 @@ impl Peers {
 }
 
 impl Waiting {
+    #[inline]
     fn insert(&mut self, answer: Deferred) -> u32 {
         self.len += 1;
         let slot = Slot { answer: Some(answer), next: NONE };
@@ -208,6 +210,7 @@ impl Waiting {
     }
 
     /// The answer in a slot, and the slot that follows it.
+    #[inline(always)]
     fn remove(&mut self, at: u32) -> Option<(Deferred, u32)> {
         let slot = self.slots.get_mut(at as usize)?;
         let answer = slot.answer.take()?;

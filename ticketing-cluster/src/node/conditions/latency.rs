@@ -21,6 +21,17 @@ struct Batcher {
     has_entry: Notify,
 }
 
+impl Batcher {
+    /// Submits a request and returns its latency.
+    async fn request(&self) -> Duration {
+        let (start, (request, committed)) = (Instant::now(), oneshot::channel());
+        self.filling.lock().unwrap().push(request);
+        self.has_entry.notify_one();
+        committed.await.unwrap();
+        start.elapsed()
+    }
+}
+
 impl Frontend for Arc<Batcher> {
     async fn wait_for_entry(&self) {
         self.has_entry.notified().await;
@@ -32,6 +43,10 @@ impl Frontend for Arc<Batcher> {
             self.in_flight.lock().unwrap().push_back(requests);
             Vec::new()
         })
+    }
+
+    fn withheld_replies(&self) -> usize {
+        self.filling.lock().unwrap().len() + self.in_flight.lock().unwrap().iter().flatten().count()
     }
 
     fn handle_committed(&self) {
@@ -68,11 +83,7 @@ async fn requests_of_32_clients_take_at_most_1_3_round_trips() {
         for _ in 0..10 {
             // Different pauses keep the clients from falling into one batch.
             sleep(client * MS).await;
-            let (start, (request, committed)) = (Instant::now(), oneshot::channel());
-            batcher.filling.lock().unwrap().push(request);
-            batcher.has_entry.notify_one();
-            committed.await.unwrap();
-            latencies.push(start.elapsed());
+            latencies.push(batcher.request().await);
         }
         latencies
     }));
@@ -85,4 +96,30 @@ async fn requests_of_32_clients_take_at_most_1_3_round_trips() {
     let (median, slowest) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
     println!("median {median:?}, slowest {slowest:?}");
     assert!(slowest <= 65 * MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn returning_clients_share_an_entry_and_a_missing_client_costs_2_ms() {
+    let cluster = Cluster::start(2 * MS, 10 * MS, SECOND).await;
+    let (leader, _) = cluster.leader().await;
+    let batcher = Arc::new(Batcher::default());
+    let request = async |delay: u32| {
+        if delay > 0 {
+            sleep(delay * MS).await;
+        }
+        batcher.request().await
+    };
+    let clients = async {
+        // Let the driver start, and the followers catch up.
+        request(50).await;
+        let commit = join_all([0, 0].map(&request)).await[0];
+        assert_eq!(join_all([0, 1].map(&request)).await, [commit + MS, commit]);
+        assert_eq!(request(0).await, commit + 2 * MS);
+        assert_eq!(request(0).await, commit);
+    };
+    tokio::select! {
+        biased;
+        () = clients => {}
+        stopped = drive_frontend(leader, &batcher, std::future::pending()) => panic!("{stopped:?}"),
+    }
 }

@@ -277,3 +277,17 @@ fn whoever_begins_to_lead_ends_at_once_what_is_over() {
     assert!(node.holds.is_empty());
     assert_eq!(node.leader.poll_timeout(), None, "there is nothing more to do");
 }
+
+#[test]
+fn withheld_replies_include_proposed_entries_but_not_waiters() {
+    let mut node = Node::new();
+    node.acquire(1, 0);
+    node.propose();
+    node.acquire(2, 9);
+    assert_eq!(node.leader.withheld_replies(), 1);
+    node.release(5);
+    assert_eq!(node.leader.withheld_replies(), 3, "the release also grants the key to the waiter");
+    node.commit();
+    while node.leader.poll_answer().is_some() {}
+    assert_eq!(node.leader.withheld_replies(), 2);
+}

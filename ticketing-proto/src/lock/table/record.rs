@@ -232,6 +232,7 @@ impl<J: Journal> Table<J> {
 
     /// An answer that was kept back. If it is a grant whose hold has ended meanwhile, be it with its lease, it is `B`: another one
     /// may have the key, and not all clients look at how long an answer took.
+    #[inline(always)]
     pub(in crate::lock) fn as_it_is_now(&self, answer: Answer) -> Answer {
         match answer.outcome {
             Outcome::Granted(grant) if !self.leases.lasts(grant) => {
