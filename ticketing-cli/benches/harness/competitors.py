@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import csv
 import http.client
 import json
 import math
@@ -12,7 +11,7 @@ import re
 import shutil
 from pathlib import Path
 
-from .lab import HOST, Lab, free_port, output, retry
+from .lab import HOST, Lab, built, free_port, output, retry
 from .rounds import Sample
 
 
@@ -54,14 +53,8 @@ class Redis:
         self.unlock = retry(lambda: output("redis-cli", "-p", self.port, "script", "load", script)).strip()
 
     def load(self, connections: int, window: int) -> Sample:
-        count = int((200_000 if window > 1 else 40_000) * self.lab.seconds)
-        options = ["-p", self.port, "-c", connections, "-P", window, "-n", count, "-r", 10**8, "--csv"]
-        seconds = 0.0
-        for command in ("set l:__rand_int__ 1 nx px 60000", f"evalsha {self.unlock} 1 l:__rand_int__ 1"):
-            rows = csv.DictReader(output("redis-benchmark", *options, *command.split()).splitlines())
-            seconds += 1 / float(next(rows)["rps"])
-        output("redis-cli", "-p", self.port, "flushall")
-        return {"rate": 1 / seconds}
+        load = [f"{HOST}:{self.port}", self.unlock, connections, window, self.lab.seconds]
+        return {"rate": float(output(built("--example=redis_load"), *load))}
 
 
 def postgres() -> Path:
