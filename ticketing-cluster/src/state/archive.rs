@@ -45,7 +45,7 @@ impl Archive {
 
     /// Takes the entries applied since the last call, and optionally the resulting snapshot.
     ///
-    /// The entries are passed in either case, so that [`update`](Self::update) frees them off the Raft thread.
+    /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft thread.
     pub(crate) fn add(&self, records: Vec<Record>, encoded: Option<Bytes>) {
         self.behind().push(Applied { records, encoded });
     }

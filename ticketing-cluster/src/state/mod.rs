@@ -35,8 +35,10 @@ type EngineSnapshot = SnapshotOf<Types, Bytes>;
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
 
-/// A state is small if it has at most one held key per this many bytes of log between snapshots.
-const LOG_BYTES_PER_KEY: usize = 2048;
+/// The most held keys that the Raft thread encodes for a snapshot.
+const MAX_ENCODED_KEYS: usize = 8192;
+/// With frequent snapshots, the limit is one key per this many bytes of log between them.
+const LOG_BYTES_PER_KEY: usize = 700;
 
 /// What a node knows by having applied the log.
 #[derive(Debug)]
@@ -182,7 +184,8 @@ impl View {
         let _turn = self.turn.lock().await;
         let applied = self.progress().applied;
         let State { members, replica } = &*self.state();
-        (replica.holds().len() <= self.environment.snapshot_after / LOG_BYTES_PER_KEY).then(|| {
+        let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
+        (replica.holds().len() <= limit).then(|| {
             let members = (members.log_id().map(Into::into), members_of(members.membership()));
             snapshot::write(applied, members, replica)
         })
