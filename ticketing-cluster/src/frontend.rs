@@ -15,7 +15,7 @@ pub trait Frontend: Clone + Send + Sync + 'static {
     /// See [`LeadHandle::take_entry`].
     fn take_entry(&self) -> Option<Vec<u8>>;
 
-    /// See [`LeadHandle::withheld_replies`].
+    /// See [`LeadHandle::withheld_replies`]. Must not wake [`wait_for_entry`](Self::wait_for_entry).
     fn withheld_replies(&self) -> usize;
 
     /// See [`LeadHandle::handle_committed`].

@@ -28,7 +28,7 @@ impl Frontend for Server {
     }
 
     fn withheld_replies(&self) -> usize {
-        self.0.call(|hub| hub.locks().withheld_replies())
+        self.0.inspect(|hub| hub.locks().withheld_replies())
     }
 
     fn handle_committed(&self) {

@@ -136,6 +136,11 @@ impl<L: Locks> Shared<L> {
         self.with(|core| call(&mut core.hub))
     }
 
+    /// Reads the hub without waking any task.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&Hub<L>) -> T) -> T {
+        read(&self.core.lock().expect("no call on the hub panics").hub)
+    }
+
     fn with<T>(&self, call: impl FnOnce(&mut Core<L>) -> T) -> T {
         let mut core = self.core.lock().expect("no call on the hub panics");
         let due = core.hub.poll_timeout();
