@@ -54,12 +54,14 @@ impl Linger {
         !matches!(self.state, State::Off(_))
     }
 
-    /// Records a commit. `replies` were withheld just before it, and `in_flight` entries remain.
+    /// Records a commit. `replies` counts the replies withheld just before it, and `in_flight` the remaining entries.
     pub(super) fn committed(&mut self, latency: Duration, replies: usize, in_flight: usize) {
         match self.state {
-            State::Off(0) if in_flight <= 1 => self.state = State::Armed,
+            State::Off(0) if in_flight <= 1 && replies > 1 => self.state = State::Armed,
             State::Off(commits) => self.state = State::Off(commits.saturating_sub(1)),
             _ if in_flight > 0 => self.fail(),
+            // A single client has no other to wait for, and its return must not count as a success.
+            _ if replies <= 1 => self.state = State::Off(0),
             _ => {
                 let progress_at = Instant::now();
                 let limit = progress_at + MAX_WAIT.min(MAX_LATENCIES * latency);
@@ -69,7 +71,7 @@ impl Linger {
         }
     }
 
-    /// Ends the wait if it is complete or overdue. `replies` are withheld now.
+    /// Ends the wait if it is complete or overdue, given the current number of withheld replies.
     pub(super) fn update(&mut self, replies: usize) {
         let State::Waiting(wait) = &mut self.state else { return };
         let now = Instant::now();
@@ -90,8 +92,8 @@ impl Linger {
         }
     }
 
-    /// Backs off. One failure outweighs about ten successes, because independent requests also meet the target a few
-    /// times in a row, until the growing batches take too long to fill.
+    /// Backs off. One failure outweighs about ten successes, because independent requests can succeed several times
+    /// in a row by chance.
     fn fail(&mut self) {
         self.state = State::Off(self.backoff);
         self.backoff = (4 * self.backoff + 8).min(MAX_BACKOFF);

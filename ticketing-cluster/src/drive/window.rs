@@ -2,7 +2,6 @@
 //!
 //! When commits are fast, two entries in flight are enough, and more would only make the batches smaller. When commits
 //! are slow, a request must not wait for one to finish, so further entries are spread evenly over the commit latency.
-//! While [`Linger`] is active, only the first entry is unpaced.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::linger::Linger;
 
-/// The number of entries that may be in flight without pacing.
+/// The number of entries that may be in flight without pacing, unless [`Linger`] is active.
 const UNPACED: usize = 2;
 const MAX_IN_FLIGHT: usize = 64;
 /// The shortest interval between paced entries.
@@ -32,7 +31,7 @@ impl Window {
         self.in_flight.push_back(Instant::now());
     }
 
-    /// Records the commit of the oldest entry. `replies` were withheld just before it.
+    /// Records the commit of the oldest entry, given the number of replies withheld just before it.
     pub(super) fn committed(&mut self, replies: usize) {
         if let Some(proposed) = self.in_flight.pop_front() {
             self.linger.committed(proposed.elapsed(), replies, self.in_flight.len());
@@ -168,6 +167,30 @@ mod tests {
         assert!(!window.is_open());
         timeout(Duration::from_millis(2), window.opened()).await.unwrap();
         window.update(1);
+        assert!(window.is_open());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sequential_client_leaves_capacity_for_a_second_entry() {
+        let mut window = Window::default();
+        window.proposed();
+        for _ in 0..10 {
+            advance(TICK).await;
+            window.committed(1);
+            window.update(1);
+            window.proposed();
+            assert!(window.is_open());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leadership_transfer_ends_the_lingering() {
+        let mut window = Window::default();
+        window.proposed();
+        advance(TICK).await;
+        window.committed(10);
+        assert!(!window.is_open());
+        window.narrow();
         assert!(window.is_open());
     }
 

@@ -111,7 +111,7 @@ async fn returning_clients_share_an_entry_and_a_missing_client_costs_2_ms() {
     };
     let clients = async {
         // Let the driver start, and the followers catch up.
-        request(50).await;
+        join_all([50, 50].map(&request)).await;
         let commit = join_all([0, 0].map(&request)).await[0];
         assert_eq!(join_all([0, 1].map(&request)).await, [commit + MS, commit]);
         assert_eq!(request(0).await, commit + 2 * MS);
