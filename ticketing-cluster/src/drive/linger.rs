@@ -99,3 +99,49 @@ impl Linger {
         self.backoff = (4 * self.backoff + 8).min(MAX_BACKOFF);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const LATENCY: Duration = Duration::from_micros(400);
+
+    /// Commits until a wait starts, then ends the wait. Returns the number of commits without a wait.
+    async fn attempt(linger: &mut Linger, succeeds: bool) -> usize {
+        let skipped = (0..10_000).position(|_| {
+            linger.committed(LATENCY, 2, 0);
+            linger.deadline().is_some()
+        });
+        advance(if succeeds { Duration::ZERO } else { LATENCY }).await;
+        linger.update(2);
+        skipped.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_new_request_extends_the_wait() {
+        let (mut linger, start) = (Linger::default(), Instant::now());
+        linger.committed(LATENCY, 10, 0);
+        advance(LATENCY / 2).await;
+        linger.update(0);
+        assert_eq!(linger.deadline(), Some(start + LATENCY));
+        linger.update(1);
+        assert_eq!(linger.deadline(), Some(Instant::now() + LATENCY));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_backoff_is_bounded_and_recovers() {
+        let mut linger = Linger::default();
+        for _ in 0..10 {
+            attempt(&mut linger, false).await;
+        }
+        // One more commit arms the next attempt.
+        assert_eq!(attempt(&mut linger, true).await, MAX_BACKOFF as usize + 1);
+        for _ in 0..50 {
+            assert_eq!(attempt(&mut linger, true).await, 0);
+        }
+        attempt(&mut linger, false).await;
+        assert_eq!(attempt(&mut linger, true).await, 1);
+    }
+}
