@@ -31,10 +31,12 @@ def until(condition: Callable[[], Any]) -> Any:
     return result
 
 
-def warm_up(client: Client) -> Client:
+def warm_up(client: Client, prefix: str = "") -> Client:
     """Uses the client until its direct connection is open, however slow the machine is."""
     with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
-        until(lambda: client.acquire(f"warm-up-{os.getpid()}", **TERMS).release() and client._engine.direct._idle)
+        until(
+            lambda: client.acquire(f"{prefix}warm-up-{os.getpid()}", **TERMS).release() and client._engine.direct._idle
+        )
     return client
 
 

@@ -7,7 +7,7 @@ from collections import defaultdict
 
 from support import PACKAGE
 
-from ticketing_client._config import Config
+from ticketing_client._config import Config, Secret
 from ticketing_client._frames import GRANT, Frame, acquire_payload, encode, release_payload, renew_payload, take_frame
 from ticketing_client._link import Link
 from ticketing_client._wire import ProtocolError
@@ -38,7 +38,7 @@ class Vectors(unittest.TestCase):
         for case in cases("offered:"):
             link = Link("a:1", "a", 1, 0)
             link.receive(bytes.fromhex(case["bytes"]))
-            link.greet(0, Config([], bytes.fromhex(case["secret"])))
+            link.greet(0, Config([], Secret(bytes.fromhex(case["secret"]))))
             self.assertEqual(link.output.decode(), case["answer"] + "\n", case["case"])
 
     def test_requests(self) -> None:

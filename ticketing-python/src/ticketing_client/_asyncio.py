@@ -17,7 +17,7 @@ from ._client import Client, Ticket
 from ._driver import Driver, Question
 from ._lock import BaseLock
 from ._requests import Acquire, Tell
-from ._results import Loss, Released, TicketingError
+from ._results import Loss, Rejected, Released, TicketingError
 from ._runtime import now
 from ._terms import Duration, Keys, Terms, seconds
 
@@ -190,7 +190,10 @@ class AsyncTicket(BaseTicket):
         if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # perhaps by the garbage collector, where nothing can be awaited
         elif not self._is_given_back:
-            self._judge(await self.release(), error is not None)
+            try:
+                self._judge(await self.release(), error is not None)
+            except Rejected as refusal:
+                self._refused(refusal, error is not None)
 
 
 class Acquiring(Coroutine[Any, Any, AsyncTicket]):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 import os
 import ssl
@@ -18,12 +19,13 @@ from ._driver import Driver, Question, log
 from ._holds import Hold
 from ._requests import Acquire, AcquireOutcome, ReleaseOutcome, Tell
 from ._results import (
+    AcquireError,
     Closed,
     ConfigError,
     Indeterminate,
     InsufficientLease,
-    LockLost,
     Loss,
+    Rejected,
     Released,
     TicketingError,
     UnreleasedTicketWarning,
@@ -56,7 +58,8 @@ class BaseClient:
     Args:
         addresses: The `host:port` of the server, or of every cluster node, including nodes you plan to add.
             Lists and comma-separated strings are accepted.
-        secret_file: A file containing the shared secret. One trailing newline is ignored.
+        secret_file: A file containing the shared secret. One trailing newline is ignored. The client rereads
+            the file when a server refuses the secret.
         secret: The shared secret, as an alternative to `secret_file`.
         tls: `True` to use TLS with the system's trust roots, or an `ssl.SSLContext` for custom settings.
         tls_ca: A PEM file of CA certificates to trust instead of the system's. Enables TLS.
@@ -215,6 +218,11 @@ class BaseTicket:
         return Loss.NOT_HELD if self._engine.driver.is_inherited else self._hold.loss
 
     @property
+    def renewal_error(self) -> AcquireError | None:
+        """The latest refusal of a renewal, such as `Auth` or `Forbidden`. A confirmed renewal resets it to `None`."""
+        return copy.copy(self._hold.renewal_error)
+
+    @property
     def token(self) -> int:
         """The fencing token. Pass it to the protected resource, which should then reject lower tokens."""
         return self._hold.token
@@ -246,7 +254,7 @@ class BaseTicket:
             raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
         if not self.remaining():
             self.drop()
-            raise LockLost(self.key, self.token, self.loss)
+            raise hold.lost_error(self.loss)
         hold.owner, hold.is_entered = owner, True
 
     def _renew(self, lease: Duration | None) -> Question[TicketingError | None]:
@@ -255,7 +263,7 @@ class BaseTicket:
         if not hold.request_id:
             raise Unsupported
         if not self.remaining():
-            raise LockLost(self.key, self.token, self.loss)
+            raise hold.lost_error(self.loss)
         return lambda broker, at, tell: (
             tell(Closed()) if broker.is_closed else broker.renewals.renew(at, hold, duration, tell)
         )
@@ -305,13 +313,20 @@ class BaseTicket:
         else:
             broker.release(at, self._hold.key, self._hold.token, end)
 
+    def _refused(self, error: Rejected, is_failing: bool) -> None:
+        """Handles a refused release at the end of a block, without hiding a loss or the block's own exception."""
+        if not (self._hold.loss or is_failing):
+            raise error
+        log.warning("cannot release %r (token %d): %s", self.key, self.token, error)
+        self._judge(Released.UNCONFIRMED, is_failing)
+
     def _judge(self, outcome: Released, is_failing: bool) -> None:
         """What a block has to know of the lock that it was under."""
         loss = self._hold.loss
         if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
             return  # the server confirmed that the hold outlasted the client's conservative estimate
         if (loss or outcome is Released.NOT_HELD) and not is_failing:
-            raise LockLost(self.key, self.token, loss or Loss.NOT_HELD)
+            raise self._hold.lost_error(loss or Loss.NOT_HELD)
         if loss or outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
             log.warning("%s, token %d: release returned %s", self.key, self.token, outcome.value)
 

@@ -6,7 +6,9 @@ Whoever drives it, on one thread, tells it what happens (`handle_...`), and then
 
 from __future__ import annotations
 
+import math
 import random
+from collections import deque
 from typing import Callable, NamedTuple
 
 from ._config import Config
@@ -15,6 +17,7 @@ from ._frames import release_payload, take_frame
 from ._holds import Hold, Holds
 from ._link import Failure, Kind, Link, State
 from ._links import Links
+from ._outages import Outages
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
 from ._requests import Acquire, AcquireOutcome, Release, ReleaseOutcome, Renewal, Tell
@@ -39,6 +42,7 @@ from ._timers import Timers
 from ._wire import ProtocolError, Reply, acquire_frame, is_key, release_frame, take_replies
 
 CLOSE_TIMEOUT = 5.0  # CC-6
+REREAD_INTERVAL = 0.25  # of the secret file, while a server refuses the secret
 
 
 class _Offer(NamedTuple):
@@ -57,8 +61,11 @@ class Broker:
         self.config, self._max_in_flight = config, config.max_in_flight
         self._timers = Timers()
         self.links = Links(now, config, self._timers)
-        self.releases = Releases(self.links, self._timers)
-        self.renewals = Renewals(self.links, self._timers)
+        self.warnings: deque[str] = deque()  # for the driver to log
+        self.releases = Releases(self.links, self._timers, self.warnings)
+        self.renewals = Renewals(self.links, self._timers, self.warnings)
+        self._outages = Outages(self.links, self.warnings)
+        self._reread_at = -math.inf
         self._resuming = Resuming(self.links, self._timers, self.releases, self._forget, self._deliver)
         self._extension = Extension(self.links, self._resuming, self.renewals, self.releases)
         # Callers on the direct connection also update these two, with atomic operations.
@@ -79,6 +86,8 @@ class Broker:
 
     def acquire(self, acquire: Acquire, tell: Tell[AcquireOutcome]) -> None:
         acquire.tell = tell
+        if self.links.are_refused:
+            self._reread_secret(acquire.started)
         if acquire.request_id and self.is_closing:
             self.cancel(acquire.started, acquire)
             acquire.fail(Indeterminate() if acquire.may_hold else Closed())
@@ -253,6 +262,11 @@ class Broker:
 
     def handle_timeout(self, now: float) -> None:
         """To be called behind all input that was there at `now`: an answer that is there is used (CA-7)."""
+        if now >= self._reread_at:
+            self._reread_at = now + REREAD_INTERVAL
+            if self.links.refused():
+                self._reread_secret(now)
+        self._outages.check(now, self._acquires.values(), not self.is_idle or bool(self.renewals))
         while timed := self._timers.take_due(now):
             if isinstance(timed, Acquire):
                 self._look_at_acquire(now, timed)
@@ -448,7 +462,9 @@ class Broker:
     def _handle_error(self, now: float, link: Link, reason: str) -> None:
         if reason == "auth_failed":
             text = f"{link.address}: authentication failed: wrong secret"
+            self._reread_secret(now)  # first, so that requests fail only if the current secret was refused
             self._redirect(now, link, Failure(Kind.AUTH, text))
+            self.links.retry_with_new_secret(now)
         elif reason in ("not_active", "no_leader"):
             link.was_moved = False
             text = f"{link.address}: node is not serving requests ({reason})"
@@ -459,13 +475,18 @@ class Broker:
         else:
             raise ProtocolError(f"error matches no request: {reason}")  # FR-10
 
+    def _reread_secret(self, now: float) -> None:
+        self.config.secret.reread()
+        self.links.retry_with_new_secret(now)
+
     # Sessions and their ends.
 
     def _redirect(self, now: float, link: Link, failure: Failure) -> None:
         """A final answer: of what is unanswered nothing was executed (CA-10)."""
         for acquire in list(link.acquires.values()):
             if not acquire.is_wanted or now >= acquire.deadline:
-                self._end(acquire, self.links.redirect_timeout(failure.text))
+                is_refused = failure.kind is Kind.AUTH
+                self._end(acquire, self.links.auth_error() if is_refused else self.links.redirect_timeout(failure.text))
                 continue
             del link.acquires[acquire.owner]
             acquire.link = acquire.awaits_leader_until = None

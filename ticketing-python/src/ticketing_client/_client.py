@@ -13,7 +13,7 @@ from typing import Any, Callable, TypeVar, cast
 from ._base import BaseClient, BaseTicket, acquiring, claim, unwrap
 from ._lock import BaseLock
 from ._requests import Acquire
-from ._results import Indeterminate, Loss, Released, Unconfirmed
+from ._results import Indeterminate, Loss, Rejected, Released, Unconfirmed
 from ._runtime import Mailbox, active_gevent, now, spawner, thread_id
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 
@@ -152,6 +152,7 @@ class Ticket(BaseTicket):
         Raises:
             LockLost: The hold has ended.
             Unconfirmed: No server confirmed the renewal within 5 s. The previous validity still applies.
+            StorageFailed: The server cannot write its state. This error is also an `Unconfirmed`.
             Unsupported: The lock was acquired over the base protocol.
         """
         unwrap(self._engine.driver.wait(self._renew(lease), Unconfirmed()))
@@ -185,7 +186,10 @@ class Ticket(BaseTicket):
         if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # perhaps by the garbage collector, which is not to wait
         elif not self._is_given_back:
-            self._judge(self.release(), error is not None)
+            try:
+                self._judge(self.release(), error is not None)
+            except Rejected as refusal:
+                self._refused(refusal, error is not None)
 
 
 class Lock(BaseLock[Ticket]):

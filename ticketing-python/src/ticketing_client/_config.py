@@ -7,6 +7,7 @@ import os
 import re
 import ssl
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Union
@@ -23,10 +24,23 @@ MAX_PEM_FILE = 4 * 1024 * 1024
 _UTF16_BOMS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
+class Secret:
+    """The current secret, and the file to reread when a server refuses it."""
+
+    def __init__(self, value: bytes = b"", file: Path | None = None) -> None:
+        self.value, self._file = value, file
+
+    def reread(self) -> None:
+        """Keeps the current value if the file is unusable, as it may be while it is being replaced."""
+        with suppress(OSError, ConfigError):
+            if self._file and self._file.is_file():  # opening a pipe could block
+                self.value = _read_secret(self._file)
+
+
 @dataclass(frozen=True)
 class Config:
     addresses: list[tuple[str, str, int]]
-    secret: bytes = field(default=b"", repr=False)
+    secret: Secret = field(default_factory=Secret, repr=False)
     tls: ssl.SSLContext | None = None
     tls_name: str | None = None
     max_in_flight: int = 1024
@@ -74,13 +88,19 @@ def _read(name: str, file: PathLike, limit: int) -> bytes:
     return content
 
 
-def load_secret(secret: bytes | str, file: PathLike | None) -> bytes:
+def load_secret(secret: bytes | str, file: PathLike | None) -> Secret:
     if file is None:
         if not isinstance(secret, (bytes, str)):
             raise ConfigError(f"secret must be bytes or str, not {type(secret).__name__}")
-        return secret.encode(errors="surrogateescape") if isinstance(secret, str) else secret
+        return Secret(secret.encode(errors="surrogateescape") if isinstance(secret, str) else secret)
     if secret:
         raise ConfigError("both secret and secret_file are set; pass only one")
+    value, path = _read_secret(file), Path(os.fsdecode(file))
+    # The program may change directory. Symbolic links stay unresolved, because a rotation may replace them.
+    return Secret(value, path.absolute() if path.is_file() else None)
+
+
+def _read_secret(file: PathLike) -> bytes:
     content = re.sub(rb"\r?\n\Z", b"", _read("secret_file", file, MAX_SECRET_FILE))
     if not content:
         raise ConfigError(f"secret file {os.fspath(file)!r} is empty; write the server's secret to it")

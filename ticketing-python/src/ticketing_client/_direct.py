@@ -90,7 +90,7 @@ class _Connection:
             while self._wait(deadline - now()):
                 self.receive()
                 while frame := take_frame(link.input):
-                    if frame.id == link.last_id:
+                    if frame.id == link.last_id or (frame.op, frame.payload) == ("E", b"auth_failed"):
                         if frame.op != "Q":
                             return frame
                         queued = frame
@@ -226,7 +226,11 @@ class Direct:
                     connection.receive()
                     link.greet(now(), config)
             connection.flush()
-            if link.is_extended:
+            # The server does not acknowledge a secret, so a ping tells whether it accepted this one.
+            reply = connection.exchange(b"P", b"", now() + HANDSHAKE_TIMEOUT) if link.is_extended else None
+            if reply and reply.op == "E":
+                self._driver.order(lambda *_: config.secret.reread())
+            elif reply:
                 self._idle.append(connection)
             if self._broker.is_closing:
                 self._idle.clear()

@@ -148,8 +148,24 @@ class Driver:
                 self._do(action)
             else:
                 break
+        if self._broker.warnings:
+            self._log_warnings()
         due = self._broker.poll_timeout()
         return None if due is None else min(max(due - now(), 0), LONGEST_SELECT)
+
+    def _log_warnings(self) -> None:
+        """Logs on another thread, because a slow log handler must not delay renewals."""
+        messages = list(self._broker.warnings)
+        self._broker.warnings.clear()
+
+        def write() -> None:
+            for message in messages:
+                log.warning("%s", message)
+
+        try:
+            start_thread(write)
+        except RuntimeError:  # no more threads
+            write()
 
     def _write(self, link: Link, data: bytes) -> None:
         try:

@@ -8,11 +8,22 @@ from ._links import Links
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
 from ._requests import Acquire, Release, Renewal
-from ._results import Forbidden, Rejected
+from ._results import AcquireError, Forbidden, Rejected, StorageFailed
 from ._resuming import Resuming
 from ._wire import ProtocolError
 
 _REPLIES = {b"A": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME"}
+
+
+def _error(request: Acquire | Release | Renewal, reason: str) -> AcquireError:
+    if reason == "storage_failed":
+        return StorageFailed()
+    if reason != "forbidden":
+        return Rejected(reason)
+    if isinstance(request, Release):
+        return Forbidden()  # the server also checks the hold's other keys, which a release does not name
+    terms = request.terms if isinstance(request, Acquire) else request.hold.terms
+    return Forbidden(tuple(key.decode() for key in terms.keys))
 
 
 class Extension:
@@ -100,11 +111,15 @@ class Extension:
         self._links.seek_leader(now, link, f"{link.address}: {reason}")
 
     def _reject(self, now: float, sent: Sent, reason: str) -> None:
-        request, error = sent.request, Forbidden() if reason == "forbidden" else Rejected(reason)
+        request = sent.request
+        error = _error(request, reason)
         if isinstance(request, Acquire):
             self._acquires.reject(now, request, sent, error)
         elif isinstance(request, Renewal):
             self._renewals.reject(now, request, sent, error)
+        elif isinstance(error, StorageFailed):
+            self._releases.report(request, error)
+            self.retry(now, sent, str(error), may_have_run=False)
         else:
             self._releases.reject(request, error)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Callable
 
-from ._results import Loss
+from ._results import AcquireError, LockLost, Loss
 
 if TYPE_CHECKING:
     from ._link import Link
@@ -32,6 +32,7 @@ class Hold:
         self.owner: object = None  # the thread, greenlet or task that uses the ticket
         self.origin: tuple[Link, int] | None = None  # the base connection that granted it, and its session (CR-2)
         self.renew_at = math.inf
+        self.renewal_error: AcquireError | None = None  # the latest refusal since the last confirmed renewal
         self.check_at = -math.inf  # the pending expiry timer for `watchers`
         self.watchers: list[Callable[[Loss | None], object]] = []
 
@@ -48,6 +49,9 @@ class Hold:
             return left
         self.loss = Loss.MAX_HOLD if self.valid_until >= self.limit else Loss.EXPIRED
         return 0.0
+
+    def lost_error(self, loss: Loss | None) -> LockLost:
+        return LockLost(self.key.decode(), self.token, loss, self.renewal_error if loss is Loss.EXPIRED else None)
 
     def lose(self, loss: Loss) -> None:
         if not (self.loss or self.is_released):

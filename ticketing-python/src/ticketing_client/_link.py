@@ -21,6 +21,7 @@ FIRST_BYTE_TIMEOUT = 0.5  # CC-4
 PING_DELAY = 2.0  # XF-4
 PING_TIMEOUT = 3.0
 MAX_BATCH = 16384  # buffered bytes at which an extended connection stops accepting frames
+NO_CHALLENGE = "connected but received no challenge; if the server requires TLS, set tls or tls_ca"
 
 
 class State(enum.Enum):
@@ -111,6 +112,7 @@ class Link:
         self.ready_at = 0.0
         self.failures = 0
         self.failure: Failure | None = None
+        self.secret = b""  # used in the latest handshake
         # Addresses of its name that were of no use, and behind them the one in use, by when they were tried last.
         self.tried: list[tuple[Any, ...]] = []
         self.unreached: dict[tuple[Any, ...], float] = {}  # when it was not possible to connect to them
@@ -160,7 +162,8 @@ class Link:
         line = take_line(self.input)
         if line is not None:
             self.is_extended = not config.base_protocol and is_offered(line)
-            self.write(response(config.secret, line, SELECTION if self.is_extended else b""))
+            self.secret = config.secret.value
+            self.write(response(self.secret, line, SELECTION if self.is_extended else b""))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
 
     def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:

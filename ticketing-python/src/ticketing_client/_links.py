@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from ._config import Config, secret_hint
-from ._link import Failure, Kind, Link, State
+from ._link import NO_CHALLENGE, Failure, Kind, Link, State
 from ._requests import Acquire
 from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable, Unsupported
 from ._timers import Timers
@@ -115,7 +115,35 @@ class Links:
         return None
 
     def auth_error(self) -> Auth:
-        return Auth(secret_hint(self._config.secret))
+        return Auth(secret_hint(self._config.secret.value))
+
+    def refused(self) -> list[Link]:
+        """Returns the links whose server refused the current secret."""
+        secret = self._config.secret.value
+        return [
+            link for link in self._links if link.failure and link.failure.kind is Kind.AUTH and link.secret == secret
+        ]
+
+    def retry_with_new_secret(self, now: float) -> None:
+        """Skips the backoff of links that were refused with a secret that has since been replaced."""
+        for link in self._links:
+            if link.failure and link.failure.kind is Kind.AUTH and link.secret != self._config.secret.value:
+                link.failure = None
+                if link.state is State.WAITING:
+                    link.until = now
+                    self._timers.wake(now, link)
+
+    def outage(self) -> str | None:
+        """Describes why each address is unusable, or returns `None` if a connection is ready."""
+        if any(link.state is State.READY for link in self._links):
+            return None
+        causes: dict[str, str] = {}
+        for link in self._links:
+            if link.state is State.GREETING and not link.failure and not link.is_secure:
+                causes[link.address] = f"{link.address}: {NO_CHALLENGE}"
+            elif link.failure:
+                causes.setdefault(link.address, link.failure.text)
+        return "; ".join(causes.values()) or "no server has responded yet"
 
     def is_suspect(self, link: Link) -> bool:
         """Returns whether acquires are pending on a node that seems unaware of the latest leader (CC-7)."""
@@ -172,7 +200,15 @@ class Links:
     @property
     def are_refused(self) -> bool:
         """Whether none can carry an acquire, as the secret is wrong (CC-3)."""
-        return all(link.failure and link.failure.kind is Kind.AUTH for link in self._links)
+        return len(self.refused()) == len(self._links)
+
+    @property
+    def is_locked_out(self) -> bool:
+        """Whether a refused secret keeps the client from the leader, even if other nodes are down or accept it."""
+        refused = self.refused()
+        if not refused or self.serving:
+            return False
+        return not self._ready() or any(link.address == self._hint for link in refused)
 
     def why_unsent(self, acquire: Acquire) -> AcquireError:
         """How an acquire ends that no server has (CA-4)."""
@@ -184,6 +220,8 @@ class Links:
             if failure.kind is Kind.PROTOCOL:
                 return Protocol(failure.text)
         if acquire.sent_away:
+            if self.is_locked_out or any(link.failure == (Kind.AUTH, acquire.sent_away) for link in self._links):
+                return self.auth_error()
             return self.redirect_timeout(acquire.sent_away)
         if is_any_ready and acquire.terms.needs_extension and not any(link.is_extended for link in self._links):
             return Unsupported()
@@ -191,4 +229,4 @@ class Links:
             return Timeout()
         if any(failure.kind is Kind.REDIRECTED for failure in failures):
             return self.redirect_timeout(failures[0].text)
-        return Unavailable(failures[0].text if failures else "no server has responded yet")
+        return Unavailable(failures[0].text if failures else self.outage())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from ._holds import Hold
 from ._link import Link, State
 from ._links import Links
@@ -20,8 +22,8 @@ def retry_pause(pauses: int) -> float:
 
 
 class Releases:
-    def __init__(self, links: Links, timers: Timers) -> None:
-        self._links, self._timers = links, timers
+    def __init__(self, links: Links, timers: Timers, warnings: deque[str]) -> None:
+        self._links, self._timers, self._warnings = links, timers, warnings
         self._releases: dict[tuple[bytes, int], Release] = {}
         self._wanting: dict[Release, None] = {}  # those of them that want a link now, in their order
         self._background: set[Release] = set()  # those that occupy a slot of the bounded queue
@@ -92,8 +94,16 @@ class Releases:
 
     def reject(self, release: Release, error: AcquireError) -> None:
         if not release.is_over:
-            self.expired += not release.callers
+            if not release.callers:
+                self.expired += 1
+                self.report(release, error)
             self._end(release, error)
+
+    def report(self, release: Release, error: AcquireError) -> None:
+        """Logs the first refusal of a release that no caller receives as an exception."""
+        if not release.is_reported:
+            release.is_reported = True
+            self._warnings.append(f"cannot release {release.key.decode()!r} (token {release.token}): {error}")
 
     def _route(self, release: Release) -> Link | None:
         """The one that granted, else any that was not tried (CR-2)."""
@@ -137,6 +147,8 @@ class Releases:
 
     def look_at(self, now: float, release: Release) -> None:
         outcome = Released.OVER if release.is_doubted else Released.UNCONFIRMED
+        if self._links.is_locked_out:
+            self.report(release, self._links.auth_error())
         if now >= release.deadline:
             self.expired += not release.callers
             self._end(release, outcome)

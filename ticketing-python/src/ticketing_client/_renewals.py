@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import copy
 import math
+from collections import deque
 
 from ._frames import Frame, renew_payload
 from ._holds import DRIFT, Hold
@@ -10,18 +12,22 @@ from ._link import PING_TIMEOUT, Sent
 from ._links import Links
 from ._releases import SECOND_TRY, retry_pause
 from ._requests import Renewal, Tell
-from ._results import AcquireError, Busy, LockLost, Loss, TicketingError, Unconfirmed
+from ._results import AcquireError, Busy, Loss, RenewalStorageFailed, StorageFailed, TicketingError, Unconfirmed
 from ._timers import Timers
 
 RENEW_TIMEOUT = 5.0
 MIN_PING_TIMEOUT = 0.25
+BUSY = "the server is busy"
 
 
 class Renewals:
-    def __init__(self, links: Links, timers: Timers) -> None:
-        self._links, self._timers = links, timers
+    def __init__(self, links: Links, timers: Timers, warnings: deque[str]) -> None:
+        self._links, self._timers, self._warnings = links, timers, warnings
         self._active: set[Renewal] = set()
         self.due: dict[Renewal, None] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._active)
 
     def schedule(self, hold: Hold) -> None:
         """Schedules the next automatic renewal for when two thirds of the lease remain (XR-5)."""
@@ -48,6 +54,9 @@ class Renewals:
         self._start(Renewal(hold, lease, min(now + RENEW_TIMEOUT, hold.valid_until), tell))
 
     def transmit(self, now: float) -> None:
+        if self.due and self._links.is_locked_out:
+            for renewal in self.due:
+                self._record(renewal, self._links.auth_error())
         while self.due:
             renewal = next(iter(self.due))
             hold = renewal.hold
@@ -67,7 +76,8 @@ class Renewals:
 
     def handle_timeout(self, now: float, renewal: Renewal) -> None:
         if now >= renewal.deadline:
-            self._finish(now, renewal, Unconfirmed())
+            cause = str(self._links.auth_error()) if self._links.is_locked_out else self._links.outage()
+            self._finish(now, renewal, Unconfirmed(cause) if cause else Unconfirmed())
         elif now >= renewal.pauses_until:
             if renewal.latest and (left := renewal.hold.remaining(now)):
                 # A short lease would expire before the regular ping detects a dead connection to the leader.
@@ -82,15 +92,30 @@ class Renewals:
         if frame.op == "N":
             hold.lose(Loss.NOT_HELD)
         elif hold.remaining(now):
+            hold.renewal_error = None
             hold.valid_until = min(max(hold.valid_until, sent.at + renewal.lease * (1 - DRIFT)), hold.limit)
         self._finish(now, renewal, None)
 
     def reject(self, now: float, renewal: Renewal, sent: Sent, error: AcquireError) -> None:
         """Fails a manual renewal. An automatic one retries for as long as the hold is valid."""
-        if renewal.tell:
-            self._finish(now, renewal, Unconfirmed("the server is busy") if isinstance(error, Busy) else error)
-        else:
+        self._record(renewal, error)
+        if renewal.tell is None:
             self.retry(now, renewal, sent)
+        elif isinstance(error, StorageFailed):
+            self._finish(now, renewal, RenewalStorageFailed())
+        else:
+            # Once raised, an error references the caller's frames, so the hold must not keep the same object.
+            self._finish(now, renewal, Unconfirmed(BUSY) if isinstance(error, Busy) else copy.copy(error))
+
+    def _record(self, renewal: Renewal, error: AcquireError) -> None:
+        """Keeps the cause of a possible expiry. Logs each new cause if no caller waits for the renewal."""
+        hold = renewal.hold
+        if renewal.tell is None and type(error) is not type(hold.renewal_error):
+            why = BUSY if type(error) is Busy else error
+            self._warnings.append(
+                f"cannot renew {hold.key.decode()!r} (token {hold.token}), retrying until its lease expires: {why}"
+            )
+        hold.renewal_error = error
 
     def retry(self, now: float, renewal: Renewal, sent: Sent) -> None:
         renewal.copies.discard(sent)
@@ -121,7 +146,7 @@ class Renewals:
             renewal.copies.pop().forget()
         if not hold.remaining(now):
             hold.notify()
-            error = LockLost(hold.key.decode(), hold.token, hold.loss)
+            error = hold.lost_error(hold.loss)
         elif renewal.tell is None:
             self.schedule(hold)
         tell, renewal.tell = renewal.tell, None

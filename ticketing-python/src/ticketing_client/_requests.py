@@ -122,6 +122,7 @@ class Release:
         self.links: set[Link] = set()  # that may have carried a byte of it, and owe an answer
         self.is_extended = False  # if so, it continues in the background after its callers time out
         self.is_doubted = False  # N came, and another answer may be R
+        self.is_reported = False  # a refusal has been logged
         self.may_be_done = False  # a link that had it has ended without an answer
         self.is_over = False
         self.pauses = 0

@@ -65,16 +65,22 @@ class LockLost(TicketingError):
     Another client may have held the lock concurrently. Only a resource that checks fencing tokens was protected.
     """
 
-    def __init__(self, key: str, token: int, reason: Loss | None = Loss.NOT_HELD) -> None:
+    def __init__(
+        self, key: str, token: int, reason: Loss | None = Loss.NOT_HELD, renewal_error: AcquireError | None = None
+    ) -> None:
         what = {
             None: "was already released; acquire it again, or use client.lock() for a reusable lock",
             Loss.MAX_HOLD: "reached max_hold before the work finished",
             Loss.CLOSED: "is no longer valid because its client was closed",
         }.get(reason, "expired or was revoked before the work finished")
+        if renewal_error:
+            what = f"expired because its renewal was refused: {renewal_error}"
         super().__init__(f"lock {key!r} (token {token}) {what}")
         self.key, self.token = key, token
         self.reason = reason
         """Why the lock was lost, or `None` if the ticket had been released."""
+        self.renewal_error = renewal_error
+        """The refusal that let the lock expire, such as `Auth`, `Forbidden` or `StorageFailed`, or `None`."""
 
 
 class Unconfirmed(TicketingError):
@@ -135,6 +141,24 @@ class Busy(AcquireError):
 
     def __init__(self) -> None:
         super().__init__("the server is busy, retry later; nothing is held")
+
+
+class StorageFailed(Busy):
+    """The server cannot write its state. The request had no effect, and says nothing about other holders.
+
+    It is a `Busy` because the base protocol and older servers report this failure as busy.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.args = ("storage failed: the server cannot write its state; check its log and disk",)
+
+
+class RenewalStorageFailed(StorageFailed, Unconfirmed):
+    """The `StorageFailed` that `renew` raises. The ticket keeps its previous validity."""
+
+    def __init__(self) -> None:
+        Unconfirmed.__init__(self, str(StorageFailed()))
 
 
 class ClientCapacity(AcquireError):
@@ -212,11 +236,13 @@ class Rejected(AcquireError):
 
 
 class Forbidden(Rejected):
-    """The client's credential does not cover the key."""
+    """The client's credential does not cover the key, or one of the keys in a set."""
 
-    def __init__(self) -> None:
+    def __init__(self, keys: tuple[str, ...] = ()) -> None:
         super().__init__("forbidden")
-        self.args = ("forbidden: the credential does not cover this key; check its key prefixes on the server",)
+        names = ", ".join(map(repr, keys))
+        what = f"at least one of the keys {names}" if len(keys) > 1 else names or "every key of the lock"
+        self.args = (f"forbidden: the credential does not cover {what}; check its key prefixes on the server",)
 
 
 class Protocol(AcquireError):
@@ -231,5 +257,8 @@ class Indeterminate(AcquireError):
 
     is_certain = False
 
-    def __init__(self) -> None:
-        super().__init__("indeterminate: the lock may have been granted and may stay held until its lease expires")
+    def __init__(self, cause: str | None = None) -> None:
+        why = f" ({cause})" if cause else ""
+        super().__init__(
+            f"indeterminate: the lock may have been granted and may stay held until its lease expires{why}"
+        )

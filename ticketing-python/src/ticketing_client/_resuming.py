@@ -80,12 +80,17 @@ class Resuming:
         if acquire.cancel_until is not None and now >= acquire.cancel_until:
             self._releases.expired += 1
             self._finish(acquire)
-            acquire.fail(Indeterminate())
+            acquire.fail(self._indeterminate(acquire))
             return
         if now >= acquire.deadline + acquire.terms.grace:
-            acquire.fail(Indeterminate())
+            acquire.fail(self._indeterminate(acquire))
         if now >= acquire.pauses_until and (acquire.latest is None or acquire.cancel_until is not None):
             self.due[acquire] = None
+
+    def _indeterminate(self, acquire: Acquire) -> Indeterminate:
+        if self._links.is_locked_out:
+            return Indeterminate("the server now refuses the secret")
+        return Indeterminate(self._links.outage() or acquire.sent_away)
 
     def handle_reply(self, now: float, acquire: Acquire, sent: Sent, frame: Frame) -> None:
         if frame.op == "C":

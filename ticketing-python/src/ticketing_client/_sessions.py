@@ -7,7 +7,7 @@ from collections import deque
 from typing import Callable, NamedTuple
 
 from ._config import Config
-from ._link import Failure, Kind, Link, State
+from ._link import NO_CHALLENGE, Failure, Kind, Link, State
 from ._links import Links
 from ._timers import Timers
 from ._wire import ProtocolError
@@ -108,6 +108,8 @@ class Sessions:
             return
         if link.state is State.DRAINING and link.failure:
             failure = link.failure
+        if link.state is State.GREETING and not (link.is_secure or link.input) and failure.kind is not Kind.PROTOCOL:
+            failure = Failure(failure.kind, f"{failure.text} ({NO_CHALLENGE})")
         has_lived = link.state in (State.READY, State.DRAINING) and now - link.ready_at >= 1
         self.hang_up(link)
         self._on_lost(now, link, failure)

@@ -1,0 +1,90 @@
+"""Storage failures and outages are reported with their cause."""
+
+from __future__ import annotations
+
+import pickle
+import unittest
+
+from support import ServerTest, until
+from test_extension import Network
+
+from ticketing_client import Auth, Busy, Indeterminate, Loss, Released, StorageFailed, Timeout, Unavailable, Unconfirmed
+
+STORAGE_FAILED = ("E", b"storage_failed")
+
+
+class Storage(unittest.TestCase):
+    def test_acquire_fails_definitely_with_its_own_error(self) -> None:
+        net = Network()
+        net.reply(net.queue(), *STORAGE_FAILED)
+        net.advance(100)
+        self.assertEqual((net.kinds, net.requests, net.closed), ([StorageFailed], [], []))
+        error = pickle.loads(pickle.dumps(net.outcomes[0]))
+        self.assertTrue(error.is_certain and isinstance(error, Busy) and not isinstance(error, Timeout))
+        self.assertNotIn("busy", str(error))
+
+    def test_manual_renewal_extends_nothing(self) -> None:
+        net = Network()
+        hold = net.hold(auto_renew=False)
+        net.broker.renewals.renew(0, hold, 250, net.outcomes.append)
+        net.reply(net.take("K"), *STORAGE_FAILED)
+        for kind in (StorageFailed, Unconfirmed):
+            self.assertIsInstance(net.outcomes[0], kind)
+        self.assertEqual(hold.valid_until, 29.97)
+
+    def test_automatic_renewal_retries_until_validity_ends(self) -> None:
+        net = Network()
+        hold = net.hold()
+        net.serve = lambda request: net.reply(request, *(("K",) if 29 < net.now < 30 else STORAGE_FAILED))
+        net.advance(30)
+        self.assertEqual((net.outcomes, hold.renewal_error), ([], None))
+        net.advance(60)
+        self.assertEqual(net.outcomes, [Loss.EXPIRED])
+        self.assertIn("storage failed", str(hold.lost_error(hold.loss)))
+        self.assertEqual(["storage failed" in line for line in net.broker.warnings], [True, True])
+
+    def test_release_is_retried(self) -> None:
+        net = Network()
+        net.broker.release(0, b"k", 7, net.outcomes.append)
+        for reply in (STORAGE_FAILED, STORAGE_FAILED, ("R",)):
+            net.reply(net.take("R", after=0.1), *reply)
+        self.assertEqual(net.outcomes, [Released.RELEASED])
+        self.assertEqual(["storage failed" in line for line in net.broker.warnings], [True])
+
+
+class Outages(ServerTest):
+    def test_long_wait_logs_its_cause(self) -> None:
+        for address, cause in ((self.dead_address(), "connection refused"), (self.serve_tls(), "requires TLS")):
+            with self.subTest(cause), self.assertLogs("ticketing_client") as logs:
+                client = self.client(address)
+                self.assertRaisesRegex(Unavailable, cause, client.acquire, "k", min_work_budget=0, wait=7)
+                self.assertIn(cause, until(lambda: logs.output)[0])
+
+    def test_outage_is_logged_once_a_minute_and_contention_never(self) -> None:
+        net = Network()
+        request = net.queue(wait=3600, auto_renew=True)
+        net.advance(100)
+        self.assertFalse(net.broker.warnings)
+        net.serve = lambda request: net.reply(request, "E", b"no_leader")
+        net.serve(request)
+        net.advance(250)
+        self.assertEqual(["no_leader" in line for line in net.broker.warnings], [True] * 3)
+
+    def test_leader_that_refuses_the_secret_is_not_a_timeout(self) -> None:
+        net = Network()
+        net.serve = lambda request: (
+            net.reply(request._replace(id=0), "E", b"auth_failed")
+            if request.link.host == "a"
+            else net.reply(request, "M", b"a:1")
+        )
+        net.acquire(wait=2)
+        net.advance(3)
+        self.assertEqual(net.kinds, [Auth])
+
+    def test_unknown_outcome_names_a_refused_secret(self) -> None:
+        net = Network()
+        net.reply(net.queue(wait=2), "I")
+        net.serve = lambda request: net.reply(request._replace(id=0), "E", b"auth_failed")
+        net.advance(3)
+        self.assertEqual(net.kinds, [Indeterminate])
+        self.assertIn("refuses the secret", str(net.outcomes[0]))
