@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
+use crate::input::assert_exit;
+use crate::operate::Operated;
 use crate::support::{Evidence, Running, Server, Wire, eventually, send, stderr, ticketing};
 
 /// Ends a server by a signal, and waits for the end.
@@ -154,4 +156,19 @@ fn under_load_no_kill_lets_a_token_fall_or_two_holders_meet() {
     send(&bench.0, Signal::SIGINT);
     let code = bench.0.wait().expect("it ends").code();
     assert_eq!(code, Some(130), "{}", bench.stderr());
+}
+
+#[test]
+fn a_hold_saved_by_the_last_release_keeps_its_label_and_request_id() {
+    let evidence = Evidence::new();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../ticketing-program/tests/fixtures/b4c5df6-clean");
+    for name in ["tokens", "holds"] {
+        fs::copy(format!("{fixture}/{name}"), evidence.path(name)).expect("copied");
+    }
+    let operated = Operated::start(&["--state-dir", &evidence.text("")]);
+    assert_eq!(operated.json("/api/locks/renewed")["label"], "nightly déploy");
+    let receipt = evidence.write("receipt", "1001 2266b005-df76-0037-bf57-72c5add51f41");
+    let mut renew = ticketing("renew");
+    renew.args(["--server", &operated.server.address(), "--token-file", &receipt, "renewed"]);
+    assert_exit(&renew.output().expect("it starts"), 0, "");
 }

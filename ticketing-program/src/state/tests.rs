@@ -331,7 +331,9 @@ fn fixture(name: &str) -> tempfile::TempDir {
 
 #[test]
 fn released_state_files_keep_their_tokens_and_quarantine() {
-    for (name, quarantine) in [("d60743c", secs(250)), ("741c9fa-crash", secs(200))] {
+    for (name, quarantine) in
+        [("d60743c", secs(250)), ("741c9fa-crash", secs(200)), ("b4c5df6-crash", secs(240))]
+    {
         let dir = fixture(name);
         let expected = (1000 + (1 << 20), quarantine);
         assert_eq!(check(dir.path(), None), Ok(()), "{name}");
@@ -357,4 +359,22 @@ fn released_holds_are_restored() {
     assert_eq!(hold("jobs/büro"), Some((1000, 200)));
     assert_eq!([hold("left"), hold("right")], [Some((1001, 100)); 2]);
     assert_eq!((hold("released"), holds.last_given()), (None, 1002));
+}
+
+#[test]
+fn released_extended_holds_are_restored_whole() {
+    let dir = fixture("b4c5df6-clean");
+    let state = StateDir::open(dir.path()).expect("opened");
+    assert_eq!((state.first(None), state.earlier_leases()), (Ok(1000 + (1 << 20)), secs(240)));
+    let holds = state.holds().expect("saved holds");
+    let key = |key: &'static str| KeyRef::new(key.as_bytes()).expect("a key");
+    let hold = |name| holds.hold(key(name)).map(|hold| (hold.token.value(), hold.lease.secs()));
+    assert_eq!((hold("jobs/büro"), hold("plain")), (Some((1000, 200)), Some((1003, 90))));
+    assert_eq!((hold("renewed"), holds.last_renewal(key("renewed"))), (Some((1001, 240)), Token::new(1005)));
+    assert_eq!([hold("left"), hold("right")], [Some((1002, 100)); 2]);
+    assert_eq!((hold("released"), holds.last_given()), (None, 1005));
+    // Request ids and labels have no accessor, but the encoding contains them.
+    let mut encoded = Vec::new();
+    holds.write(&mut encoded);
+    assert_eq!(encoded, fs::read(dir.path().join(HOLDS)).expect("readable")[8..]);
 }
