@@ -96,7 +96,7 @@ async fn serve_alone(settings: &Settings, http: &HttpSettings, log: &LogHandle) 
     };
     let served = served.await;
     match &served {
-        Ok((0, handle)) => life.end(|| handle.left()),
+        Ok((0, handle)) => life.finish(|| handle.left())?,
         Err(_) if !has_begun.get() => life.not_begun(),
         _ => {}
     }

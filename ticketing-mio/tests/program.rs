@@ -340,3 +340,29 @@ fn base_protocol_withdraws_the_offer() {
         assert_eq!(challenge.contains("Tkt-Ext_"), is_offered);
     }
 }
+
+/// `FI-8`
+#[test]
+fn a_restored_backup_repeats_no_token() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let arguments = ["--state-dir", dir.path().to_str().expect("UTF-8"), "--no-quarantine"];
+    drop(Server::start(&arguments));
+    let backup = fs::read(dir.path().join("tokens")).expect("a state file");
+    let last = Server::start(&arguments).granted("k");
+    fs::write(dir.path().join("tokens"), backup).expect("restored");
+    assert!(Server::start(&arguments).granted("k") > last);
+}
+
+#[test]
+fn a_shutdown_that_cannot_save_its_holds_fails() {
+    let (dir, log) =
+        (tempfile::tempdir().expect("a directory"), tempfile::NamedTempFile::new().expect("a file"));
+    let mut command =
+        program(&["--listen", "127.0.0.1:0", "--state-dir", dir.path().to_str().expect("UTF-8")]);
+    let mut server = Server::spawn(command.stderr(log.reopen().expect("a file")));
+    let holds = dir.path().join("holds");
+    fs::create_dir(&holds).expect("an obstacle");
+    server.signal(Signal::SIGTERM);
+    assert_eq!(server.child.wait().expect("it ends").code(), Some(71));
+    assert!(fs::read_to_string(log).expect("a log").contains(holds.to_str().expect("UTF-8")));
+}

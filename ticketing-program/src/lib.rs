@@ -16,7 +16,7 @@
 //! // Flags override the environment, which overrides the file. Both are empty here.
 //! let settings = resolve(&arguments, |_| None, &Source::default()).map_err(|failure| failure.message)?;
 //! assert_eq!(settings.listen, ["127.0.0.1:7000".parse()?]);
-//! // Pass `config` to the server of any adapter, and call `life.end` after a clean shutdown.
+//! // Pass `config` to the server of any adapter, and call `life.finish` after a clean shutdown.
 //! let (config, life) = settings.server_config().map_err(|failure| failure.message)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -201,9 +201,10 @@ pub const OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "State",
         summary: "Do not wait for old leases after a crash (unsafe)",
-        help: "Grant locks immediately after a crash, even though earlier holders may still be using them. \
-               By default, a server with --state-dir first waits for the longest lease that was in use. \
-               After a clean shutdown it restores its holds and does not need to wait",
+        help: "Grant locks immediately after a crash or from a copied state directory, even though earlier \
+               holders may still be using them. By default, a server with --state-dir first waits for the \
+               longest lease that may be in use. After a clean shutdown it restores its holds and does not \
+               need to wait",
         takes: Takes::Switch(|draft| &mut draft.settings.no_quarantine),
         default: None,
     },

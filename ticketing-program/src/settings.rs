@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ticketing_host::server::{Earlier, ServerConfig};
 use ticketing_proto::id::Token;
-use ticketing_proto::limits::{DEFAULT_PORT, Limits};
+use ticketing_proto::limits::{DEFAULT_PORT, Limits, MAX_LEASE};
 use ticketing_proto::lock::{Left, TokenRange};
 use ticketing_proto::server::{Wire, Wires};
 use tracing::{Level, error, info, warn};
@@ -181,8 +181,8 @@ impl Settings {
     /// See [`check_files`](Self::check_files).
     pub fn check_node_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
-        let next = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
-        self.bootstrap_token(next).map(drop)
+        let legacy = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
+        self.bootstrap_token(legacy.as_ref()).map(drop)
     }
 
     /// Implements `--check-config`: prints warnings to stderr, runs `checks` and reports success on stdout.
@@ -196,7 +196,7 @@ impl Settings {
         program: &str,
         checks: impl FnOnce(&Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        for warning in &self.loaded.warnings {
+        for warning in self.loaded.warnings.iter().chain(&self.copy_warning()) {
             // That nobody listens is no reason to fail.
             drop(writeln!(io::stderr(), "{program}: warning: {warning}"));
         }
@@ -239,24 +239,51 @@ impl Settings {
     /// directory is unusable.
     pub fn node_start(&self) -> Result<NodeStart, Failure> {
         let legacy = self.state_dir.as_deref().map_or(Ok(None), Legacy::open)?;
-        let first = self.bootstrap_token(legacy.as_ref().map(|legacy| legacy.next))?;
-        let leases = |legacy: &Legacy| if self.no_quarantine { Duration::ZERO } else { legacy.leases };
+        let first = self.bootstrap_token(legacy.as_ref())?;
+        if let Some(warning) = self.copy_warning() {
+            warn!("{warning}");
+        }
+        let leases = |legacy: &Legacy| {
+            if self.no_quarantine { Duration::ZERO } else { legacy.leases(self.max_lease()) }
+        };
         Ok(NodeStart {
             first_token: first.map(token).transpose()?,
             least_token: self.first_token.map(token).transpose()?,
             earlier_leases: legacy.as_ref().map(leases),
-            _lock: legacy.map(|legacy| legacy.lock),
+            _lock: legacy.and_then(|legacy| legacy.lock),
         })
     }
 
-    /// Returns the first token of a new cluster, given the next token of a former standalone server.
-    fn bootstrap_token(&self, standalone_next: Option<u64>) -> Result<Option<u64>, Failure> {
-        match standalone_next.max(self.first_token) {
-            Some(first) => Ok(Some(first)),
-            // A node with a log has most likely joined a cluster and needs no first token.
-            None if self.state_dir.as_deref().is_some_and(has_node_log) => Ok(first_token::from_clock().ok()),
-            None => first_token::from_clock().map(Some),
-        }
+    /// Returns the first token of a new cluster, given the state of a former standalone server.
+    fn bootstrap_token(&self, standalone: Option<&Legacy>) -> Result<Option<u64>, Failure> {
+        let first = match standalone {
+            Some(standalone) => standalone.first(self.first_token),
+            None => self.first_token.map_or_else(first_token::from_clock, Ok),
+        };
+        // A node with a log has most likely joined a cluster and needs no first token.
+        if self.state_dir.as_deref().is_some_and(has_node_log) { Ok(first.ok()) } else { first.map(Some) }
+    }
+
+    /// Returns the longest lease that this configuration can grant.
+    fn max_lease(&self) -> Duration {
+        MAX_LEASE.max(Duration::from_secs(self.wires.t2_max_lease.secs().into()))
+    }
+
+    /// Returns a warning if the server is about to continue from a copy of a standalone state directory.
+    fn copy_warning(&self) -> Option<String> {
+        let path = self.state_dir.as_deref().filter(|path| !has_node_log(path) && state::is_copy(path))?;
+        let consequence = match self.no_quarantine {
+            true => "with --no-quarantine, locks granted since the copy was made can get a second holder"
+                .to_owned(),
+            false => format!(
+                "locks granted since the copy was made may be in use, so nothing is granted for {} s",
+                self.max_lease().as_secs()
+            ),
+        };
+        Some(format!(
+            "the state directory {} is a copy, such as a restored backup; {consequence}",
+            path.display()
+        ))
     }
 
     /// Returns the server configuration for a cluster node. The cluster allocates the tokens.
@@ -283,8 +310,11 @@ impl Settings {
 
     /// Returns the configuration for a standalone server, including its token range and quarantine (`FI-8`).
     ///
-    /// The state directory, if any, stays locked until both returned values are dropped. Call [`Life::end`]
+    /// The state directory, if any, stays locked until both returned values are dropped. Call [`Life::finish`]
     /// after a clean shutdown.
+    ///
+    /// If the directory is a copy, such as a restored backup, the server starts at a time-derived token. Unless
+    /// `no_quarantine` is set, it also ignores the saved holds and waits for the longest possible lease.
     ///
     /// # Errors
     /// Fails if the system clock is wrong, the tokens are exhausted, or the state directory is unusable.
@@ -299,15 +329,20 @@ impl Settings {
             }
             Some(path) => {
                 let mut dir = StateDir::open(path)?;
+                let first = dir.first(self.first_token)?;
+                if let Some(warning) = self.copy_warning() {
+                    warn!("{warning}");
+                }
+                if dir.is_copy() && !self.no_quarantine {
+                    dir.assume_leases(self.max_lease());
+                }
                 let longest = dir.earlier_leases();
                 let earlier = match dir.holds() {
                     Some(holds) => Earlier::Known { longest, holds },
                     None => Earlier::Unknown(longest),
                 };
-                let first = dir.first(self.first_token)?;
                 let last = dir.reserve(first).map_err(|error| {
-                    let shown = path.display();
-                    Failure::new(SYSTEM, format_args!("failed to reserve tokens in {shown}: {error}"))
+                    Failure::new(SYSTEM, format_args!("failed to reserve tokens: {error}"))
                 })?;
                 let tokens = TokenRange { next: token(first)?, last: token(last)? };
                 let dir = Arc::new(Mutex::new(dir));
@@ -333,7 +368,7 @@ pub struct NodeStart {
 }
 
 /// Records in the state directory how this run of the server ends.
-#[must_use = "unless `end` is called, the next start waits for the longest lease"]
+#[must_use = "unless `finish` is called, the next start waits for the longest lease"]
 pub struct Life(Option<Arc<Mutex<StateDir>>>);
 
 impl Life {
@@ -344,20 +379,37 @@ impl Life {
         }
     }
 
-    /// Persists the remaining holds, or the time the next start must wait, after a clean shutdown. Logs the
-    /// outcome.
+    /// Like [`finish`](Self::finish), but logs the error instead of returning it.
     pub fn end(self, left: impl FnOnce() -> Option<Left>) {
-        let Some(dir) = self.0 else { return };
-        let Some(left) = left() else { return };
-        let secs = left.longest.as_secs() + u64::from(left.longest.subsec_nanos() > 0);
-        match dir.lock().unwrap_or_else(PoisonError::into_inner).end(&left) {
-            Ok(()) if secs == 0 => info!("shutdown complete; no locks are held"),
-            Ok(()) if left.holds.is_some() => {
-                info!(secs, "shutdown complete; the next start restores the held locks");
-            }
-            Ok(()) => info!(secs, "shutdown complete; the next start waits for earlier leases to expire"),
-            Err(error) => error!(%error, "failed to persist the state at shutdown"),
+        if let Err(failure) = self.finish(left) {
+            error!("{}", failure.message);
         }
+    }
+
+    /// Persists the remaining holds, or the time the next start must wait, after a clean shutdown.
+    ///
+    /// # Errors
+    /// Fails with [`SYSTEM`] if the state directory cannot be written. Also fails if `left` returns `None`
+    /// because the server is still running. The next start is safe in both cases, but may have to wait.
+    pub fn finish(self, left: impl FnOnce() -> Option<Left>) -> Result<(), Failure> {
+        const FAILED: &str = "failed to persist the state at shutdown";
+        let Some(dir) = self.0 else { return Ok(()) };
+        let left =
+            left().ok_or_else(|| Failure::internal(format_args!("{FAILED}: the server is still running")))?;
+        dir.lock().unwrap_or_else(PoisonError::into_inner).end(&left).map_err(|error| {
+            Failure::new(
+                SYSTEM,
+                format_args!("{FAILED}: {error}; the next start may wait for earlier leases to expire"),
+            )
+        })?;
+        match left.longest.as_secs() + u64::from(left.longest.subsec_nanos() > 0) {
+            0 => info!("shutdown complete; no locks are held"),
+            secs if left.holds.is_some() => {
+                info!(secs, "shutdown complete; the next start restores the held locks")
+            }
+            secs => info!(secs, "shutdown complete; the next start waits for earlier leases to expire"),
+        }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@
 //! ticketing state 2
 //! tokens up to 1867348242432
 //! leases up to 30 s
+//! file 5243108 1798227238512049311
 //! check 91f6c5b0a1d2e3f4
 //! ```
 //!
@@ -16,6 +17,8 @@
 //! - `leases` is the quarantine: how long the next run must grant nothing, counted from its own start. It is
 //!   a duration, so a wrong wall clock cannot shorten it. While the server runs, it is the longest lease of
 //!   the last few minutes. After a clean shutdown, it is the longest remaining lease.
+//! - `file` is the inode number and, where known, the birth time of the state file itself. A mismatch shows
+//!   that the file is a copy, such as a restored backup. Releases that do not write this line ignore it.
 //! - `check` is the first 8 bytes of the SHA-256 of the preceding lines.
 //!
 //! Format 1 has only the `tokens` line, and implies the protocol's maximum lease.
@@ -28,6 +31,12 @@
 //! Only the owner can read `holds`, because extended holds include their request ids (`XA-1`). A release
 //! without the extension cannot decode such holds, and waits for the quarantine instead.
 //!
+//! # Backups
+//!
+//! A copy says nothing about what the original granted later. The server therefore ignores its holds, waits
+//! for the longest possible lease, and starts at a time-derived token. A block-level snapshot is not
+//! recognizable, so only the token rule in [`first_token::after_restart`] protects it.
+//!
 //! # Durability
 //!
 //! Files are replaced atomically: write `tokens.new`, fsync, rename, fsync the directory. Opening the
@@ -37,21 +46,24 @@
 //! takes effect immediately, but its response waits until the new value is durable. Other requests do not
 //! wait. If the write fails, the server revokes the grant and responds with `busy`.
 
+mod format;
+
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Access, FlockOperation, access, flock};
 use rustix::io::Errno;
-use sha2::{Digest as _, Sha256};
 use ticketing_host::server::Record;
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::MAX_LEASE;
 use ticketing_proto::lock::{Holds, Left};
+use tracing::warn;
 
+use self::format::{FileId, State};
 use crate::failure::{Failure, SYSTEM};
 use crate::first_token;
 
@@ -67,21 +79,12 @@ const LOCK: &str = "lock";
 /// Where a cluster's node keeps its log.
 const NODE_LOG: &str = "log";
 
-const VERSION: &str = "ticketing state ";
-const CURRENT: &str = "2";
-const TOKENS: &str = "tokens up to ";
-const LEASES: &str = "leases up to ";
-const CHECK: &str = "check ";
-/// How many digits follow.
-const CHECK_LEN: usize = 16;
-
-/// What is on record.
+/// The state file as an earlier run left it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct State {
-    /// The last token that may have been granted by anyone who had this directory.
-    tokens: u64,
-    /// For how many seconds holds may last when the server has ended.
-    leases: u64,
+struct Found {
+    state: State,
+    /// Whether the file is not the one that the server wrote, so that the server may have run since.
+    is_copy: bool,
 }
 
 /// What a change of the file asks of the system, so that tests can have each step fail.
@@ -111,7 +114,9 @@ pub(crate) struct StateDir {
     /// Locked for as long as it is open.
     _lock: File,
     /// What an earlier server has left.
-    found: Option<State>,
+    found: Option<Found>,
+    /// Whether the `holds` file may be outdated.
+    has_unknown_holds: bool,
     /// `None` in a fresh one.
     state: Option<State>,
     /// Leases up to so many seconds certainly are on record.
@@ -136,15 +141,26 @@ impl StateDir {
         check_is_no_nodes(path)?;
         let dir = File::open(path).map_err(|error| unusable(path, "cannot be opened", &error))?;
         let lock = lock(path)?;
-        let state = read_durable(path, &mut *disk)?;
+        let found = read_durable(path, &mut *disk)?;
+        let state = found.map(|found| found.state);
         let leases = state.map_or(0, |state| state.leases);
         let path = path.to_owned();
-        Ok(Self { path, dir, _lock: lock, found: state, state, leases, is_over: false, disk })
+        Ok(Self {
+            path,
+            dir,
+            _lock: lock,
+            found,
+            has_unknown_holds: false,
+            state,
+            leases,
+            is_over: false,
+            disk,
+        })
     }
 
     /// The first token to grant: behind all that may have been granted before, and not below `given`.
     pub(crate) fn first(&self, given: Option<u64>) -> Result<u64, Failure> {
-        first(&self.path, self.state, given)
+        first(&self.path, self.found, given)
     }
 
     /// How long holds of an earlier life may last from the start of this one.
@@ -152,21 +168,41 @@ impl StateDir {
         Duration::from_secs(self.state.map_or(0, |state| state.leases))
     }
 
+    /// Returns whether the directory was a copy when it was opened.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.found.is_some_and(|found| found.is_copy)
+    }
+
+    /// Ignores the saved holds and assumes that leases of up to `longest` are in use. The next reservation
+    /// persists that, so a restart does not end the quarantine.
+    pub(crate) fn assume_leases(&mut self, longest: Duration) {
+        self.has_unknown_holds = true;
+        if let Some(state) = &mut self.state {
+            state.leases = state.leases.max(longest.as_secs());
+        }
+    }
+
     /// The holds that the earlier life has left, if it has ended in good order. Whoever takes them over reserves tokens before it
     /// serves anybody.
     pub(crate) fn holds(&self) -> Option<Holds> {
-        let written = fs::read(self.path.join(HOLDS)).ok()?;
-        let (tokens, holds) = written.split_first_chunk()?;
-        if self.state?.tokens != u64::from_be_bytes(*tokens) {
-            return None;
-        }
-        Holds::read(holds, [getrandom::u64().ok()?, getrandom::u64().ok()?]).ok()
+        let tokens = self.state.filter(|_| !self.has_unknown_holds)?.tokens;
+        let path = self.path.join(HOLDS);
+        let ignore = |error: &dyn fmt::Display| {
+            warn!(path = %path.display(), %error, "cannot restore the saved holds");
+        };
+        let written = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            written => written.inspect_err(|error| ignore(error)).ok()?,
+        };
+        let holds = written.strip_prefix(&tokens.to_be_bytes())?;
+        let seed = [getrandom::u64().ok()?, getrandom::u64().ok()?];
+        Holds::read(holds, seed).inspect_err(|error| ignore(error)).ok()
     }
 
     /// Reserves the block of tokens that starts at `next`, and gives its last one. On return it is durable.
     pub(crate) fn reserve(&mut self, next: u64) -> io::Result<u64> {
         let tokens = next.saturating_add(BLOCK - 1);
-        self.put(State { tokens, leases: self.state.map_or(0, |state| state.leases) })?;
+        self.put(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
         Ok(tokens)
     }
 
@@ -174,7 +210,7 @@ impl StateDir {
     pub(crate) fn end(&mut self, left: &Left) -> io::Result<()> {
         let kept = left.holds.as_ref().map_or(Ok(()), |holds| {
             let tokens = self.state.map_or(0, |state| state.tokens);
-            self.write(&[&tokens.to_be_bytes()[..], holds].concat(), 0o600)?;
+            self.write(0o600, |_| [&tokens.to_be_bytes()[..], holds].concat())?;
             self.put_in_place(HOLDS)
         });
         let ended = self.record_leases(left.longest);
@@ -184,21 +220,24 @@ impl StateDir {
 
     /// Nobody was served: what an earlier server has left counts as before. Where that fails, the next one waits.
     pub(crate) fn restore(&mut self) {
-        if let Some(found) = self.found {
-            match self.put(found) {
-                Ok(()) | Err(_) => {}
-            }
+        // A copy keeps the id of its original, so that the next start also recognizes it.
+        if let Some(Found { state, is_copy }) = self.found
+            && let Err(error) = self.put(State { file: state.file.filter(|_| is_copy), ..state })
+        {
+            warn!(%error, "failed to restore the state; the next start waits for earlier leases to expire");
         }
         self.is_over = true;
     }
 
     /// Puts a new file in the place of the old one. Where that fails either is there, and this one's lifetime goes on
     /// with what was on record before: nobody has relied on more.
+    ///
+    /// Records the id of the new file, unless `state` has one.
     fn put(&mut self, state: State) -> io::Result<()> {
         if self.is_over {
             return Err(io::Error::other("the server has shut down"));
         }
-        self.write(state.written().as_bytes(), 0o666)?;
+        self.write(0o666, |new| State { file: state.file.or(Some(new)), ..state }.written().into_bytes())?;
         // From here on until the end it may be either.
         self.leases = self.leases.min(state.leases);
         self.put_in_place(STATE)?;
@@ -207,26 +246,35 @@ impl StateDir {
     }
 
     /// Writes a new file, durably.
-    fn write(&mut self, bytes: &[u8], mode: u32) -> io::Result<()> {
+    fn write(&mut self, mode: u32, contents: impl FnOnce(FileId) -> Vec<u8>) -> io::Result<()> {
         let path = self.path.join(NEW);
-        // A file left by a failed write would keep its permissions.
-        if path.is_file() {
-            fs::remove_file(&path)?;
-        }
-        let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
-        Steps { disk: &mut *self.disk, file: &mut file }.write_all(bytes)?;
-        self.disk.sync(&file)
+        let write = || {
+            // A file left by a failed write would keep its permissions.
+            if path.is_file() {
+                fs::remove_file(&path)?;
+            }
+            let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&path)?;
+            let bytes = contents(FileId::of(&file)?);
+            Steps { disk: &mut *self.disk, file: &mut file }.write_all(&bytes)?;
+            self.disk.sync(&file)
+        };
+        write().map_err(|error| with_path("write", &path, &error))
     }
 
     /// Puts the new file in the place of another one, durably.
     fn put_in_place(&mut self, name: &str) -> io::Result<()> {
-        self.disk.rename(&self.path.join(NEW), &self.path.join(name))?;
-        self.disk.sync(&self.dir)
+        let path = self.path.join(name);
+        self.disk.rename(&self.path.join(NEW), &path).map_err(|error| with_path("replace", &path, &error))?;
+        self.disk.sync(&self.dir).map_err(|error| with_path("sync", &self.path, &error))
     }
 }
 
+fn with_path(action: &str, path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
+}
+
 /// Reads the state file, and makes sure that what was read survives a power failure.
-fn read_durable(path: &Path, disk: &mut dyn Disk) -> Result<Option<State>, Failure> {
+fn read_durable(path: &Path, disk: &mut dyn Disk) -> Result<Option<Found>, Failure> {
     let state = read(path)?;
     sync_existing(path, disk).map_err(|error| unusable(path, "cannot be synced", &error))?;
     Ok(state)
@@ -298,13 +346,16 @@ fn unusable(path: &Path, what: &str, error: &dyn fmt::Display) -> Failure {
 impl Record for StateDir {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         let next = self.state.map_or(0, |state| state.tokens).checked_add(1);
-        let last = self.reserve(next.ok_or_else(|| io::Error::other("fencing tokens are exhausted"))?)?;
+        let exhausted =
+            || io::Error::other(format!("the fencing tokens in {} are exhausted", self.path.display()));
+        let next = next.ok_or_else(exhausted)?;
+        let last = self.reserve(next)?;
         Token::new(last).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     fn record_leases(&mut self, longest: Duration) -> io::Result<()> {
         let leases = longest.as_secs() + u64::from(longest.subsec_nanos() > 0);
-        self.put(State { tokens: self.state.map_or(0, |state| state.tokens), leases })
+        self.put(State { leases, file: None, ..self.state.unwrap_or_default() })
     }
 
     fn leases_on_record(&self) -> Duration {
@@ -328,60 +379,27 @@ impl io::Write for Steps<'_> {
     }
 }
 
-impl State {
-    fn written(self) -> String {
-        let Self { tokens, leases } = self;
-        let text = format!("{VERSION}{CURRENT}\n{TOKENS}{tokens}\n{LEASES}{leases} s\n");
-        let check = check_line(&text);
-        text + &check
-    }
-
-    /// What a file says; an error says why it is not understood.
-    fn parse(text: &str) -> Result<Self, String> {
-        let number = |line: Option<&str>, before: &str, behind: &str| -> Option<u64> {
-            line?.strip_prefix(before)?.strip_suffix(behind)?.parse().ok()
-        };
-        let Some(versioned) = text.strip_prefix(VERSION) else {
-            // The first version: how long leases were it does not say.
-            let tokens = number(Some(text), TOKENS, "\n");
-            return tokens.map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs() }).ok_or_else(damaged);
-        };
-        match versioned.split_once('\n') {
-            Some((CURRENT, _)) => {}
-            Some((version, _)) if version.parse::<u32>().is_ok() => {
-                return Err(format!("has format version {version}, which requires a newer binary"));
-            }
-            _ => return Err(damaged()),
-        }
-        let check_at = text.len().saturating_sub(CHECK.len() + CHECK_LEN + 1);
-        let (said, check) = text.split_at_checked(check_at).ok_or_else(damaged)?;
-        let mut lines = said.lines().skip(1);
-        let (tokens, leases) = (number(lines.next(), TOKENS, ""), number(lines.next(), LEASES, " s"));
-        match (tokens, leases) {
-            (Some(tokens), Some(leases)) if check == check_line(said) => Ok(Self { tokens, leases }),
-            _ => Err(damaged()),
-        }
-    }
-}
-
-fn damaged() -> String {
-    "is corrupt".to_owned()
-}
-
-/// The last line, of those before it.
-fn check_line(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    let digits: String = digest.iter().take(CHECK_LEN / 2).map(|byte| format!("{byte:02x}")).collect();
-    format!("{CHECK}{digits}\n")
-}
-
 /// The first token to grant after those that are reserved in a directory.
-fn first(path: &Path, state: Option<State>, given: Option<u64>) -> Result<u64, Failure> {
-    let Some(State { tokens, .. }) = state else { return given.map_or_else(first_token::from_clock, Ok) };
-    match tokens.checked_add(1) {
-        Some(next) => Ok(next.max(given.unwrap_or_default())),
-        None => Err(Failure::usage(format_args!("the fencing tokens in {} are exhausted", path.display()))),
+fn first(path: &Path, found: Option<Found>, given: Option<u64>) -> Result<u64, Failure> {
+    let Some(Found { state, is_copy }) = found else { return given.map_or_else(first_token::from_clock, Ok) };
+    let shown = path.display();
+    let Some(next) = state.tokens.checked_add(1) else {
+        return Err(Failure::usage(format_args!("the fencing tokens in {shown} are exhausted")));
+    };
+    match given {
+        Some(given) if given >= next => Ok(given),
+        _ if is_copy => first_token::after_copy(next, &first_token::clock()).map_err(|why| {
+            Failure::usage(format_args!(
+                "the state directory {shown} is a copy and may be outdated, and {why}"
+            ))
+        }),
+        _ => Ok(first_token::after_restart(next, &first_token::clock())),
     }
+}
+
+/// Returns whether the directory is a copy, such as a restored backup. An unreadable one is not.
+pub(crate) fn is_copy(path: &Path) -> bool {
+    matches!(read(path), Ok(Some(Found { is_copy: true, .. })))
 }
 
 /// Checks a state directory, or that it could be made, without changing it and without its lock: a server may be
@@ -392,11 +410,11 @@ pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
     first(path, read(path)?, given).map(drop)
 }
 
-/// Like [`check`], for a cluster node. Returns the next token of a former standalone server, if any.
-pub(crate) fn check_for_node(path: &Path) -> Result<Option<u64>, Failure> {
+/// Like [`check`], for a cluster node. Returns the state of a former standalone server, if any.
+pub(crate) fn check_for_node(path: &Path) -> Result<Option<Legacy>, Failure> {
     // Unlike a standalone server, a node creates missing parent directories.
     check_access(path, usize::MAX)?;
-    read(path)?.map(|state| first(path, Some(state), None)).transpose()
+    Ok(read(path)?.map(|found| Legacy { path: path.to_owned(), found, lock: None }))
 }
 
 /// Checks that the directory is usable, or could be created along with at most `max_missing - 1` parents.
@@ -433,12 +451,10 @@ fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
 /// What a cluster's node takes over from a server that had its directory alone (`CL-18`).
 #[derive(Debug)]
 pub(crate) struct Legacy {
-    /// The first token behind all that may have been granted.
-    pub(crate) next: u64,
-    /// For how long holds may last from now on.
-    pub(crate) leases: Duration,
+    path: PathBuf,
+    found: Found,
     /// So that server does not run, nor starts.
-    pub(crate) lock: File,
+    pub(crate) lock: Option<File>,
 }
 
 impl Legacy {
@@ -447,10 +463,19 @@ impl Legacy {
         if !path.join(STATE).exists() {
             return Ok(None);
         }
-        let lock = lock(path)?;
-        let state = read_durable(path, &mut System)?;
-        let leases = Duration::from_secs(state.map_or(0, |state| state.leases));
-        Ok(Some(Self { next: first(path, state, None)?, leases, lock }))
+        let lock = Some(lock(path)?);
+        Ok(read_durable(path, &mut System)?.map(|found| Self { path: path.to_owned(), found, lock }))
+    }
+
+    /// Returns a token above all that the server may have granted, and not below `given`.
+    pub(crate) fn first(&self, given: Option<u64>) -> Result<u64, Failure> {
+        first(&self.path, Some(self.found), given)
+    }
+
+    /// Returns how long the server's holds may last from now. For a copy, that is at least `max_lease`.
+    pub(crate) fn leases(&self, max_lease: Duration) -> Duration {
+        let recorded = Duration::from_secs(self.found.state.leases);
+        if self.found.is_copy { recorded.max(max_lease) } else { recorded }
     }
 }
 
@@ -460,15 +485,21 @@ pub(crate) fn has_node_log(path: &Path) -> bool {
 }
 
 /// What is on record in a directory; `None` in a fresh one.
-fn read(path: &Path) -> Result<Option<State>, Failure> {
+fn read(path: &Path) -> Result<Option<Found>, Failure> {
     let state = path.join(STATE);
     let shown = state.display();
-    let bytes = match fs::read(&state) {
-        Ok(bytes) => bytes,
+    let mut bytes = Vec::new();
+    let actual = match File::open(&state)
+        .and_then(|mut file| file.read_to_end(&mut bytes).and_then(|_| FileId::of(&file)))
+    {
+        Ok(actual) => actual,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Failure::new(SYSTEM, format_args!("{shown} cannot be read: {error}"))),
     };
-    State::parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|fault| {
+    let found = |state: State| {
+        Some(Found { state, is_copy: state.file.is_some_and(|file| !file.is_same_file(actual)) })
+    };
+    State::parse(&String::from_utf8_lossy(&bytes)).map(found).map_err(|fault| {
         let longest = MAX_LEASE.as_secs();
         Failure::new(
             SYSTEM,

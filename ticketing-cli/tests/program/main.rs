@@ -1,5 +1,6 @@
 //! The program as its users meet it: the real binary, real processes, real sockets on free ports.
 
+mod backups;
 mod bench;
 mod cluster;
 mod cluster_status;

@@ -14,20 +14,20 @@ use crate::operate::Operated;
 use crate::support::{Evidence, Running, Server, Wire, eventually, send, stderr, ticketing};
 
 /// Ends a server by a signal, and waits for the end.
-fn end(mut server: Server, signal: Signal) {
+pub(crate) fn end(mut server: Server, signal: Signal) {
     server.signal(signal);
     server.child.wait().expect("it ends");
 }
 
 /// Takes a lock by hand.
-fn take(server: &Server, lease: u8, key: &str) -> u64 {
+pub(crate) fn take(server: &Server, lease: u8, key: &str) -> u64 {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, lease, 1, key);
     wire.acquired(key).1.expect("granted")
 }
 
 /// What a server says to an acquire, and then closes.
-fn refusal(server: &Server) -> Option<String> {
+pub(crate) fn refusal(server: &Server) -> Option<String> {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, 1, 1, "other");
     wire.last_word()
@@ -171,4 +171,20 @@ fn a_hold_saved_by_the_last_release_keeps_its_label_and_request_id() {
     let mut renew = ticketing("renew");
     renew.args(["--server", &operated.server.address(), "--token-file", &receipt, "renewed"]);
     assert_exit(&renew.output().expect("it starts"), 0, "");
+}
+
+#[test]
+fn a_shutdown_that_cannot_save_its_holds_fails_and_names_the_path() {
+    for obstacle in ["tokens.new", "holds"] {
+        let state = Evidence::new();
+        let mut operated = Operated::start(&["--state-dir", &state.text("")]);
+        take(&operated.server, 250, "k");
+        fs::create_dir(state.path(obstacle)).expect("created");
+        operated.server.signal(Signal::SIGTERM);
+        assert_eq!(operated.server.child.wait().expect("it ends").code(), Some(71));
+        let log = operated.evidence.read("log");
+        assert!(log.contains(&state.text(obstacle)), "{log}");
+        fs::remove_dir(state.path(obstacle)).expect("removed");
+        assert_eq!(refusal(&Server::with(&["--state-dir", &state.text("")])).as_deref(), Some("not_active"));
+    }
 }

@@ -15,6 +15,10 @@ use super::{Log, ServerConfig, hash_seed};
 /// Durable storage for the state that a server needs after a restart.
 ///
 /// Methods may block. The server calls them one at a time.
+///
+/// If the storage can be restored from a backup, start at the greater of the stored token and
+/// [`fresh_tokens`](super::fresh_tokens). After a restore, pass the longest possible lease as
+/// [`Earlier::Unknown`](super::Earlier::Unknown), because the saved holds lack all later grants.
 pub trait Record: Send {
     /// Durably reserves the block of tokens directly above the previous one and returns its last token
     /// (`FI-8`).

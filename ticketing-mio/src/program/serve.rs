@@ -56,12 +56,9 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
         }
     };
     let last_look = server.handle();
-    let ended = server.run();
-    if ended.is_ok() {
-        life.end(|| last_look.left());
-    }
+    let ended = server.run().map_err(Failure::internal).and_then(|()| life.finish(|| last_look.left()));
     log.flush();
-    ended.map_err(Failure::internal)
+    ended
 }
 
 /// Binds the server, and starts what looks after it.

@@ -31,6 +31,6 @@ Exit codes:
   64     invalid options, configuration, secret, certificate or key, or a state
          directory that does not belong to this cluster node
   70     internal error
-  71     OS error: address in use, state directory locked or unusable, open file
-         limit too low, or stdout not writable
+  71     OS error: address in use, state directory locked or unusable, holds not
+         saved at shutdown, open file limit too low, or stdout not writable
   128+n  shutdown interrupted by a second signal n";

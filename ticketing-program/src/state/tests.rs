@@ -24,7 +24,7 @@ fn tokens_rise_across_restarts() {
         last = state.reserve(first).expect("reserved");
         assert_eq!(last, first + BLOCK - 1);
         last = state.reserve_tokens().expect("reserved").value();
-        assert_eq!(read(dir.path()).map(|state| state.map(|state| state.tokens)), Ok(Some(last)));
+        assert_eq!(read(dir.path()).map(|state| state.map(|found| found.state.tokens)), Ok(Some(last)));
     }
 }
 
@@ -113,9 +113,15 @@ fn a_given_start_counts_where_it_is_above_what_was_used() {
     let mut state = StateDir::open(dir.path()).expect("a fresh directory");
     assert_eq!(state.first(Some(5)), Ok(5));
     let last = state.reserve(5).expect("reserved");
-    assert_eq!(state.first(Some(5)), Ok(last + 1));
+    let reopen = |state| {
+        drop(state);
+        StateDir::open(dir.path()).expect("opened")
+    };
+    let mut state = reopen(state);
+    assert_eq!((state.first(Some(5)), state.first(None)), (Ok(last + 1), Ok(last + 1)));
     assert_eq!(state.first(Some(last + 7)), Ok(last + 7));
     state.reserve(u64::MAX).expect("reserved");
+    let mut state = reopen(state);
     assert!(state.first(None).is_err() && state.reserve_tokens().is_err(), "it fails closed");
 }
 
@@ -146,18 +152,20 @@ fn a_check_sees_a_directory_that_cannot_be_made_or_is_none() {
 
 #[test]
 fn the_file_is_as_it_is_documented() {
-    let state = State { tokens: 1_867_348_242_432, leases: 30 };
-    let written = "ticketing state 2\ntokens up to 1867348242432\nleases up to 30 s\ncheck ";
+    let state =
+        State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: Some(9) }) };
+    let written = "ticketing state 2\ntokens up to 1867348242432\nleases up to 30 s\nfile 7 9\ncheck ";
     assert!(state.written().starts_with(written), "{}", state.written());
     assert_eq!(State::parse(&state.written()), Ok(state));
-    let first_version = State { tokens: 5, leases: 250 };
+    let first_version = State { tokens: 5, leases: 250, file: None };
     assert_eq!(State::parse("tokens up to 5\n"), Ok(first_version), "any lease may run");
     assert!(State::parse("ticketing state 3\nwhatever").expect_err("a later one").contains("version 3"));
 }
 
 #[test]
 fn a_file_that_is_cut_torn_or_changed_in_a_single_bit_is_refused() {
-    let text = State { tokens: 1_867_348_242_432, leases: 30 }.written();
+    let text = State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: None }) }
+        .written();
     let refused = |bytes: &[u8]| State::parse(&String::from_utf8_lossy(bytes)).is_err();
     for at in 0..text.len() {
         assert!(refused(&text.as_bytes()[..at]), "cut at {at}");
@@ -250,7 +258,10 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
                 // After a failure those are allowed that are on record all the same.
                 longest = match state.record_leases(secs(lease)) {
                     Ok(()) => secs(lease),
-                    Err(_) => state.leases_on_record(),
+                    Err(error) => {
+                        assert!(error.to_string().contains(dir.path().to_str().expect("UTF-8")), "{error}");
+                        state.leases_on_record()
+                    }
                 };
                 if let Ok(last) = state.reserve_tokens() {
                     assert!(last.value() > granted);
@@ -342,7 +353,7 @@ fn released_state_files_keep_their_tokens_and_quarantine() {
         assert!(state.holds().is_none(), "{name}");
         drop(state);
         let node = Legacy::open(dir.path()).expect("opened").expect("a standalone state");
-        assert_eq!((node.next, node.leases), expected, "{name}");
+        assert_eq!((node.first(None).expect("a token"), node.leases(MAX_LEASE)), expected, "{name}");
     }
 }
 
@@ -377,4 +388,11 @@ fn released_extended_holds_are_restored_whole() {
     let mut encoded = Vec::new();
     holds.write(&mut encoded);
     assert_eq!(encoded, fs::read(dir.path().join(HOLDS)).expect("readable")[8..]);
+}
+
+#[test]
+fn files_are_compared_by_birth_time_or_else_by_inode() {
+    let id = |inode, born| FileId { inode, born };
+    assert!(id(1, Some(5)).is_same_file(id(2, Some(5))) && !id(1, Some(5)).is_same_file(id(1, Some(6))));
+    assert!(id(1, None).is_same_file(id(1, Some(5))) && !id(1, None).is_same_file(id(2, None)));
 }

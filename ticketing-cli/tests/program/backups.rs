@@ -1,0 +1,119 @@
+//! A standalone state directory that is restored from a backup (`FI-8`).
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use ticketing_program::Settings;
+
+use crate::input::{assert_exit, check_config};
+use crate::operate::Operated;
+use crate::restarts::{end, refusal, take};
+use crate::serve::single_node;
+use crate::support::{Evidence, Server, Wire, eventually, stderr, ticketing};
+
+/// Backs up `state` after a clean shutdown with the hold `old`, grants `new`, and restores the backup.
+/// Returns the token of `new`.
+fn restore_outdated_backup(state: &str, arguments: &[&str]) -> u64 {
+    let copy = |from: &str, to: &str| {
+        assert!(Command::new("cp").args(["-a", from, to]).status().expect("cp runs").success());
+    };
+    let run = |key| {
+        let server = Server::with(&[&["--state-dir", state], arguments].concat());
+        let token = take(&server, 200, key);
+        end(server, Signal::SIGTERM);
+        token
+    };
+    let backup = format!("{state}.backup");
+    run("old");
+    copy(state, &backup);
+    let last = run("new");
+    fs::remove_dir_all(state).expect("removed");
+    copy(&backup, state);
+    last
+}
+
+#[test]
+fn a_restored_backup_repeats_no_token() {
+    for arguments in [&[][..], &["--first-token", "1000"]] {
+        let evidence = Evidence::new();
+        let state = evidence.text("state");
+        let last = restore_outdated_backup(&state, arguments);
+        let server = Server::with(&[&["--state-dir", &state, "--no-quarantine"], arguments].concat());
+        let next = take(&server, 1, "k");
+        assert!(last < next && next < 1 << 53, "{next} after {last}");
+        let mut wire = Wire::connect(&server.address(), b"");
+        wire.acquire(0, 1, 1, "old");
+        assert_eq!(wire.acquired("old").0, b'T', "--no-quarantine trusts the saved holds");
+    }
+}
+
+/// A snapshot, or a backup of a released version, is not recognizable as a copy.
+#[test]
+fn an_old_time_derived_counter_catches_up_with_the_clock() {
+    let state = Evidence::new();
+    let last = take(&Server::start(), 1, "k");
+    state.write("tokens", format!("tokens up to {}\n", last - (86_400 << 20)));
+    let next = take(&Server::with(&["--state-dir", &state.text(""), "--no-quarantine"]), 1, "k");
+    assert!(next >> 20 >= last >> 20, "{next} after {last}");
+}
+
+#[test]
+fn a_restored_backup_is_quarantined_across_restarts_and_failed_starts() {
+    let evidence = Evidence::new();
+    let state = evidence.text("state");
+    restore_outdated_backup(&state, &[]);
+    assert_exit(&check_config(&["--state-dir", &state, "--t2-max-lease", "900"]), 0, "granted for 900 s");
+    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let taken = other.local_addr().expect("bound").to_string();
+    let failed = ticketing("serve").args(["--state-dir", &state, "--listen", &taken]).output();
+    assert_exit(&failed.expect("it starts"), 71, &taken);
+
+    let operated = Operated::start(&["--state-dir", &state]);
+    eventually("a warning", || operated.evidence.read("log").contains("is a copy"));
+    assert_eq!(refusal(&operated.server).as_deref(), Some("not_active"));
+    assert!(evidence.read("state/tokens").contains("leases up to 250 s"));
+    drop(operated);
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        let server = Server::with(&["--state-dir", &state]);
+        assert_eq!(refusal(&server).as_deref(), Some("not_active"));
+        end(server, signal);
+    }
+}
+
+#[test]
+fn a_renamed_directory_is_not_a_copy() {
+    let evidence = Evidence::new();
+    let (old, new) = (evidence.text("old"), evidence.text("new"));
+    end(Server::with(&["--state-dir", &old, "--first-token", "1000"]), Signal::SIGTERM);
+    fs::rename(&old, &new).expect("renamed");
+    assert!(Command::new("chmod").args(["-R", "g+r", &new]).status().expect("chmod runs").success());
+    assert!(!stderr(&check_config(&["--state-dir", &new])).contains("copy"));
+    assert_eq!(take(&Server::with(&["--state-dir", &new]), 1, "k"), 1000 + (1 << 20));
+}
+
+#[test]
+fn a_backup_that_is_ahead_of_the_clock_needs_a_first_token() {
+    let evidence = Evidence::new();
+    let state = evidence.text("state");
+    restore_outdated_backup(&state, &["--first-token", "9000000000000000"]);
+    assert_exit(&check_config(&["--state-dir", &state]), 64, "--first-token");
+    let server =
+        Server::with(&["--state-dir", &state, "--no-quarantine", "--first-token", "9001000000000000"]);
+    assert_eq!(take(&server, 1, "k"), 9_001_000_000_000_000);
+}
+
+#[test]
+fn a_cluster_that_takes_over_a_backup_waits_and_repeats_no_token() {
+    let cluster = single_node();
+    let state = cluster.evidence.text("1");
+    let last = restore_outdated_backup(&state, &[]);
+    let start = Settings { state_dir: Some(state.into()), ..Settings::default() }.node_start();
+    assert_eq!(start.expect("a start").earlier_leases.map(|leases| leases.as_secs()), Some(250));
+
+    let mut command = cluster.command(1);
+    command.arg("--no-quarantine");
+    let _node = Server::spawn(command);
+    assert!(cluster.acquire("k") > last);
+}

@@ -1,0 +1,117 @@
+//! The encoding of the state file.
+
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::UNIX_EPOCH;
+
+use sha2::{Digest as _, Sha256};
+use ticketing_proto::limits::MAX_LEASE;
+
+const VERSION: &str = "ticketing state ";
+const CURRENT: &str = "2";
+const TOKENS: &str = "tokens up to ";
+const LEASES: &str = "leases up to ";
+const FILE: &str = "file ";
+const CHECK: &str = "check ";
+/// How many digits follow.
+const CHECK_LEN: usize = 16;
+
+/// What is on record.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct State {
+    /// The last token that may have been granted by anyone who had this directory.
+    pub(super) tokens: u64,
+    /// For how many seconds holds may last when the server has ended.
+    pub(super) leases: u64,
+    /// The file that this state was first written to. Older releases do not record it.
+    pub(super) file: Option<FileId>,
+}
+
+/// Distinguishes a file from its copies. Renaming it or changing its owner or mode has no effect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct FileId {
+    pub(super) inode: u64,
+    /// The birth time in nanoseconds since 1970, if the file system records it.
+    pub(super) born: Option<u128>,
+}
+
+impl FileId {
+    pub(super) fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(Self { inode: metadata.ino(), born: born.map(|age| age.as_nanos()).filter(|&nanos| nanos > 0) })
+    }
+
+    /// Prefers the birth time: inode numbers are reused, and some file systems renumber them at each mount.
+    pub(super) fn is_same_file(self, other: Self) -> bool {
+        self.born.zip(other.born).map_or(self.inode == other.inode, |(one, other)| one == other)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        Some(Self {
+            inode: words.next()?.parse().ok()?,
+            born: words.next().and_then(|born| born.parse().ok()),
+        })
+    }
+}
+
+impl fmt::Display for FileId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.inode)?;
+        self.born.map_or(Ok(()), |born| write!(f, " {born}"))
+    }
+}
+
+impl State {
+    pub(super) fn written(self) -> String {
+        let Self { tokens, leases, file } = self;
+        let file = file.map(|file| format!("{FILE}{file}\n")).unwrap_or_default();
+        let text = format!("{VERSION}{CURRENT}\n{TOKENS}{tokens}\n{LEASES}{leases} s\n{file}");
+        let check = check_line(&text);
+        text + &check
+    }
+
+    /// What a file says; an error says why it is not understood.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let number = |line: Option<&str>, before: &str, behind: &str| -> Option<u64> {
+            line?.strip_prefix(before)?.strip_suffix(behind)?.parse().ok()
+        };
+        let Some(versioned) = text.strip_prefix(VERSION) else {
+            // The first version: how long leases were it does not say.
+            let tokens = number(Some(text), TOKENS, "\n");
+            return tokens
+                .map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs(), file: None })
+                .ok_or_else(damaged);
+        };
+        match versioned.split_once('\n') {
+            Some((CURRENT, _)) => {}
+            Some((version, _)) if version.parse::<u32>().is_ok() => {
+                return Err(format!("has format version {version}, which requires a newer binary"));
+            }
+            _ => return Err(damaged()),
+        }
+        let check_at = text.len().saturating_sub(CHECK.len() + CHECK_LEN + 1);
+        let (said, check) = text.split_at_checked(check_at).ok_or_else(damaged)?;
+        let mut lines = said.lines().skip(1);
+        let (tokens, leases) = (number(lines.next(), TOKENS, ""), number(lines.next(), LEASES, " s"));
+        let file = lines.next().and_then(|line| FileId::parse(line.strip_prefix(FILE)?));
+        match (tokens, leases) {
+            (Some(tokens), Some(leases)) if check == check_line(said) => Ok(Self { tokens, leases, file }),
+            _ => Err(damaged()),
+        }
+    }
+}
+
+fn damaged() -> String {
+    "is corrupt".to_owned()
+}
+
+/// The last line, of those before it.
+fn check_line(text: &str) -> String {
+    let digest = Sha256::digest(text);
+    let digits: String = digest.iter().take(CHECK_LEN / 2).map(|byte| format!("{byte:02x}")).collect();
+    format!("{CHECK}{digits}\n")
+}
