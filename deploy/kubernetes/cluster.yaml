@@ -107,6 +107,10 @@ spec:
             - {name: TICKETING_ADMIN_TOKEN_FILE, value: /etc/ticketing/secrets/operators}
             # Enables the read-only token for Prometheus. The Secret must have the key `monitoring`.
             # - {name: TICKETING_ADMIN_READ_TOKEN_FILE, value: /etc/ticketing/secrets/monitoring}
+          # Under memory pressure, the kubelet first evicts pods that use more than they request. Raise the memory for many
+          # locks or connections. There is no CPU limit, because a throttled leader misses heartbeats.
+          resources:
+            requests: {cpu: 250m, memory: 256Mi}
           ports:
             - {name: clients, containerPort: 5225}
             - {name: peers, containerPort: 5301}
