@@ -28,6 +28,19 @@ pub(crate) struct ServeArgs {
     )]
     pub(crate) config: Option<PathBuf>,
 
+    /// Unix socket for `ticketing reload`
+    ///
+    /// Unlike SIGHUP, that command waits for the reload and fails if the server rejects it. Only the server's
+    /// user and root can connect.
+    #[arg(
+        long,
+        env = "TICKETING_RELOAD_SOCKET",
+        hide_env_values = true,
+        value_name = "PATH",
+        help_heading = "Configuration"
+    )]
+    pub(crate) reload_socket: Option<PathBuf>,
+
     /// Run as a node of the cluster defined in this TOML file
     ///
     /// All nodes use the same file. The node listens for clients on its `client` address from the file,
@@ -78,7 +91,7 @@ fn serve_about() -> String {
          Options come from flags, environment variables and the --config file, in that order of precedence. \
          A key in the file is the flag's name without the leading dashes: `max-keys = 5000`, \
          `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The file \
-         cannot set --cluster, --node, --listen-peers or --check-config.\n\n\
+         cannot set --cluster, --node, --listen-peers, --reload-socket or --check-config.\n\n\
          {ENDING}"
     )
 }

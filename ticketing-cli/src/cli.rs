@@ -9,6 +9,7 @@ use crate::operate::args::{LocksArgs, StatusArgs, TopArgs};
 use crate::operate::cluster::args::ClusterArgs;
 use crate::packaging::{CompletionsArgs, ManArgs};
 use crate::release::ReleaseArgs;
+use crate::reload::ReloadArgs;
 use crate::renew::RenewArgs;
 use crate::run::args::RunArgs;
 
@@ -38,6 +39,7 @@ pub(crate) enum Command {
     Status(StatusArgs),
     Top(TopArgs),
     Cluster(ClusterArgs),
+    Reload(ReloadArgs),
     Bench(BenchArgs),
     Completions(CompletionsArgs),
     Man(ManArgs),

@@ -19,6 +19,7 @@ mod packaging;
 mod ping;
 mod receipt;
 mod release;
+mod reload;
 mod renew;
 mod run;
 mod serve;
@@ -65,6 +66,7 @@ fn main() -> ExitCode {
     };
     let result = match &cli.command {
         Command::Serve(args) => serve::serve(args),
+        Command::Reload(args) => reload::reload(args),
         Command::Run(args) => run::run(args),
         Command::Ping(args) => ping::ping(args),
         Command::Acquire(args) => acquire::acquire(args),

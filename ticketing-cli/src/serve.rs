@@ -25,6 +25,7 @@ use self::reload::Hooks;
 use crate::arguments::ServeArgs;
 use crate::config;
 use crate::exit::{self, Failure};
+use crate::reload::ReloadListener;
 
 /// Serves until it is told to end, and gives the exit code.
 pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
@@ -57,10 +58,11 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
         beyond_limit
             .map(drop)
             .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
+        let hooks = Hooks::new(args.reload_socket.clone());
         match place {
-            None => serve_alone(&settings, &http, &log).await,
+            None => serve_alone(&settings, &http, &log, hooks).await,
             Some((place, runtime)) => {
-                let code = node::serve(&settings, &http, &log, place, runtime.handle()).await;
+                let code = node::serve(&settings, &http, &log, hooks, place, runtime.handle()).await;
                 runtime.shutdown_background();
                 code
             }
@@ -77,7 +79,12 @@ fn started(runtime: &mut Builder) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::internal(format_args!("failed to start the async runtime: {error}")))
 }
 
-async fn serve_alone(settings: &Settings, http: &HttpSettings, log: &LogHandle) -> Result<u8, Failure> {
+async fn serve_alone(
+    settings: &Settings,
+    http: &HttpSettings,
+    log: &LogHandle,
+    mut hooks: Hooks,
+) -> Result<u8, Failure> {
     let (config, life) = settings.server_config()?;
     let has_begun = Cell::new(false);
     let served = async {
@@ -85,7 +92,6 @@ async fn serve_alone(settings: &Settings, http: &HttpSettings, log: &LogHandle) 
         let server = server.map_err(|error| Failure::new(exit::SYSTEM, error))?;
         let handle = server.handle();
         let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
-        let mut hooks = Hooks::default();
         http::start(http, settings, LocalBackend::standalone(handle.clone()), &mut hooks)?;
         let serving = async {
             has_begun.set(true);
@@ -128,12 +134,13 @@ async fn until_the_end(
         }
     };
     hooks.start_admin(settings, handle)?;
+    let socket = hooks.reload_socket.as_deref().map(ReloadListener::bind).transpose()?;
     let gateway = hooks.gateway.take();
     let http = gateway.as_ref().map(|gateway| format!(", {} (http)", gateway.local_addr()));
     print_line(format_args!("{ready}{}", http.unwrap_or_default()));
 
     let manager = Manager::find();
-    tokio::spawn(hooks.reload_on(hangup, settings.credentials.clone(), handle.clone(), manager));
+    tokio::spawn(hooks.reload_on(hangup, socket, settings.credentials.clone(), handle.clone(), manager));
     let (runtime, looked_at) = (Handle::current(), handle.clone());
     manager.ready(move || look(&runtime, &looked_at))?;
     let mut serving = std::pin::pin!(serving);

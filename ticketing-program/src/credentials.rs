@@ -172,20 +172,30 @@ impl Credentials {
     /// Like [`read_again`](Self::read_again), but also passes the reloaded [`Access`]. Use this
     /// method if the binary offers `--credentials-file` or `--admin-read-token-file`.
     pub fn reload(&self, reload: impl FnOnce(Loaded, Access)) {
-        let refused = |why: String| error!(error = %why, "reload failed; keeping the current credentials");
-        match self.read_all() {
-            Ok((Loaded { refusal: Some(why), .. }, _)) => refused(why),
-            Ok((loaded, access)) => {
-                for warning in &loaded.warnings {
-                    warn!("{warning}");
-                }
-                let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
-                let named = access.named().map_or(0, |named| named.as_slice().len());
-                reload(loaded, access);
-                info!(tls = has_tls, secret = has_secret, named, "credentials reloaded");
-            }
-            Err(Failure { message, .. }) => refused(message),
+        // The error is in the log.
+        drop(self.try_reload(reload));
+    }
+
+    /// Like [`reload`](Self::reload), but also returns the error that it logs.
+    ///
+    /// # Errors
+    /// Fails like [`read`](Self::read), or if clients would reject the certificate.
+    pub fn try_reload(&self, reload: impl FnOnce(Loaded, Access)) -> Result<(), Failure> {
+        let usable = self.read_all().and_then(|(loaded, access)| match &loaded.refusal {
+            Some(why) => Err(Failure::usage(why)),
+            None => Ok((loaded, access)),
+        });
+        let (loaded, access) = usable.inspect_err(|failure| {
+            error!(error = %failure.message, "reload failed; keeping the current credentials");
+        })?;
+        for warning in &loaded.warnings {
+            warn!("{warning}");
         }
+        let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
+        let named = access.named().map_or(0, |named| named.as_slice().len());
+        reload(loaded, access);
+        info!(tls = has_tls, secret = has_secret, named, "credentials reloaded");
+        Ok(())
     }
 
     #[cfg(feature = "tls")]

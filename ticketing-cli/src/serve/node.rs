@@ -210,6 +210,7 @@ pub(super) async fn serve(
     settings: &Settings,
     http: &HttpSettings,
     log: &LogHandle,
+    mut hooks: Hooks,
     place: Place,
     runtime: &Handle,
 ) -> Result<u8, Failure> {
@@ -230,6 +231,12 @@ pub(super) async fn serve(
     let listens_v3 = settings.listen_over.iter().any(|&(wire, _)| wire == Wire::V3);
     let v3_fingerprint = listens_v3.then(|| hexadecimal(&place.cluster.fingerprint()));
     server_config.wires.nodes = Some(place.cluster.known_to_clients());
+    // Separate clusters often have the same name, so the id also depends on their addresses.
+    let cluster_id = format!("{}-{}", place.cluster.name, hexadecimal(&place.cluster.fingerprint()[..4]));
+    hooks.add_metrics(move |page| {
+        let help = "Always 1, labeled with the cluster's name and a hash of its client addresses.";
+        page.gauges("ticketing_cluster_info", help, "cluster_id", [(&cluster_id, 1)]);
+    });
     let certificate_end = place.certificate_end;
     let reloaded_file = matches!(place.cluster.security, Security::Secret(_)).then(|| place.path.clone());
     let mut config = place.config(start.first_token);
@@ -242,7 +249,8 @@ pub(super) async fn serve(
     // The server may accept a connection before `drive` first runs.
     lead.offer_extension(node.offers_extension());
     if let Some(path) = reloaded_file {
-        secrets::reload_on_hangup(path, node.handle())?;
+        let node = node.handle();
+        hooks.peer_secrets = Some(Box::new(move || secrets::reload(&path, &node)));
     }
     info!(node = id, "node started");
 
@@ -255,7 +263,7 @@ pub(super) async fn serve(
         v3_fingerprint,
         certificate_end,
     });
-    let mut hooks = Hooks::for_node(shown);
+    hooks.node = Some(shown);
     http::start(http, settings, LocalBackend::for_node(handle.clone(), node.handle()), &mut hooks)?;
     let (leave, leaves) = oneshot::channel::<()>();
     let driver = runtime.spawn({

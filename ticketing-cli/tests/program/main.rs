@@ -21,6 +21,7 @@ mod outcome;
 mod packaging;
 mod page;
 mod ping;
+mod reload;
 mod renewal;
 mod restarts;
 mod run;

@@ -1,30 +1,18 @@
-//! Reloads the peer secrets on SIGHUP.
+//! Reloads the peer secrets.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ticketing_cluster::{ClusterConfig, NodeHandle, SecurityFiles};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 
 use crate::exit::Failure;
 
-/// Rereads the secrets named in the cluster file at `path` on each SIGHUP.
-pub(super) fn reload_on_hangup(path: PathBuf, node: NodeHandle) -> Result<(), Failure> {
-    let mut hangup = signal(SignalKind::hangup())
-        .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
-    tokio::spawn(async move {
-        while hangup.recv().await.is_some() {
-            let (file, node) = (path.clone(), node.clone());
-            let reloaded = spawn_blocking(move || reload(&file, &node)).await;
-            if let Err(Failure { message, .. }) =
-                reloaded.unwrap_or_else(|panic| Err(Failure::internal(panic)))
-            {
-                error!(file = %path.display(), error = %message, "reload failed; keeping the current peer secrets");
-            }
-        }
-    });
-    Ok(())
+/// Rereads the secrets named in the cluster file at `path`, and logs the result. Blocks on file I/O.
+pub(super) fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
+    replace(path, node).map_err(|Failure { message, .. }| {
+        error!(file = %path.display(), error = %message, "reload failed; keeping the current peer secrets");
+        Failure::usage(format_args!("peer secrets of {}: {message}", path.display()))
+    })
 }
 
 /// Returns warnings about the extra secret files, such as loose permissions.
@@ -36,7 +24,7 @@ pub(super) fn extra_warnings(cluster: &ClusterConfig) -> Result<Vec<String>, Fai
     Ok(warnings)
 }
 
-fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
+fn replace(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
     let cluster = ClusterConfig::read(path).map_err(Failure::usage)?;
     for warning in [super::judge(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
         warn!("{warning}");

@@ -1,0 +1,125 @@
+//! `ticketing reload`, and both ends of the Unix socket that it uses.
+//!
+//! SIGHUP has no reply, and systemd learns of a failed reload only from the exit code of `ExecReload`. The
+//! client sends [`REQUEST`]. The server reloads, replies with [`DONE`] or an error message, and closes.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::net;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use ticketing_program::Escaped;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::exit::{self, Failure};
+
+const REQUEST: &[u8; 7] = b"reload\n";
+const DONE: &str = "ok\n";
+/// How long the client waits for the result. It is below systemd's default reload timeout of 90 s.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the server waits for a client to write or read.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reload a local server's credentials and wait for the result.
+///
+/// Has the same effect as SIGHUP, but fails if the server rejects a file. The server must run with
+/// --reload-socket, and as the same user unless this command runs as root.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(crate) struct ReloadArgs {
+    /// The server's --reload-socket
+    #[arg(long, env = "TICKETING_RELOAD_SOCKET", hide_env_values = true, value_name = "PATH")]
+    reload_socket: PathBuf,
+}
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0   the server uses the new credentials
+  64  invalid arguments, or the server rejected the reload
+  69  cannot connect to the socket
+  76  no reply within 60 s; the reload may still happen";
+
+/// Requests a reload and returns the exit code.
+pub(crate) fn reload(args: &ReloadArgs) -> Result<u8, Failure> {
+    let shown = args.reload_socket.display();
+    let mut stream = net::UnixStream::connect(&args.reload_socket).map_err(|error| {
+        Failure::new(
+            exit::NO_SERVER,
+            format_args!("cannot connect to {shown}: {error}; is the server running with --reload-socket?"),
+        )
+    })?;
+    let mut reply = String::new();
+    let mut exchange = || {
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.write_all(REQUEST)?;
+        match stream.read_to_string(&mut reply)? {
+            0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+            _ => Ok(()),
+        }
+    };
+    exchange().map_err(|error| {
+        Failure::new(exit::UNKNOWN, format_args!("no reply on {shown}: {error}; check the server's log"))
+    })?;
+    match reply.as_str() {
+        DONE => Ok(0),
+        error => Err(Failure::usage(format_args!("the server rejected the reload: {}", Escaped(error)))),
+    }
+}
+
+/// The server's end of the socket.
+pub(crate) struct ReloadListener(UnixListener);
+
+/// A client that waits for the result of a reload.
+pub(crate) struct ReloadRequest(UnixStream);
+
+impl ReloadListener {
+    /// Creates the socket for the owner only, replacing one that an earlier run left.
+    pub(crate) fn bind(path: &Path) -> Result<Self, Failure> {
+        let bind = || {
+            let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
+            let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+            if is_socket && net::UnixStream::connect(path).is_err_and(is_refused) {
+                fs::remove_file(path)?;
+            }
+            let listener = UnixListener::bind(path)?;
+            fs::set_permissions(path, Permissions::from_mode(0o600))?;
+            io::Result::Ok(Self(listener))
+        };
+        bind().map_err(|error| {
+            Failure::new(exit::SYSTEM, format_args!("--reload-socket {}: {error}", path.display()))
+        })
+    }
+
+    /// Waits for a client that requests a reload.
+    pub(crate) async fn accept(&self) -> ReloadRequest {
+        loop {
+            match self.0.accept().await {
+                Ok((mut stream, _)) => {
+                    let mut request = [0; REQUEST.len()];
+                    let read = timeout(CLIENT_TIMEOUT, stream.read_exact(&mut request)).await;
+                    if matches!(read, Ok(Ok(_))) && request == *REQUEST {
+                        return ReloadRequest(stream);
+                    }
+                }
+                Err(error) => {
+                    warn!(%error, "failed to accept a connection on the reload socket");
+                    sleep(Duration::from_secs(1)).await;
+                }
+            }
+        }
+    }
+}
+
+impl ReloadRequest {
+    /// Sends the result, unless the client has left.
+    pub(crate) async fn reply(mut self, result: Result<(), String>) {
+        let reply = result.as_ref().err().map_or(DONE, String::as_str);
+        drop(timeout(CLIENT_TIMEOUT, self.0.write_all(reply.as_bytes())).await);
+    }
+}
