@@ -34,7 +34,7 @@ tests:
       - eval_time: 15m
         alertname: TicketingNearlyFull
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, gate: locks}
+          - exp_labels: {severity: warning, job: ticketing, instance: a, gate: locks}
             exp_annotations: {summary: "a is above 75% of its limit for locks."}
       - eval_time: 40m
         alertname: TicketingHoldsExpire
@@ -62,9 +62,12 @@ tests:
       - eval_time: 25m
         alertname: TicketingClusterWithoutLeader
         exp_alerts:
-          - exp_labels: {severity: critical, job: ticketing}
+          - exp_labels: {severity: critical, job: ticketing, instance: a}
             exp_annotations:
-              summary: "The cluster has no leader and cannot grant locks. Run `ticketing cluster status`."
+              summary: "a has no working leader and cannot grant locks. Run `ticketing cluster status`."
+          - exp_labels: {severity: critical, job: ticketing, instance: b}
+            exp_annotations:
+              summary: "b has no working leader and cannot grant locks. Run `ticketing cluster status`."
       - eval_time: 10m
         alertname: TicketingClusterMemberGone
         exp_alerts:
@@ -118,3 +121,118 @@ tests:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
               summary: "a reports a problem such as a slow peer link or disk. Run `ticketing cluster status`."
+  # `good` works, although one of its nodes is isolated. From minute 4, `lost` has no leader, and the leader of `stuck` commits
+  # nothing. A second `good` with the same addresses but another target label has no leader either.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_cluster_info{job="ticketing", instance="a", cluster_id="good"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="a"}'
+        values: "1x9"
+      - series: 'ticketing_ready{job="ticketing", instance="a"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="b", cluster_id="good"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="b"}'
+        values: "0x9"
+      - series: 'ticketing_ready{job="ticketing", instance="b"}'
+        values: "0x9"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="c", cluster_id="lost"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="c"}'
+        values: "1x3 0x5"
+      - series: 'ticketing_ready{job="ticketing", instance="c"}'
+        values: "1x3 0x5"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="d", cluster_id="stuck"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="d"}'
+        values: "1x9"
+      - series: 'ticketing_ready{job="ticketing", instance="d"}'
+        values: "1x3 0x5"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="e", cluster_id="stuck"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="e"}'
+        values: "1x9"
+      - series: 'ticketing_ready{job="ticketing", instance="e"}'
+        values: "1x3 0x5"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="a", site="west", cluster_id="good"}'
+        values: "1x9"
+      - series: 'ticketing_cluster_leader_known{job="ticketing", instance="a", site="west"}'
+        values: "1x3 0x5"
+      - series: 'ticketing_ready{job="ticketing", instance="a", site="west"}'
+        values: "1x3 0x5"
+      # A standalone server in quarantine.
+      - series: 'ticketing_ready{job="ticketing", instance="f"}'
+        values: "0x9"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TicketingClusterWithoutLeader
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TicketingClusterWithoutLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, cluster_id: lost}
+            exp_annotations:
+              summary: "lost has no working leader and cannot grant locks. Run `ticketing cluster status`."
+          - exp_labels: {severity: critical, job: ticketing, cluster_id: stuck}
+            exp_annotations:
+              summary: "stuck has no working leader and cannot grant locks. Run `ticketing cluster status`."
+          - exp_labels: {severity: critical, job: ticketing, cluster_id: good, site: west}
+            exp_annotations:
+              summary: "good has no working leader and cannot grant locks. Run `ticketing cluster status`."
+  # Two sites use the same instance name. The healthy one hides nothing.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_locks_held{job="ticketing", instance="a", site="east"}'
+        values: "1x40"
+      - series: 'ticketing_gate_limit{job="ticketing", instance="a", site="east", gate="locks"}'
+        values: "100x40"
+      - series: 'ticketing_locks_held{job="ticketing", instance="a", site="west"}'
+        values: "80x40"
+      - series: 'ticketing_gate_limit{job="ticketing", instance="a", site="west", gate="locks"}'
+        values: "100x40"
+      - series: 'ticketing_cluster_member_silent_seconds{job="ticketing", instance="a", site="east", member="2"}'
+        values: "0x40"
+      - series: 'ticketing_cluster_member_lag_entries{job="ticketing", instance="a", site="west", member="2"}'
+        values: "0x40"
+      - series: 'ticketing_cluster_leaders_total{job="ticketing", instance="a", site="east"}'
+        values: "1x40"
+      - series: 'ticketing_cluster_leaders_total{job="ticketing", instance="a", site="west"}'
+        values: "0+1x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="east", le="0.1"}'
+        values: "0+100000x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="east", le="1"}'
+        values: "0+100000x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="east", le="+Inf"}'
+        values: "0+100000x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="west", le="0.1"}'
+        values: "0x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="west", le="1"}'
+        values: "0x40"
+      - series: 'ticketing_cluster_log_write_seconds_bucket{job="ticketing", instance="a", site="west", le="+Inf"}'
+        values: "0+10x40"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: TicketingNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, site: west, gate: locks}
+            exp_annotations:
+              summary: "a is above 75% of its limit for locks."
+      - eval_time: 30m
+        alertname: TicketingClusterMemberGone
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, site: west, member: "2"}
+            exp_annotations:
+              summary: "Node 2 is not responding, which reduces fault tolerance. Run `ticketing cluster status`."
+      - eval_time: 30m
+        alertname: TicketingClusterUnsteady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, site: west}
+            exp_annotations:
+              summary: "a sees frequent leader changes. Check for overloaded machines, disks or links, or raise election-timeout."
+      - eval_time: 30m
+        alertname: TicketingClusterSlowDisk
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, site: west}
+            exp_annotations:
+              summary: "Raft log writes on a take 1s at p99, which delays grants."

@@ -1,4 +1,5 @@
 # Prometheus alerts for `ticketing serve --admin`. The scrape job must be named `ticketing`.
+# The rules keep target labels such as `namespace`, so one Prometheus can monitor several servers and clusters.
 groups:
   - name: ticketing
     rules:
@@ -25,8 +26,8 @@ groups:
           summary: "{{ $labels.instance }} has reached its admission limit for {{ $labels.gate }} and is rejecting acquires as busy."
       - alert: TicketingNearlyFull
         expr: >
-          label_replace(ticketing_locks_held, "gate", "locks", "", "") / on (instance, gate) ticketing_gate_limit > 0.75
-          or label_replace(ticketing_waiters, "gate", "waiters", "", "") / on (instance, gate) ticketing_gate_limit > 0.75
+          label_replace(ticketing_locks_held, "gate", "locks", "", "") / ticketing_gate_limit > 0.75
+          or label_replace(ticketing_waiters, "gate", "waiters", "", "") / ticketing_gate_limit > 0.75
         for: 10m
         labels:
           severity: warning
@@ -42,7 +43,7 @@ groups:
         annotations:
           summary: "Leases on {{ $labels.instance }} are expiring before release. Check for slow jobs or failed client hosts."
       - alert: TicketingStrangers
-        expr: sum by (instance) (rate(ticketing_handshake_failures_total{reason=~"wrong_secret|tls|unexpected_tls"}[5m])) > 0.1
+        expr: sum without (reason) (rate(ticketing_handshake_failures_total{reason=~"wrong_secret|tls|unexpected_tls"}[5m])) > 0.1
         for: 10m
         labels:
           severity: warning
@@ -57,13 +58,19 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Replace it and send SIGHUP."
   - name: ticketing-cluster
     rules:
+      # 1 if a node knows a leader and is ready. A leader that commits nothing is known, but no node is ready.
+      - record: instance:lock_service_available:bool
+        expr: ticketing_cluster_leader_known * ticketing_ready or ticketing_cluster_leader_known
+      # Fires once per cluster. A node of an older version has no cluster id, so it alerts on its own.
       - alert: TicketingClusterWithoutLeader
-        expr: max by (job) (ticketing_cluster_leader_known) == 0
+        expr: >
+          max without (instance, pod) (ticketing_cluster_info * ignoring (cluster_id) group_left () instance:lock_service_available:bool) == 0
+          or (instance:lock_service_available:bool == 0 unless ignoring (cluster_id) ticketing_cluster_info)
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "The cluster has no leader and cannot grant locks. Run `ticketing cluster status`."
+          summary: "{{ or $labels.cluster_id $labels.instance }} has no working leader and cannot grant locks. Run `ticketing cluster status`."
       - alert: TicketingClusterCertificateEnds
         expr: ticketing_cluster_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 1h
@@ -74,7 +81,7 @@ groups:
       - alert: TicketingClusterMemberGone
         expr: >
           ticketing_cluster_member_silent_seconds > 30
-          or ticketing_cluster_member_lag_entries unless on (instance, member) ticketing_cluster_member_silent_seconds
+          or ticketing_cluster_member_lag_entries unless ticketing_cluster_member_silent_seconds
         for: 1m
         labels:
           severity: warning
@@ -88,14 +95,14 @@ groups:
         annotations:
           summary: "Node {{ $labels.member }} is lagging behind the leader. Check its disk and network."
       - alert: TicketingClusterUnsteady
-        expr: max by (job) (increase(ticketing_cluster_leaders_total[30m])) > 4
+        expr: increase(ticketing_cluster_leaders_total[30m]) > 4
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The leader changes frequently. Check for overloaded machines, disks or links, or raise election-timeout."
+          summary: "{{ $labels.instance }} sees frequent leader changes. Check for overloaded machines, disks or links, or raise election-timeout."
       - alert: TicketingClusterSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(ticketing_cluster_log_write_seconds_bucket[10m]))) > 0.2
+        expr: histogram_quantile(0.99, rate(ticketing_cluster_log_write_seconds_bucket[10m])) > 0.2
         for: 10m
         labels:
           severity: warning
