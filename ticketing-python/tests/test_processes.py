@@ -117,3 +117,107 @@ class Processes(ServerTest):
         for before, after in ((PATCH, ""), (f"import ticketing_client\n{PATCH}", ""), ("", PATCH)):
             with self.subTest(before=before):
                 self.run_program(address, after + program, before, **tls)
+
+    def test_unused_client_survives_a_fork_without_hooks_or_the_gil(self) -> None:
+        program = """
+            import ctypes, signal
+            for _ in range(10):
+                client.close()
+                until(lambda: len(os.listdir("/proc/self/task")) <= (2 if sys.version_info[:2] == (3, 12) else 1))
+                client = Client.from_env()
+                if ctypes.CDLL(None).fork() == 0:
+                    signal.alarm(PATIENCE)
+                    client.acquire("k", **TERMS).release()
+                    os._exit(0)
+                assert os.wait()[1] == 0
+                assert not any(link.session for link in client._engine.broker.links)
+        """
+        self.run_program(self.serve(), program)
+
+    def test_fork_without_hooks_while_the_resolver_runs(self) -> None:
+        program = """
+            import ctypes, threading
+            from ticketing_client import _runtime
+            ticket, resolving = client.acquire("parent", **TERMS), threading.Semaphore(0)
+            inherited = list(client._engine.driver._sockets.values())
+            with mock.patch("socket.getaddrinfo", lambda *_, **__: (resolving.release(), time.sleep(LEASE))):
+                stuck = Client.from_env()
+                stuck.connect()
+                resolving.acquire(), resolving.acquire()
+            client._engine.driver.settle()
+            if ctypes.PyDLL(None).fork() == 0:
+                assert _runtime._guards and not ticket.remaining()
+                stuck.acquire("child", **TERMS).release()
+                until(lambda: not _runtime._guards)
+                assert all(connection.fileno() == -1 for connection in inherited)
+                os._exit(0)
+            assert os.wait()[1] == 0
+            assert ticket.release() is Released.RELEASED
+        """
+        self.run_program(self.serve(), program)
+
+    def test_client_threads_import_nothing(self) -> None:
+        prelude = """if True:
+            import _thread, sys
+            main, imported = _thread.get_ident(), []
+
+            @sys.addaudithook
+            def record(event, arguments):
+                if event == "import" and _thread.get_ident() != main:
+                    imported.append(arguments[0])
+        """
+        program = "warm_up(client)\nassert not imported, imported"
+        self.run_program(self.serve(), program, prelude)
+
+    def test_write_to_a_closed_socket_raises_no_sigpipe(self) -> None:
+        program = """
+            import signal
+            from ticketing_client._direct import _Connection
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+            driver = warm_up(client)._engine.driver
+            with mock.patch.object(_Connection, "is_alive", return_value=True):
+                for connection in (client._engine.direct._idle[0].stream, *list(driver._sockets.values())):
+                    connection.shutdown(socket.SHUT_WR)
+                client.acquire("k", **TERMS).release()
+            client.close()
+            driver._waker, peer = socket.socketpair()  # as when the thread stops just before a caller wakes it
+            peer.close()
+            with driver._waker, mock.patch.object(driver, "_is_over", False):
+                driver.order(lambda *_: None)
+        """
+        self.run_program(self.serve(), program)
+        self.run_program(
+            self.serve_tls(), program, TICKETING_TLS_CA=str(self.files / "ca.pem"), TICKETING_TLS_NAME="locks.test"
+        )
+
+    def test_client_threads_leave_signals_to_sigwait(self) -> None:
+        program = """
+            import signal
+            warm_up(client)
+            assert not signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            os.kill(os.getpid(), signal.SIGTERM)
+            client.acquire("k", **TERMS).release()
+            assert signal.sigwait([signal.SIGTERM]) == signal.SIGTERM
+        """
+        self.run_program(self.serve(), program)
+
+    def test_client_reconnects_after_the_main_thread_returns(self) -> None:
+        program = """
+            import atexit, queue, threading
+            ticket, losses = client.acquire("k", **TERMS), queue.SimpleQueue()
+            ticket.on_lost(losses.put)
+
+            def work():
+                for connection in list(client._engine.driver._sockets.values()):
+                    connection.shutdown(socket.SHUT_RDWR)
+                client.acquire("other", **TERMS).release()
+                print("reconnected", file=sys.stderr)
+
+            def lose():
+                client.release("k", ticket.token)
+                print(losses.get(timeout=PATIENCE), file=sys.stderr)
+
+            threading.Thread(target=lambda: (threading.main_thread().join(), work())).start()
+            atexit.register(lambda: (work(), lose()))
+        """
+        self.assertRegex(self.run_program(self.serve(), program), r"(?s)reconnected.*reconnected.*NOT_HELD")

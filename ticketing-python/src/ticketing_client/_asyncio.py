@@ -5,21 +5,23 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import sys
 import weakref
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Callable, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
 from ._base import BaseClient, BaseTicket, acquiring, claim
 from ._broker import Broker
 from ._client import Client, Ticket
 from ._driver import Driver, Question
-from ._lock import BaseLock
+from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire, Tell
 from ._results import Loss, Rejected, Released, TicketingError
 from ._runtime import now
 from ._terms import Duration, Keys, Terms, seconds
+from ._uwsgi import is_uwsgi_master
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -59,6 +61,8 @@ def _promise() -> tuple[asyncio.Future[Any], Tell[Any]]:
 
 def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Future[T]:
     future, tell = _promise()
+    if is_uwsgi_master():
+        future.add_done_callback(lambda _: driver.settle())
     driver.ask(question, tell)
     return future
 
@@ -177,8 +181,11 @@ class AsyncTicket(BaseTicket):
     wait_lost.__doc__ = Ticket.wait_lost.__doc__
 
     def on_lost(self, callback: Callable[[Loss], object]) -> None:
-        """Calls `callback(reason)` once, on the current event loop, if the lock is lost before it is released."""
-        self._on_lost(callback, asyncio.get_running_loop().call_soon_threadsafe)
+        """Calls `callback(reason)` once, on the current event loop, if the lock is lost before it is released.
+
+        A coroutine runs as a task. An exception, a cancellation or a loop that does not run the callback is logged.
+        """
+        self._on_lost(callback, asyncio.get_running_loop())
 
     async def __aenter__(self) -> AsyncTicket:
         self._enter(_current_owner())
@@ -234,16 +241,27 @@ class AsyncLock(BaseLock[AsyncTicket]):
         self._client = client
 
     async def __aenter__(self) -> AsyncTicket:
-        self._check_not_held()
+        lookup = self._begin(sys._getframe(1))
         ticket = await self._client._acquire(lambda: self._terms, _current_owner())
-        await ticket.__aenter__()
-        self._tickets[ticket] = _current_owner()
-        return ticket
+        return self._add(await ticket.__aenter__(), lookup)
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    if TYPE_CHECKING:
+
+        async def __aexit__(
+            self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __aexit__ = ExitMethod()
+
+    @staticmethod
+    async def _exit(
+        ticket: AsyncTicket | None,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
-        if ticket := self._take_ticket():
+        if ticket:
             await ticket.__aexit__(kind, error, traceback)
 
     def __call__(self, function: F) -> F:

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
-import inspect
 import os
 import ssl
 import sys
 import warnings
 import weakref
-from functools import partial
-from typing import Any, Callable, TypeVar
+from typing import Any, Callable, NoReturn, TypeVar
 
 from ._broker import Broker
+from ._callbacks import START_TIMEOUT, LossCallback
 from ._config import Config, PathLike, check_addresses, from_environment, load_secret, load_tls
 from ._direct import Direct
-from ._driver import Driver, Question, log
+from ._driver import Driver, Question
 from ._holds import Hold
+from ._jobs import watch_owner
 from ._requests import Acquire, AcquireOutcome, ReleaseOutcome, Tell
 from ._results import (
     AcquireError,
@@ -31,11 +32,27 @@ from ._results import (
     UnreleasedTicketWarning,
     Unsupported,
 )
-from ._runtime import now
+from ._runtime import log, now
 from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_token, whole_seconds, wrong_type
 
 T = TypeVar("T")
 C = TypeVar("C", bound="BaseClient")
+H = TypeVar("H", bound="Handle")
+
+
+class Handle:
+    """An object that stands for live state. Like a function, it is its own copy, and it cannot be pickled."""
+
+    _UNPICKLABLE: str
+
+    def __copy__(self: H) -> H:
+        return self
+
+    def __deepcopy__(self: H, memo: object) -> H:
+        return self
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"cannot pickle {type(self).__name__}; {self._UNPICKLABLE}")
 
 
 class Engine:
@@ -52,7 +69,7 @@ class Engine:
         self.driver.order(lambda broker, at: broker.cancel(at, acquire))
 
 
-class BaseClient:
+class BaseClient(Handle):
     """A client for a standalone server or a cluster. It is thread-safe, and reconnects in a forked child.
 
     Args:
@@ -68,6 +85,8 @@ class BaseClient:
         max_in_flight: The maximum number of concurrent acquires. Further acquires wait for a slot.
         first_owner: The correlation id of the first acquire. Intended for conformance tests.
     """
+
+    _UNPICKLABLE = "create a client in each process, or use a module-level one"
 
     def __init__(
         self,
@@ -102,12 +121,17 @@ class BaseClient:
         )
         self._is_closed = False
         self._engines = {os.getpid(): Engine(self._config)}
+        self._engine.driver.settle()
 
     @classmethod
     def from_env(cls: type[C], **options: Any) -> C:
         """Creates a client from the environment variables of the `ticketing` CLI. `options` override them."""
         addresses, options = from_environment(options)
         return cls(addresses, **options)
+
+    def connect(self) -> None:
+        """Starts connecting in the background. Otherwise the first request does so."""
+        self._engine.driver.order(lambda *_: None)
 
     @property
     def _engine(self) -> Engine:
@@ -190,16 +214,19 @@ def claim(acquire: Acquire, outcome: Hold) -> Hold:
     return outcome
 
 
-class BaseTicket:
+class BaseTicket(Handle):
     """A lock that is held."""
 
     _is_given_back = True  # until it is whole
+    _UNPICKLABLE = "pass its key and token instead"
 
     def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
         self._engine, self._hold = engine, hold
         hold.owner = owner
         self._outcome: Released | None = None
         self._is_given_back = False
+        if hold.terms.auto_renew:
+            watch_owner(hold)
 
     @property
     def key(self) -> str:
@@ -284,16 +311,13 @@ class BaseTicket:
         hold = self._hold
         self._engine.driver.order(lambda *_: hold.watchers.remove(tell) if tell in hold.watchers else None)
 
-    def _on_lost(self, callback: Callable[[Loss], object], spawn: Callable[[Callable[[], object]], object]) -> None:
-        if not callable(callback) or inspect.iscoroutinefunction(callback):
-            raise TypeError("callback must be a regular function; in a coroutine, await wait_lost() instead")
+    def _on_lost(self, callback: Callable[[Loss], object], loop: asyncio.AbstractEventLoop | None) -> None:
+        call, driver = LossCallback(self._hold, callback, loop), self._engine.driver
 
         def tell(loss: Loss | None) -> None:
-            try:
-                if loss:
-                    spawn(partial(callback, loss))
-            except (RuntimeError, ValueError) as error:  # no more threads, or the event loop is closed
-                log.warning("cannot run an on_lost callback: %s", error)
+            if loss:
+                call.start(loss)
+                driver.check_later(START_TIMEOUT, call.delay_warning)
 
         self._watch(tell)
 

@@ -8,13 +8,13 @@ import math
 import sys
 import weakref
 from types import TracebackType
-from typing import Any, Callable, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
 from ._base import BaseClient, BaseTicket, acquiring, claim, unwrap
-from ._lock import BaseLock
+from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire
 from ._results import Indeterminate, Loss, Rejected, Released, Unconfirmed
-from ._runtime import Mailbox, active_gevent, now, spawner, thread_id
+from ._runtime import Mailbox, active_gevent, now, thread_id
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -173,8 +173,11 @@ class Ticket(BaseTicket):
         return None if self.remaining() else self.loss or Loss.NOT_HELD
 
     def on_lost(self, callback: Callable[[Loss], object]) -> None:
-        """Calls `callback(reason)` once, in a new thread or greenlet, if the lock is lost before it is released."""
-        self._on_lost(callback, spawner())
+        """Calls `callback(reason)` once, in a new thread or greenlet, if the lock is lost before it is released.
+
+        Any exception is logged. In a thread, `sys.exit()` ends only the callback, not the program.
+        """
+        self._on_lost(callback, None)
 
     def __enter__(self) -> Ticket:
         self._enter(_current_owner())
@@ -200,15 +203,26 @@ class Lock(BaseLock[Ticket]):
         self._client = client
 
     def __enter__(self) -> Ticket:
-        self._check_not_held()
-        ticket = self._client._acquire(self._terms).__enter__()
-        self._tickets[ticket] = _current_owner()
-        return ticket
+        lookup = self._begin(sys._getframe(1))
+        return self._add(self._client._acquire(self._terms).__enter__(), lookup)
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    if TYPE_CHECKING:
+
+        def __exit__(
+            self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __exit__ = ExitMethod()
+
+    @staticmethod
+    def _exit(
+        ticket: Ticket | None,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
-        if ticket := self._take_ticket():
+        if ticket:
             ticket.__exit__(kind, error, traceback)
 
     def __call__(self, function: F) -> F:

@@ -22,7 +22,8 @@ from ._link import Link, State
 from ._requests import Acquire, ReleaseOutcome, Tell
 from ._results import Busy, Indeterminate, Released, Timeout
 from ._runtime import ForkGuard, active_gevent, now, original, start_thread
-from ._sockets import reach, reraise_if_interrupt
+from ._sockets import NO_SIGPIPE, reach, reraise_if_interrupt
+from ._uwsgi import is_uwsgi_master
 from ._wire import ProtocolError
 
 TIMEOUT = 0.1  # until the broker takes over
@@ -51,7 +52,7 @@ class _Connection:
             raise ProtocolError("connection closed by the server")
 
     def flush(self) -> None:
-        self.stream.sendall(self.link.output)
+        self.stream.sendall(self.link.output, NO_SIGPIPE)
         self.link.output.clear()
 
     def is_alive(self) -> bool:
@@ -77,7 +78,7 @@ class _Connection:
                 link.write(request)
                 self.flush()
             else:
-                self.stream.sendall(request)
+                self.stream.sendall(request, NO_SIGPIPE)
         except (OSError, ProtocolError) as error:
             reraise_if_interrupt(error)
             return None
@@ -193,7 +194,7 @@ class Direct:
     def record(self, acquire: Acquire) -> None:
         """Notes an acquire that the broker completed, and opens the connection after enough fast ones."""
         at, links = now(), self._broker.links
-        if self._idle or at - acquire.started > FAST or not hasattr(select, "poll"):
+        if self._idle or at - acquire.started > FAST or not hasattr(select, "poll") or is_uwsgi_master():
             return
         self._fast_acquires += 1
         epoch, leader = links.epoch, links.serving

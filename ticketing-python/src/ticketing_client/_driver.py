@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import logging
 import math
 import os
 import socket
@@ -11,16 +10,30 @@ import sys
 import threading
 from collections import deque
 from contextlib import suppress
+from functools import partial
 from typing import Callable, TypeVar
 
 from ._broker import CLOSE_TIMEOUT, Broker
+from ._callbacks import finish_callbacks
 from ._link import Link, State
 from ._requests import Tell
-from ._runtime import ForkGuard, Mailbox, has_other_threads, now, open_socket, start_thread, thread_id, wait_ready
+from ._runtime import (
+    ForkGuard,
+    Mailbox,
+    SpareThread,
+    forget_parent,
+    has_other_threads,
+    log,
+    now,
+    open_socket,
+    pause_until,
+    start_thread,
+    thread_id,
+    wait_ready,
+)
 from ._sessions import Action, Do
-from ._sockets import end_with_reset, hang_up, reach, reason, reraise_if_interrupt
-
-log = logging.getLogger("ticketing_client")
+from ._sockets import NO_SIGPIPE, end_with_reset, hang_up, reach, reason, reraise_if_interrupt
+from ._uwsgi import UNSAFE_FORK, is_uwsgi_master, may_fork_unsafely
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -31,8 +44,10 @@ Question = Callable[[Broker, float, Tell[T]], object]
 
 # A select does not count the time that the host sleeps, and so must not last long.
 LONGEST_SELECT = 1.0
+SETTLE_TIMEOUT = 5.0
 
 _running: set[Driver] = set()
+_spare = SpareThread()
 
 
 class Driver:
@@ -40,14 +55,22 @@ class Driver:
 
     Whoever wants something of the broker leaves an order to the thread, and waits in a queue of his own. So no lock is
     ever held where a signal's handler or the garbage collector may call again, or an interrupt may end the call.
+
+    A fork that skips Python's hooks hangs its child if another thread holds or awaits the GIL. The thread is therefore
+    dormant, ignoring sockets and timers, until the first order, and in a uWSGI master whenever it has no work.
     """
 
     def __init__(self, broker: Broker) -> None:
+        forget_parent()
         self._broker = broker
         self.pid = os.getpid()
         self.on_stop: Callable[[], None] = lambda: None
         self._orders: deque[Order] = deque()
         self._is_over = False
+        self._has_warned = False  # about a uWSGI master
+        self._is_parked = False  # the thread is blocked and does not need the GIL
+        self._jobs: set[Callable[[], None]] = set()  # running on other threads
+        self._checks: deque[tuple[float, Callable[[], str | None]]] = deque()
         self._sockets: dict[Link, socket.socket] = {}
         self._wake, self._waker = (open_socket(end.family, end.detach()) for end in socket.socketpair())
         self._wake.setblocking(False)
@@ -56,6 +79,7 @@ class Driver:
             self._stop()
             return
         self._thread = start_thread(self._run)
+        _spare.prepare()
         _running.add(self)
         _end_with_worker()
 
@@ -69,6 +93,11 @@ class Driver:
 
     def order(self, order: Order) -> None:
         """Has something done soon. A process that has forked leaves it to its parent."""
+        self._post(order)
+        if is_uwsgi_master():
+            self.settle()
+
+    def _post(self, order: Order) -> None:
         if self.is_inherited:
             return
         self._orders.append(order)
@@ -77,7 +106,7 @@ class Driver:
             return
         # Where that fails it is full, and so awake; or closed.
         try:
-            self._waker.send(b"!")
+            self._waker.send(b"!", NO_SIGPIPE)
         except OSError as error:
             reraise_if_interrupt(error)
 
@@ -95,18 +124,53 @@ class Driver:
         can_wait = not sys.is_finalizing() and (self._is_over or thread_id() != self._thread)
         told: Mailbox[T] = Mailbox(is_cooperative=can_wait)
         self.ask(question, told.put)
-        return told.values.pop() if told.wait(math.inf if can_wait else 0) else unheard
+        is_told = told.wait(math.inf if can_wait else 0)
+        if is_uwsgi_master():
+            self.settle()
+        return told.values.pop() if is_told else unheard
+
+    def settle(self) -> None:
+        """Waits until no thread of this client needs the GIL, so that the process can fork without hooks."""
+        if self._is_over or self.is_inherited or sys.is_finalizing() or thread_id() == self._thread:
+            return
+        was_quiet = False
+
+        def stays_quiet() -> bool:
+            # A thread sets its flag just before it releases the GIL, so one observation is not enough.
+            nonlocal was_quiet
+            before, was_quiet = was_quiet, self._is_parked and not (self._orders or self._jobs or self._broker.releases)
+            return self._is_over or (before and was_quiet)
+
+        pause_until(stays_quiet, SETTLE_TIMEOUT)
+
+    def check_later(self, delay: float, check: Callable[[], str | None]) -> None:
+        """Logs the warning that `check` returns after `delay`, if any. Checks run in the order of these calls."""
+        self._post(lambda _, at: self._checks.append((at + delay, check)))
+
+    def _park(self, readers: list[int], writers: list[int], timeout: float | None) -> list[int]:
+        self._is_parked = True
+        ready = wait_ready(readers, writers, timeout)
+        self._is_parked = False
+        return ready
+
+    def _has_work(self) -> bool:
+        broker = self._broker
+        is_timed = any(
+            (hold.terms.auto_renew or hold.watchers) and not hold.is_over for hold in broker.holds.snapshot()
+        )
+        return bool(is_timed or broker.renewals or self._checks or broker.is_closing or not broker.is_idle)
 
     def _run(self) -> None:
         timeout: float | None = 0
         try:
+            self._park([self._wake.fileno()], [], None)
             while not self._broker.is_closed:
                 # Deadlines are judged by a time from before the look at the sockets: what was there by then is used,
                 # however late this thread is (CA-7).
                 at = now()
                 links = {connection.fileno(): link for link, connection in self._sockets.items()}
                 full = [descriptor for descriptor, link in links.items() if link.is_full]
-                ready = wait_ready([self._wake.fileno(), *links], full, timeout)
+                ready = self._park([self._wake.fileno(), *links], full, timeout)
                 with ForkGuard():
                     for descriptor in ready:
                         if descriptor in links:
@@ -114,6 +178,9 @@ class Driver:
                         else:
                             self._wake.recv(4096)
                     timeout = self._serve(at)
+                if is_uwsgi_master() and not self._has_work():
+                    self._park([self._wake.fileno()], [], None)
+                    timeout = 0
         finally:
             # Also where a fault has ended this, nobody waits for ever.
             self._stop()
@@ -139,6 +206,10 @@ class Driver:
         """All that is to do now; gives how long nothing else will be, unless something happens."""
         self._obey()
         self._broker.handle_timeout(at)
+        is_master = is_uwsgi_master()
+        if is_master and not self._has_warned and self._has_work() and may_fork_unsafely():
+            self._has_warned = True
+            self._broker.warnings.append(UNSAFE_FORK)
         while True:
             if action := self._broker.poll_action():
                 self._do(action)
@@ -148,10 +219,16 @@ class Driver:
                 self._do(action)
             else:
                 break
+        while self._checks and at >= self._checks[0][0]:
+            if warning := self._checks.popleft()[1]():
+                self._broker.warnings.append(warning)
         if self._broker.warnings:
             self._log_warnings()
         due = self._broker.poll_timeout()
-        return None if due is None else min(max(due - now(), 0), LONGEST_SELECT)
+        if self._checks:
+            due = min(self._checks[0][0], math.inf if due is None else due)
+        # A uWSGI master also wakes once a second, so regular wake-ups would tend to coincide with its forks.
+        return None if due is None else min(max(due - now(), 0), math.inf if is_master else LONGEST_SELECT)
 
     def _log_warnings(self) -> None:
         """Logs on another thread, because a slow log handler must not delay renewals."""
@@ -163,13 +240,28 @@ class Driver:
                 log.warning("%s", message)
 
         try:
-            start_thread(write)
+            self._start_job(write)
         except RuntimeError:  # no more threads
             write()
 
+    def _start_job(self, job: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                job()
+            finally:
+                self._jobs.discard(job)
+
+        self._jobs.add(job)
+        try:
+            start_thread(run)
+        except RuntimeError:
+            if not _spare.submit(run):
+                self._jobs.discard(job)
+                raise
+
     def _write(self, link: Link, data: bytes) -> None:
         try:
-            taken = self._sockets[link].send(data)
+            taken = self._sockets[link].send(data, NO_SIGPIPE)
         except BlockingIOError:
             taken = 0
         except OSError as error:
@@ -199,7 +291,8 @@ class Driver:
         link = action.link
         if action.do is Do.CONNECT:
             try:
-                start_thread(self._connect, link, link.session)
+                if not self._broker.is_closed:
+                    self._start_job(partial(self._connect, link, link.session))
             except RuntimeError as error:  # there are as many threads as there may be
                 self._broker.handle_end(now(), link, reason(error))
             return
@@ -208,7 +301,7 @@ class Driver:
             return
         # Who does not hear it has gone.
         with suppress(OSError):
-            connection.send(action.last_words)
+            connection.send(action.last_words, NO_SIGPIPE)
             if action.do is Do.SHUT_DOWN:
                 connection.shutdown(socket.SHUT_WR)
         if action.do is Do.RESET:
@@ -225,7 +318,7 @@ class Driver:
             made = reach(link, session)
         except (OSError, ValueError) as error:  # the latter for names that cannot be one
             why = reason(error)
-        self.order(lambda broker, at: self._use(link, session, made, why))
+        self._post(lambda broker, at: self._use(link, session, made, why))
 
     def _use(self, link: Link, session: int, made: socket.socket | None, why: str) -> None:
         is_wanted = not self._is_over and link.session == session and link.state is State.CONNECTING
@@ -259,6 +352,7 @@ def _end_all() -> None:
         driver.ask(close, closing[-1].put)
     for closed in closing:
         closed.wait(CLOSE_TIMEOUT + 1)
+    finish_callbacks()
 
 
 _worker: int | None = None

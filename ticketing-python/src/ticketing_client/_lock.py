@@ -1,51 +1,161 @@
-"""The part of a reusable lock that the blocking and asyncio clients share."""
+"""The part of a reusable lock that the blocking and asyncio clients share: matching each exit to its entry.
+
+A thread or task does not identify a `with` block. Generators interleave blocks on one thread, and frameworks enter
+and leave them on different threads. `with`, `async with` and the exit stacks all look up the exit method before they
+call the entry method, from the same frame, so each lookup returns its own function, which the entry then binds.
+"""
 
 from __future__ import annotations
 
-from typing import Callable, Generic, TypeVar
+import asyncio
+import inspect
+import sys
+import weakref
+from contextvars import ContextVar
+from functools import partial
+from types import CodeType, FrameType
+from typing import Any, Callable, Generic, TypeVar
 
-from ._base import BaseTicket
+from ._base import BaseTicket, Handle
+from ._jobs import current_job, stack
 from ._terms import Terms
 
 K = TypeVar("K", bound=BaseTicket)
 
+_SUSPENDABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
-class BaseLock(Generic[K]):
-    """Remembers the ticket of each thread or task that is inside the lock.
+# The blocks entered in the current context. Thread pools such as AnyIO's give each job its own context.
+_entered: ContextVar[tuple[weakref.ref[Block[Any]], ...]] = ContextVar("ticketing_blocks", default=())
+# The latest lookup of an exit method by each frame.
+_lookups: weakref.WeakValueDictionary[int, Lookup] = weakref.WeakValueDictionary()
+
+
+def _generators() -> list[tuple[int, CodeType]]:
+    """Identifies the running generators and coroutines, innermost first, without keeping them alive."""
+    return [(id(frame), frame.f_code) for frame in stack() if frame.f_code.co_flags & _SUSPENDABLE]
+
+
+def _is_cooperative() -> bool:
+    """Returns whether the caller is a task or greenlet. Blocking its thread would stop a holder on that thread."""
+    greenlet = sys.modules.get("greenlet")
+    if asyncio._get_running_loop() or (greenlet and greenlet.getcurrent().parent is not None):
+        return True
+    return any(code.co_flags & inspect.CO_COROUTINE for _, code in _generators())
+
+
+class Block(Generic[K]):
+    """One entry into a lock, until its exit."""
+
+    def __init__(self, lock: BaseLock[K], ticket: K, owner: object) -> None:
+        self.lock, self.ticket, self.owner, self.job = lock, ticket, owner, current_job()
+        self.generators = set(_generators())
+        self.lookup: Callable[[], Lookup | None] = lambda: None
+
+
+class Lookup:
+    """One lookup of an exit method, on `lock` or on its class."""
+
+    def __init__(self, lock: object, frame: FrameType) -> None:
+        self.lock, self.code, self.instruction = lock, frame.f_code, frame.f_lasti
+        self.block: Block[Any] | None = None
+
+
+class ExitMethod:
+    """A descriptor for `__exit__` and `__aexit__` that calls the lock's `_exit` with the ticket of the right block."""
+
+    def __get__(self, lock: object, _: object = None) -> Callable[..., Any]:
+        frame = sys._getframe(1)
+        lookup = _lookups[id(frame)] = Lookup(lock, frame)
+        return partial(self._call, lookup) if lock is None else partial(self._call, lookup, lock)
+
+    @staticmethod
+    def _call(lookup: Lookup, lock: Any, *arguments: object, **named: object) -> Any:
+        return lock._exit(lock._take_ticket(lookup), *arguments, **named)
+
+
+class BaseLock(Handle, Generic[K]):
+    """Remembers the ticket of each block that is inside the lock.
 
     There can be several, because a lease may expire before its holder leaves the block.
     """
 
+    _UNPICKLABLE = "create the lock in the process that uses it"
+
     def __init__(self, terms: Terms, current_owner: Callable[[], object]) -> None:
         self._terms, self._current_owner = terms, current_owner
-        self._tickets: dict[K, object] = {}
+        self._blocks: dict[Block[K], None] = {}  # oldest first
 
     @property
     def ticket(self) -> K:
-        """The ticket of the current thread or task. A decorated function reads its fencing token here."""
-        ticket = self._own_ticket()
-        if ticket is None:
+        """The ticket of the caller's block. A decorated function reads its fencing token here."""
+        blocks = list(self._blocks.copy())
+        own = self._in_same_generator(blocks) or self._in_same_job(blocks)
+        if not own and len(blocks) == 1:  # a pool thread may have entered the only block in an earlier job
+            own = self._of_same_owner(blocks)
+        if not own:
             raise RuntimeError(f"this thread or task does not hold the lock {self._terms.key.decode()!r}")
-        return ticket
+        return own[-1].ticket
 
-    def _own_ticket(self) -> K | None:
+    def _of_same_owner(self, blocks: list[Block[K]]) -> list[Block[K]]:
         caller = self._current_owner()
-        return next((ticket for ticket, owner in reversed(self._tickets.copy().items()) if owner == caller), None)
+        return [block for block in blocks if block.owner == caller]
 
-    def _check_not_held(self) -> None:
-        ticket = self._own_ticket()
-        if ticket and ticket.remaining():
+    def _in_same_job(self, blocks: list[Block[K]]) -> list[Block[K]]:
+        entered = [block() for block in _entered.get()]
+        return [block for block in self._of_same_owner(blocks) if block in entered and block.job == current_job()]
+
+    @staticmethod
+    def _in_same_generator(blocks: list[Block[K]]) -> list[Block[K]]:
+        for generator in _generators():
+            if found := [block for block in blocks if generator in block.generators]:
+                return found
+        return []
+
+    def _begin(self, caller: FrameType) -> Lookup | None:
+        """Rejects reentry, and returns the lookup of the exit method that belongs to this entry."""
+        lookup = _lookups.pop(id(caller), None)
+        blocks = [block for block in self._blocks.copy() if block.ticket.remaining()]
+        if self._of_same_owner(blocks) and (self._in_same_job(blocks) or _is_cooperative()):
             raise RuntimeError(
                 f"this thread or task already holds {self._terms.key.decode()!r}; locks are not reentrant"
             )
+        # Frame ids are reused, and a lookup that follows the entry in the code belongs to an earlier entry.
+        if lookup and lookup.code is caller.f_code and lookup.instruction <= caller.f_lasti:
+            return lookup if lookup.lock in (None, self) else None
+        return None
 
-    def _take_ticket(self) -> K | None:
-        # Frameworks may enter and leave a generator-based context on different threads or tasks. The oldest
-        # ticket is the safe choice: if there is a newer one, the oldest has already lost the lock.
-        local = (ticket for ticket in self._tickets.copy() if not ticket._engine.driver.is_inherited)
-        if ticket := self._own_ticket() or next(local, None):
-            self._tickets.pop(ticket, None)
+    def _add(self, ticket: K, lookup: Lookup | None) -> K:
+        block = Block(self, ticket, self._current_owner())
+        if lookup:
+            lookup.block, block.lookup = block, weakref.ref(lookup)
+        _entered.set((*(other for other in _entered.get() if other()), weakref.ref(block)))
+        self._blocks[block] = None
         return ticket
+
+    def _take_ticket(self, lookup: Lookup) -> K | None:
+        block = lookup.block
+        if block and block.lock is self:
+            lookup.block = None
+            return block.ticket if self._remove(block) else None
+        while candidates := self._candidates():
+            # The oldest is the safe choice: if there is a newer block, the oldest has already lost the lock.
+            if self._remove(candidates[0]):
+                return candidates[0].ticket
+        return None
+
+    def _candidates(self) -> list[Block[K]]:
+        """Returns the blocks that an explicit call of the exit method may mean, as in a wrapper class."""
+        blocks = list(self._blocks.copy())
+        unbound = [block for block in blocks if not block.lookup()]
+        return (
+            self._in_same_generator(unbound)
+            or self._in_same_job(unbound)
+            or [block for block in unbound if not block.ticket._engine.driver.is_inherited]
+            or self._in_same_job(blocks)[::-1]  # an early exit from inside a `with` block
+        )
+
+    def _remove(self, block: Block[K]) -> bool:
+        return self._blocks.pop(block, False) is None
 
     def __bool__(self) -> bool:
         raise TypeError("client.lock() does not acquire the lock; use it in a `with` statement or as a decorator")

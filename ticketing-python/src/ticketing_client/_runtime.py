@@ -6,11 +6,14 @@ The client's own threads are always OS threads that use unpatched primitives. On
 from __future__ import annotations
 
 import _thread
+import codecs
+import logging
 import os
+import queue
 import select
+import signal
 import socket
 import sys
-import threading
 import time
 import weakref
 from collections.abc import Collection
@@ -21,12 +24,22 @@ from typing import Any, Callable, Generic, TypeVar
 
 T = TypeVar("T")
 
+log = logging.getLogger("ticketing_client")
+
+# The resolver imports these on first use. A fork during that import would leave the child a locked module.
+for _codec in ("idna", "punycode"):
+    codecs.lookup(_codec)
+
 # The clock that advances during suspend (CD-5), which `time.monotonic` does not.
 _CLOCK = time.CLOCK_MONOTONIC if sys.platform == "darwin" else getattr(time, "CLOCK_BOOTTIME", None)
 now: Callable[[], float] = time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK)
 
 _LONGEST_WAIT = 3600.0
-_sockets: set[weakref.ref[socket.socket]] = set()
+# Faults are delivered to the thread that causes them, and `faulthandler` must still see those.
+_FAULTS = {getattr(signal, name, None) for name in ("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")}
+_ASYNC_SIGNALS = signal.valid_signals() - _FAULTS
+_pid = os.getpid()
+_sockets: dict[weakref.ref[socket.socket], tuple[int, int | None]] = {}  # the process that opened each, and its inode
 _guards: set[ForkGuard] = set()
 _forking: dict[int, float] = {}  # when the pause ends, by forking thread
 
@@ -51,7 +64,57 @@ def thread_id() -> int:
 
 
 def start_thread(function: Callable[..., object], *arguments: object) -> int:
-    return int(original(_thread, "start_new_thread")(_client_thread, (function, arguments)))
+    """Starts a thread that inherits a full signal mask, so that it never takes a signal from the application."""
+    before = blocked_signals()
+    try:
+        set_blocked_signals(_ASYNC_SIGNALS)
+        return int(original(_thread, "start_new_thread")(_client_thread, (function, arguments)))
+    finally:
+        set_blocked_signals(before)
+
+
+def blocked_signals() -> Collection[int]:
+    return signal.pthread_sigmask(signal.SIG_BLOCK, ()) if hasattr(signal, "pthread_sigmask") else ()
+
+
+def set_blocked_signals(signals: Collection[int]) -> None:
+    if hasattr(signal, "pthread_sigmask"):
+        signal.pthread_sigmask(signal.SIG_SETMASK, signals)
+
+
+def pause_until(condition: Callable[[], object], timeout: float) -> None:
+    """Blocks the OS thread, without holding the GIL, until `condition` is true or the timeout expires."""
+    deadline = now() + timeout
+    while not condition() and now() < deadline:
+        original(time, "sleep")(0.001)
+
+
+class SpareThread:
+    """A thread that is started in advance on Python 3.12, which cannot start one after the main thread returns."""
+
+    def __init__(self) -> None:
+        self._jobs: dict[int, queue.SimpleQueue[Callable[[], object]]] = {}  # by process
+
+    def prepare(self) -> None:
+        if sys.version_info[:2] == (3, 12) and os.getpid() not in self._jobs:
+            with suppress(RuntimeError):
+                start_thread(self._run)
+                pause_until(lambda: os.getpid() in self._jobs, 5)
+
+    def submit(self, job: Callable[[], object]) -> bool:
+        """Queues `job`, or returns false if there is no spare thread."""
+        jobs = self._jobs.get(os.getpid())
+        if jobs is not None:
+            jobs.put(job)
+        return jobs is not None
+
+    def _run(self) -> None:
+        jobs = original(queue, "SimpleQueue")()
+        while self._jobs.setdefault(os.getpid(), jobs) is jobs:
+            try:
+                jobs.get()()
+            except BaseException:  # noqa: PERF203
+                log.exception("a background job failed")
 
 
 def _client_thread(function: Callable[..., object], arguments: tuple[object, ...]) -> None:
@@ -67,13 +130,6 @@ def has_other_threads() -> bool:
         return frame.f_code is _client_thread.__code__
 
     return any(thread != thread_id() and not is_internal(frame) for thread, frame in sys._current_frames().items())
-
-
-def spawner() -> Callable[[Callable[[], object]], object]:
-    """Returns a thread-safe function that runs a callback in a new thread, or in a greenlet of the current hub."""
-    if gevent := active_gevent():
-        return partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
-    return lambda callback: threading.Thread(target=callback, name="ticketing-callback", daemon=True).start()
 
 
 class Mailbox(Generic[T]):
@@ -136,27 +192,43 @@ class ForkGuard:
 def open_socket(family: int, descriptor: int | None = None) -> socket.socket:
     """Returns an unpatched stream socket that a forked child closes."""
     opened: socket.socket = original(socket, "socket")(family, socket.SOCK_STREAM, 0, descriptor)
-    _sockets.add(weakref.ref(opened, _sockets.discard))
+    sockets = _sockets  # the global may be cleared at exit
+    reference = weakref.ref(opened, lambda dead: sockets.pop(dead, None))
+    sockets[reference] = os.getpid(), _inode(opened)
     return opened
 
 
+def _inode(opened: socket.socket) -> int | None:
+    with suppress(OSError):
+        return os.fstat(opened.fileno()).st_ino
+    return None
+
+
 def _before_fork() -> None:
-    deadline = _forking[thread_id()] = now() + 1
-    while _guards and now() < deadline:
-        original(time, "sleep")(0.001)
+    _forking[thread_id()] = now() + 1
+    pause_until(lambda: not _guards, 1)
 
 
-def _in_child() -> None:
+def forget_parent() -> None:
+    """Discards the state of the parent process. After a fork that skips the hooks, the first use does this."""
+    global _pid
+    if _pid == os.getpid():
+        return
+    _pid = os.getpid()
     _forking.clear()
     _guards.clear()
     # An inherited copy would keep the parent's connection, and its waiters, alive after the parent exits.
-    while _sockets:
-        if inherited := _sockets.pop()():
+    for reference, (pid, inode) in _sockets.copy().items():
+        if pid != _pid and (inherited := reference()):
+            _sockets.pop(reference, None)
             with suppress(OSError):
-                inherited.close()
+                if _inode(inherited) == inode:
+                    inherited.close()
+                else:  # the child has closed the descriptor, and may have reused its number
+                    inherited.detach()
 
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
-        before=_before_fork, after_in_parent=lambda: _forking.pop(thread_id(), None), after_in_child=_in_child
+        before=_before_fork, after_in_parent=lambda: _forking.pop(thread_id(), None), after_in_child=forget_parent
     )

@@ -12,6 +12,9 @@ from typing import Any
 from ._link import Link
 from ._runtime import ForkGuard, now, open_socket, original
 
+# Without this flag, a write to a closed connection kills a program that has restored the default action of SIGPIPE.
+NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
+
 
 def reach(link: Link, session: int) -> socket.socket:
     """Tries the addresses that a name has: at the end those that were of no use, and then those not reached (CC-4)."""

@@ -1,0 +1,114 @@
+"""Runs `on_lost` callbacks, and logs each one that fails, is delayed or never finishes."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import threading
+from functools import partial
+from typing import Any, Callable
+
+from ._holds import Hold
+from ._results import Loss
+from ._runtime import SpareThread, active_gevent, blocked_signals, log, pause_until, set_blocked_signals
+
+START_TIMEOUT = 2.0  # until a callback that has not started is reported
+EXIT_TIMEOUT = 5.0
+
+_unfinished: set[LossCallback] = set()
+_spare = SpareThread()
+
+
+class LossCallback:
+    """A callback for `loop`, or else for a new greenlet or thread. It must be created by the registering thread."""
+
+    def __init__(self, hold: Hold, callback: Callable[[Loss], object], loop: asyncio.AbstractEventLoop | None) -> None:
+        if not callable(callback):
+            raise TypeError(f"callback must be callable, not {type(callback).__name__}")
+        if loop is None and inspect.iscoroutinefunction(callback):
+            raise TypeError("callback must be a regular function; use AsyncClient for a coroutine function")
+        self._callback, self._loop, self._pid = callback, loop, os.getpid()
+        self._name = f"the on_lost callback of {hold.key.decode()!r} (token {hold.token})"
+        self._has_started = self._uses_thread = False
+        self._task: asyncio.Future[Any] | None = None  # the loop keeps only a weak reference
+        self._spawn: Callable[[Callable[[], None]], object]
+        if loop:
+            self._spawn = loop.call_soon_threadsafe
+        elif gevent := active_gevent():
+            self._spawn = partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
+        else:
+            self._spawn, self._uses_thread = partial(_start_thread, blocked_signals()), True
+            _spare.prepare()
+
+    def start(self, loss: Loss) -> None:
+        _unfinished.add(self)
+        try:
+            self._spawn(partial(self._run, loss))
+        except (RuntimeError, ValueError) as error:  # no more threads, or the event loop is closed
+            log.error("the lock is lost, but %s cannot run: %s", self._name, error)
+            _unfinished.discard(self)
+
+    def delay_warning(self) -> str | None:
+        if self._has_started or self not in _unfinished:
+            return None
+        if self._loop and self._loop.is_closed():
+            _unfinished.discard(self)
+        return f"the lock is lost, but {self._name} has not started; its event loop or thread is blocked or stopped"
+
+    def _run(self, loss: Loss) -> None:
+        self._has_started = True
+        try:
+            result = self._callback(loss)
+            if self._loop and inspect.iscoroutine(result):
+                self._task = self._loop.create_task(result)
+                self._task.add_done_callback(self._task_ended)
+            elif inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                log.error("%s returned a %s, whose code will not run", self._name, type(result).__name__)
+        except BaseException as error:
+            self._report(error)
+            raise  # for `threading.excepthook`, the loop or the hub; the last two also act on SystemExit
+        finally:
+            if self._task is None:
+                _unfinished.discard(self)
+
+    def _task_ended(self, task: asyncio.Future[Any]) -> None:
+        _unfinished.discard(self)
+        if task.cancelled():
+            log.error("%s was cancelled", self._name)
+        elif error := task.exception():
+            log.error("%s raised %r", self._name, error, exc_info=error)
+
+    def _report(self, error: BaseException) -> None:
+        advice = ""
+        if self._uses_thread and not isinstance(error, Exception):
+            advice = (
+                "; this ends only the callback's thread, so the work continues without the lock. "
+                "To stop the process, call os.kill(os.getpid(), signal.SIGTERM) or os._exit()"
+            )
+        log.error("%s raised %r%s", self._name, error, advice)
+
+
+def _start_thread(signals: Any, call: Callable[[], None]) -> None:
+    def run() -> None:
+        # Client threads block signals, and a subprocess that the callback starts would inherit that mask.
+        set_blocked_signals(signals)
+        call()
+
+    try:
+        threading.Thread(target=run, name="ticketing-callback", daemon=True).start()
+    except RuntimeError:
+        if not _spare.submit(run):
+            raise
+
+
+def finish_callbacks() -> None:
+    """Gives callback threads time to finish at exit, and logs the callbacks that the exit cuts off."""
+
+    def own() -> list[LossCallback]:
+        return [callback for callback in _unfinished.copy() if callback._pid == os.getpid()]
+
+    pause_until(lambda: not any(callback._uses_thread for callback in own()), EXIT_TIMEOUT)
+    for callback in own():
+        _unfinished.discard(callback)
+        log.error("exiting before %s has %s", callback._name, "finished" if callback._has_started else "started")
