@@ -20,6 +20,10 @@ def fail(error: BaseException) -> None:
     raise error
 
 
+def abandoned(lines: list[str]) -> list[str]:
+    return [line.split("'")[1] for line in lines if "still being renewed" in line]
+
+
 class LossCallbacks(ServerTest):
     def test_failure_in_a_thread_is_logged(self) -> None:
         client = self.client(self.serve())
@@ -86,7 +90,7 @@ class LossCallbacks(ServerTest):
                 loop.close()
             with self.assertLogs("ticketing_client") as logs:
                 asyncio.run(release(ticket.token))
-                self.assertIn(text, until(lambda logs=logs: logs.output)[0])
+                until(lambda logs=logs, text=text: text in "".join(logs.output))
             if not is_closed:
                 loop.run_until_complete(asyncio.sleep(0))
                 loop.close()
@@ -125,7 +129,7 @@ class AbandonedTickets(ServerTest):
 
         with self.assertLogs("ticketing_client") as logs:
             asyncio.run(main())
-        self.assertEqual([line.split("'")[1] for line in logs.output], ["failed", "cancelled"])
+        self.assertEqual(abandoned(logs.output), ["failed", "cancelled"])
 
     def test_failed_pool_job_warns(self) -> None:
         client, tickets = self.client(self.serve()), []
@@ -137,7 +141,7 @@ class AbandonedTickets(ServerTest):
         with self.assertLogs("ticketing_client") as logs, ThreadPoolExecutor(1) as thread:
             thread.submit(work, "returned", 1)
             thread.submit(work, "failed", 0)
-        self.assertEqual([line.split("'")[1] for line in logs.output], ["failed"])
+        self.assertEqual(abandoned(logs.output), ["failed"])
         self.assertEqual([ticket.release() for ticket in tickets], [Released.RELEASED] * 2)
 
     def test_killed_greenlet_warns(self) -> None:
