@@ -7,13 +7,12 @@ use std::time::Duration;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 use rustix::ioctl::{Getter, Opcode};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use ticketing_proto::limits::{MAX_BATCH, MAX_OWED, MAX_UNSENT, READ_BUFFER_LEN};
+use ticketing_proto::limits::{MAX_BATCH, MAX_OWED, MAX_UNSENT, READ_BUFFER_LEN, SILENT_WAITER_TIMEOUT};
 
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The idle time before the first keepalive probe, and the time after which a silent host is dead (`TR-11`).
+const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(90));
+const FAST_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(4), SILENT_WAITER_TIMEOUT);
 const KEEPALIVE_PROBES: u32 = 3;
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(90);
 
 /// How many connections may wait for their accept, as far as the system allows: a burst is not to be told to
 /// come again a second later.
@@ -38,14 +37,23 @@ pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     socket.set_tcp_nodelay(true)?;
+    set_fast_keepalive(socket, false)
+}
+
+/// Makes the OS drop the connection after 10 s without a packet from the peer's host, or restores the ordinary
+/// 90 s (`TR-11`). A live host answers the probes, however quiet its application is.
+///
+/// # Errors
+/// Returns the OS error.
+pub fn set_fast_keepalive<'a>(stream: impl Into<SockRef<'a>>, is_enabled: bool) -> io::Result<()> {
+    let socket = stream.into();
+    let (idle, timeout) = if is_enabled { FAST_KEEPALIVE } else { KEEPALIVE };
+    let interval = timeout.saturating_sub(idle) / KEEPALIVE_PROBES;
     socket.set_tcp_keepalive(
-        &TcpKeepalive::new()
-            .with_time(KEEPALIVE_IDLE)
-            .with_interval(KEEPALIVE_INTERVAL)
-            .with_retries(KEEPALIVE_PROBES),
+        &TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(KEEPALIVE_PROBES),
     )?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+    socket.set_tcp_user_timeout(Some(timeout))?;
     Ok(())
 }
 

@@ -34,6 +34,8 @@ pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sent data may go unacknowledged before the server pauses writing (`AD-6`).
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client may be silent before its waiters leave their queues (`XF-5`, `TR-11`).
+pub const SILENT_WAITER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of unsent bytes in the kernel per connection (`AD-6`).
 pub const MAX_UNSENT: usize = 16 * 1024;
 /// The pending output, in bytes, at which a server pauses reading. Reading resumes below half of this

@@ -14,7 +14,7 @@ use ticketing_proto::server::{CloseReason, Connection};
 
 use super::shared::{Clock, Shared};
 use crate::runtime::{Alarm, Runtime, Stream as _};
-use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, unacknowledged};
+use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, set_fast_keepalive, unacknowledged};
 
 /// How often a connection is read before others have their turn.
 const ROUNDS_PER_TURN: usize = 4;
@@ -113,6 +113,10 @@ impl<R: Runtime> Peer<R> {
                 continue;
             }
             self.flush(shared, context)?;
+            if let Some(is_enabled) = self.connection.poll_fast_keepalive() {
+                // On failure the previous setting stays, which only detects a dead host later.
+                let _ = set_fast_keepalive(self.stream.socket(), is_enabled);
+            }
             if self.connection.poll_shutdown_write() {
                 self.shut_down_write()?;
             }

@@ -392,6 +392,12 @@ impl EmbeddedServer {
                         self.log.forbidden(peer.address, core.credential(id));
                     }
                 }
+                ServerEvent::FastKeepalive { connection, is_enabled } => {
+                    if let Some((_, peer)) = self.peers.of(connection) {
+                        // On failure the previous setting stays, which only detects a dead host later.
+                        let _ = socket::set_fast_keepalive(&peer.stream, is_enabled);
+                    }
+                }
                 ServerEvent::ShutdownWrite(id) => {
                     if let Some((_, peer)) = self.peers.of(id) {
                         // A connection that can't be shut down any more is over, and reading will tell.

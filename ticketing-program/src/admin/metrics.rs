@@ -71,6 +71,8 @@ fn requests(page: &mut Page, overview: &Overview) {
     page.counter("ticketing_grants_taken_back_total", help, seen.grants_taken_back);
     let help = "Requests rejected because the credential does not cover the key.";
     page.counter("ticketing_requests_forbidden_total", help, seen.forbidden);
+    let help = "Waiters removed because their client was silent for 10 s.";
+    page.counter("ticketing_silent_waiters_total", help, seen.silent_waiters);
     let help = "Error responses sent to clients, by reason.";
     let errors = Reason::ALL.map(|reason| (reason.as_str(), seen.errors_of(reason)));
     page.counters("ticketing_errors_total", help, "reason", errors);

@@ -246,6 +246,7 @@ impl Links {
         if !(channel.accepts_frames() && sender.wants_transmit()) {
             return Ok(());
         }
+        probe.note_output(now);
         let sent = channel.send(sender.offer(now, encode), out);
         // What is inside TLS is handed out (CA-3).
         channel.held().into_iter().for_each(|held| _ = sender.handle_transmitted(held));

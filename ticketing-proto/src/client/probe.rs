@@ -27,6 +27,7 @@ pub(super) struct Probe {
     stage: Stage,
     frame: Frame,
     is_extended: bool,
+    last_output: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -79,6 +80,17 @@ impl Probe {
     pub(super) fn expect_reply(&mut self, now: Instant) {
         if let Stage::Idle = self.stage {
             self.stage = Stage::Suspect { probe_at: now + PING_DELAY };
+        }
+    }
+
+    pub(super) const fn note_output(&mut self, now: Instant) {
+        self.last_output = Some(now);
+    }
+
+    /// Queues a ping if only the server has been sending. It would otherwise take this client for dead (`XF-5`).
+    pub(super) fn keep_alive(&mut self, now: Instant) {
+        if self.frame == Frame::None && self.last_output.is_some_and(|at| at + PING_DELAY <= now) {
+            self.frame = Frame::Queued;
         }
     }
 

@@ -103,6 +103,8 @@ pub enum TimeoutReason {
     Flush,
     /// The server stops waiting for the client to close (`TR-9`).
     Linger,
+    /// The server checks whether a client with waiters has sent anything (`XF-5`, `TR-11`).
+    Liveness,
 }
 
 impl CloseReason {

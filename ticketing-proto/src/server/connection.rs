@@ -6,6 +6,7 @@ use super::close::{CloseReason, TimeoutReason};
 use super::codec::{Handshake, Protocol, Requests};
 use super::delivery::{Delivery, Service};
 use super::exchange::Standing;
+use super::liveness::Liveness;
 use super::peers::Deferred;
 use super::silence::Silence;
 use super::stats::Refusals;
@@ -22,6 +23,7 @@ mod leading;
 mod phase;
 mod report;
 pub(super) mod standalone;
+mod waiters;
 
 pub(super) use report::Report;
 
@@ -47,6 +49,7 @@ pub struct Connection {
     /// `AD-6`: since when the transport has taken nothing of what is owed; `None` while nothing is.
     stalled_since: Option<Instant>,
     silence: Silence,
+    liveness: Liveness,
     close_reason: Option<CloseReason>,
     protocol: Protocol,
     is_authenticated: bool,
@@ -111,6 +114,7 @@ impl Connection {
             delivery,
             stalled_since: Some(now),
             silence: Silence::default(),
+            liveness: Liveness::IDLE,
             close_reason: None,
             protocol: Protocol::new(wire),
             is_authenticated: false,
@@ -176,8 +180,8 @@ impl Connection {
     }
 
     /// Returns whether [`poll_transmit`](Self::poll_transmit) has output. Buffered output is withheld during
-    /// the TLS handshake and while the client acknowledges nothing (see
-    /// [`handle_unacknowledged`](Self::handle_unacknowledged)).
+    /// the TLS handshake, while the client acknowledges nothing (see
+    /// [`handle_unacknowledged`](Self::handle_unacknowledged)), and while the server awaits a ping (`XF-5`).
     #[must_use]
     pub fn wants_transmit(&self) -> bool {
         !self.silence.is_silent() && self.has_output()
@@ -185,7 +189,7 @@ impl Connection {
 
     fn has_output(&self) -> bool {
         let may_send = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_) | Phase::Flushing { .. });
-        may_send && self.channel.wants_transmit(self.delivery.owed() > 0)
+        may_send && !self.liveness.is_withholding() && self.channel.wants_transmit(self.delivery.owed() > 0)
     }
 
     /// Returns whether to read from the transport.
@@ -228,6 +232,7 @@ impl Connection {
         if self.peer_ended {
             return refusals;
         }
+        self.liveness.reset();
         self.read(now, &opened.opening.plain, wires, service, &mut refusals);
         if let (Some(lease), LongLease::None) = (refusals.long_lease, self.long_lease) {
             self.long_lease = LongLease::ToTell(lease);
@@ -368,7 +373,7 @@ impl Connection {
     #[must_use]
     pub fn poll_transmit(&mut self, out: &mut Vec<u8>) -> bool {
         let may_send = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_) | Phase::Flushing { .. });
-        if !may_send || self.silence.is_silent() {
+        if !may_send || self.silence.is_silent() || self.liveness.is_withholding() {
             return false;
         }
         let before = out.len();
@@ -404,6 +409,9 @@ impl Connection {
     pub(super) fn answer(&mut self, now: Instant, answer: &Deferred) {
         let now = self.advance_clock(now);
         let (asked, grant) = answer.accounting();
+        if grant.is_some() {
+            self.liveness.stop_withholding();
+        }
         let is_waiters_grant = asked == Asked::Waiter && grant.is_some();
         let is_answering = match &self.phase {
             Phase::Flushing { answering, .. } => *answering && !(is_waiters_grant && self.peer_ended),
@@ -454,7 +462,8 @@ impl Connection {
         let stall = self.stalled_since.map(|since| (since + WRITE_STALL_TIMEOUT, TimeoutReason::WriteStall));
         let look = self.stalled_since.and_then(|since| self.silence.next_look(since));
         let look = look.map(|at| (at, TimeoutReason::Silence));
-        own.into_iter().chain(stall).chain(look).min_by_key(|&(deadline, _)| deadline)
+        let liveness = self.liveness.next_check().map(|at| (at, TimeoutReason::Liveness));
+        own.into_iter().chain(stall).chain(look).chain(liveness).min_by_key(|&(deadline, _)| deadline)
     }
 
     /// Does what was due at `due`, one after the other.
@@ -469,6 +478,7 @@ impl Connection {
                 TimeoutReason::WriteStall | TimeoutReason::Flush => self.end(CloseReason::WriteStalled),
                 TimeoutReason::Linger => self.phase = Phase::Closed,
                 TimeoutReason::Silence => self.silence.postpone_look(now),
+                TimeoutReason::Liveness => self.check_liveness(now),
                 TimeoutReason::Shutdown => {
                     let since = self.shut_down_at().unwrap_or(now);
                     self.leave(since, CloseReason::NotActive, Standing::NotActive);

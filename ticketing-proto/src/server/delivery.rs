@@ -154,6 +154,10 @@ impl Delivery {
         self.unanswered > 0
     }
 
+    pub(super) const fn has_pending_acquires(&self) -> bool {
+        self.unanswered > self.releases
+    }
+
     /// Whether the locks are to hear of something.
     pub(super) fn has_reports(&self) -> bool {
         self.finished > 0 || !self.undelivered.is_empty()

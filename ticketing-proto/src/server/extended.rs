@@ -30,6 +30,10 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
+    pub(super) const fn latest(&self) -> u32 {
+        self.latest
+    }
+
     /// Checks the stamp of an acquire. The error is the stamp to resend it with.
     #[inline]
     pub(super) const fn check(&mut self, presented: u32, horizon: Horizon) -> Result<(), u32> {

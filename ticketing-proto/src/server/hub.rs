@@ -36,8 +36,8 @@ use serving::{Extension, Serving};
 ///   [`Connection::wants_update`] is true after a write.
 /// - When its [timeout](Connection::poll_timeout) is due, read and write once more, then call
 ///   [`handle_connection_timeout`](Self::handle_connection_timeout).
-/// - After each step, check [`Connection::poll_transmit`], [`Connection::poll_shutdown_write`] and
-///   [`Connection::wants_read`].
+/// - After each step, check [`Connection::poll_transmit`], [`Connection::poll_shutdown_write`],
+///   [`Connection::poll_fast_keepalive`] and [`Connection::wants_read`].
 ///
 /// However the connection closes, report any outstanding write and then call
 /// [`disconnect`](Self::disconnect), which revokes undelivered grants (`OP-7`). After
@@ -427,6 +427,7 @@ impl<L: Locks> Hub<L> {
                     let left = self.waiters_leave(now, connection.id());
                     connection.waiters_left(now, left);
                 }
+                Report::Silent => self.remove_silent_waiters(now, connection),
                 Report::Undelivered(grants) => {
                     self.statistics.grants_taken_back += grants.len() as u64;
                     grants.into_iter().for_each(|grant| self.locks.take_back(now, grant));
@@ -456,6 +457,14 @@ impl<L: Locks> Hub<L> {
         self.locks.disconnect(now, id, |_| left += 1);
         self.statistics.waiters_left += left as u64;
         left
+    }
+
+    #[cold]
+    fn remove_silent_waiters(&mut self, now: Instant, connection: &mut Connection) {
+        let mut left = Vec::new();
+        self.locks.disconnect(now, connection.id(), |id| left.push(id));
+        self.statistics.silent_waiters += left.len() as u64;
+        connection.return_waiters(now, &left);
     }
 
     fn deliver_answers(&mut self, now: Instant, connection: &mut Connection) {

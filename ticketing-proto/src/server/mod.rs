@@ -62,6 +62,7 @@ mod exchange;
 mod extended;
 mod hub;
 mod ignored;
+mod liveness;
 mod outbox;
 mod peers;
 mod role;
@@ -137,6 +138,13 @@ pub enum ServerEvent {
     /// The server rejected a request outside the prefixes of the connection's [credential](Server::credential).
     /// Emitted once per connection, for logging.
     Forbidden(ConnectionId),
+    /// Change the transport's keepalive. See [`Connection::poll_fast_keepalive`].
+    FastKeepalive {
+        /// The affected connection.
+        connection: ConnectionId,
+        /// Whether to detect a dead host within [`SILENT_WAITER_TIMEOUT`](crate::limits::SILENT_WAITER_TIMEOUT).
+        is_enabled: bool,
+    },
 }
 
 /// The reason for a server's next timeout.
@@ -352,7 +360,9 @@ impl<L: Locks> Server<L> {
         let table = self.hub.poll_timeout();
         match self.first_deadline() {
             Some((deadline, id)) if table.is_none_or(|table| deadline < table) => {
-                let reason = self.peers.get(&id)?.connection.timeout_reason()?;
+                // The timer behind an ignored `Overdue` event may have been cancelled since.
+                let reason = self.peers.get(&id).and_then(|peer| peer.connection.timeout_reason());
+                let reason = reason.unwrap_or(TimeoutReason::Liveness);
                 Some(ServerTimeoutReason::Connection { connection: id, reason })
             }
             _ => table.map(|_| ServerTimeoutReason::Locks),
@@ -444,6 +454,9 @@ impl<L: Locks> Server<L> {
         }
         if connection.poll_forbidden() {
             self.events.push_back(ServerEvent::Forbidden(id));
+        }
+        if let Some(is_enabled) = connection.poll_fast_keepalive() {
+            self.events.push_back(ServerEvent::FastKeepalive { connection: id, is_enabled });
         }
         if connection.poll_shutdown_write() {
             self.events.push_back(ServerEvent::ShutdownWrite(id));

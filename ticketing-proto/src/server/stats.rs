@@ -82,6 +82,8 @@ pub struct Statistics {
     pub stale_stamps: u64,
     /// Requests on any protocol that were rejected because the credential does not cover their keys.
     pub forbidden: u64,
+    /// Waiters removed because their extended connection was silent for 10 s (`XF-5`).
+    pub silent_waiters: u64,
 }
 
 /// Statistics for one protocol variant.

@@ -103,7 +103,9 @@ fn base_and_extended_clients_share_one_queue() {
     rig.send(old, &base::acquire(0, 30, 1, "k"));
     assert_eq!(rig.call(a, &acquire(1, 1, "j,k")), "queued id=1");
     rig.send(old, &base::acquire(60, 30, 2, "k"));
-    rig.advance(millis(15_250));
+    rig.advance(secs(8));
+    assert_eq!(rig.call(a, &ping(9)), "pong id=9");
+    rig.advance(millis(7250));
     rig.send(old, &base::release(1, "k"));
     assert_eq!(rig.replies(a), "acquired id=1 token=2 queued_ms=15250");
     rig.take(old);

@@ -338,7 +338,7 @@ fn a_clock_that_goes_back_is_clamped() {
 #[test]
 fn connections_are_small_while_idle() {
     // The struct itself; what it keeps on the heap is measured where allocations are counted.
-    assert!(size_of::<Connection>() <= 512, "{}", size_of::<Connection>());
+    assert!(size_of::<Connection>() <= 528, "{}", size_of::<Connection>());
 }
 
 /// TR-8, TR-10: a peer that leaves while the server shuts down is not waited for, though its waiter had no answer.

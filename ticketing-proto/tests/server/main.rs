@@ -18,6 +18,7 @@ mod pauses;
 mod properties;
 mod rig;
 mod shutdown;
+mod silent_waiters;
 mod standalone;
 mod statistics;
 mod t2;

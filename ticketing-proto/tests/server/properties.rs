@@ -291,7 +291,13 @@ fn run_shuffled(script: &[Step], noise: &[u8]) -> Vec<Vec<u8>> {
     }
     disturb(&mut server, now, &mut inboxes, true);
     events.extend(std::iter::from_fn(|| server.poll_event()));
-    assert!(events.iter().all(|event| matches!(event, ServerEvent::Transmit(_))), "{events:?}");
+    let is_harmless = |event: &ServerEvent| {
+        matches!(
+            event,
+            ServerEvent::Transmit(_) | ServerEvent::Overdue(_) | ServerEvent::FastKeepalive { .. }
+        )
+    };
+    assert!(events.iter().all(is_harmless), "{events:?}");
     inboxes
 }
 

@@ -135,6 +135,7 @@ pub(crate) struct Socket {
     pub(crate) closed_at: Option<Instant>,
     /// A lease that it has asked for and that is too long.
     pub(crate) long_lease: Option<u16>,
+    pub(crate) has_fast_keepalive: bool,
 }
 
 /// The server, its peers and the time.
@@ -191,6 +192,7 @@ impl<L: Locks> Rig<L> {
             closed: None,
             closed_at: None,
             long_lease: None,
+            has_fast_keepalive: false,
         };
         assert!(self.sockets.insert(id, socket).is_none(), "ids are never reused");
         self.pump();
@@ -430,6 +432,9 @@ impl<L: Locks> Rig<L> {
                 ServerEvent::LongLease { connection, lease } => {
                     let told = self.socket_mut(connection).long_lease.replace(lease.secs());
                     assert_eq!(told, None, "it is told once");
+                }
+                ServerEvent::FastKeepalive { connection, is_enabled } => {
+                    self.socket_mut(connection).has_fast_keepalive = is_enabled;
                 }
                 ServerEvent::Close { connection, reason } => {
                     let now = self.now;

@@ -58,6 +58,7 @@ const MUTANTS: &[(&str, Mutant)] = &[
     ("withdraw", Mutant::Request(b'W', withdraw_as_cancel)),
     ("resumed-grant-is-kept", Mutant::Request(b'W', withdraw_as_cancel)),
     ("queued-time", Mutant::Reply(b'A', |frame| frame.fields[9] += 1)),
+    ("silent-waiter", Mutant::Reply(b'S', |frame| frame.op = b'T')),
     ("position", Mutant::Request(b'A', forget_position)),
     (
         "key-set",

@@ -21,10 +21,10 @@ on_each_adapter! {
     operators_see_labels,
 }
 
-struct Client<S>(S);
+pub(crate) struct Client<S>(S);
 
 impl<S: Read + Write> Client<S> {
-    fn new(mut stream: S, secret: &str) -> Self {
+    pub(crate) fn new(mut stream: S, secret: &str) -> Self {
         let mut challenge = [0; 51];
         stream.read_exact(&mut challenge).unwrap();
         assert!(challenge.starts_with(b"sha256 Tkt-Ext_AB"));
@@ -33,7 +33,7 @@ impl<S: Read + Write> Client<S> {
         Self(stream)
     }
 
-    fn reply(&mut self) -> String {
+    pub(crate) fn reply(&mut self) -> String {
         let mut frame = vec![0; 3];
         self.0.read_exact(&mut frame).unwrap();
         frame.resize(3 + usize::from(u16::from_be_bytes([frame[1], frame[2]])), 0);
@@ -41,7 +41,7 @@ impl<S: Read + Write> Client<S> {
         replies(&frame).concat()
     }
 
-    fn call(&mut self, request: &[u8]) -> String {
+    pub(crate) fn call(&mut self, request: &[u8]) -> String {
         self.0.write_all(request).unwrap();
         self.reply()
     }

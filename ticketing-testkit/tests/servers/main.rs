@@ -14,5 +14,7 @@ mod locks;
 mod messages;
 #[cfg(target_os = "linux")]
 mod pauses;
+#[cfg(target_os = "linux")]
+mod silent_waiters;
 mod tls;
 mod wires;

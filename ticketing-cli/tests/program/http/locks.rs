@@ -140,8 +140,8 @@ fn shutdown_answers_waiting_requests() {
     assert!(server.child.wait().unwrap().success());
 }
 
-#[test]
-fn a_grant_resumed_through_another_node_survives_the_withdrawal_of_the_first_copy() {
+/// Starts three nodes with gateways. Returns the leader's API first, and the index of the second API's node.
+fn three_gateways() -> (Cluster, [Api; 3], usize) {
     let mut cluster = Cluster::empty(3);
     let start = |id| {
         let mut command = cluster.command(id);
@@ -150,9 +150,29 @@ fn a_grant_resumed_through_another_node_survives_the_withdrawal_of_the_first_cop
     };
     cluster.nodes = [1, 2, 3].map(start).map(|node| node.join().ok()).into();
     let leader = cluster.leader();
-    let [leader, first, second] = [leader, (leader + 1) % 3, (leader + 2) % 3]
+    let apis = [leader, (leader + 1) % 3, (leader + 2) % 3]
         .map(|index| Api::of(cluster.nodes[index].as_ref().unwrap(), &cluster.endpoint(index + 1)));
+    (cluster, apis, (leader + 1) % 3)
+}
 
+/// `XF-5`
+#[test]
+fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
+    let (cluster, [leader, frozen, live], frozen_index) = three_gateways();
+    let holder = leader.take("k");
+    let _dead: Vec<_> = (0..12).map(|_| frozen.queue(None)).collect();
+    leader.await_waiters(12);
+    let waiting = live.queue(None);
+    leader.await_waiters(13);
+    cluster.nodes[frozen_index].as_ref().unwrap().signal(Signal::SIGSTOP);
+    leader.await_metric("ticketing_silent_waiters_total 12");
+    assert!(leader.release("k", &holder));
+    waiting.ok();
+}
+
+#[test]
+fn a_grant_resumed_through_another_node_survives_the_withdrawal_of_the_first_copy() {
+    let (_cluster, [leader, first, second], _) = three_gateways();
     let holder = leader.take("k");
     let caller = first.queue(Some(ID));
     leader.await_waiters(1);

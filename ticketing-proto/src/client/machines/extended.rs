@@ -17,6 +17,9 @@ impl Machines {
             Ok(()) => self.links.accept(link),
             Err(failure) => self.end_session(now, link, failure),
         }
+        if self.links.sender(link).has_requests() {
+            self.links.probe(link).keep_alive(now);
+        }
         self.end_if_drained(now, link);
     }
 

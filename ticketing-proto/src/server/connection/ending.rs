@@ -171,16 +171,17 @@ impl Connection {
             self.channel.close();
             owed = self.owed();
         }
-        if owed == 0 || !self.has_output() {
-            self.stalled_since = None;
-        } else if self.stalled_since.is_none() {
-            self.stalled_since = Some(now);
-        }
         let releases = self.delivery.releases_under_way();
         if owed >= MAX_OWED || releases >= MOST_RELEASES {
             self.is_paused = true;
         } else if owed < MAX_OWED / 2 && releases < MOST_RELEASES / 2 {
             self.is_paused = false;
+        }
+        self.watch_waiters(now);
+        if owed == 0 || !self.has_output() {
+            self.stalled_since = None;
+        } else if self.stalled_since.is_none() {
+            self.stalled_since = Some(now);
         }
         match &mut self.phase {
             Phase::Open(open) if self.is_paused => open.clock.pause(now),

@@ -10,6 +10,9 @@ pub(in crate::server) enum Report {
     /// Its waiters must leave their queues (`OP-7`). How many there were is to be told by
     /// [`waiters_left`](Connection::waiters_left).
     Left,
+    /// The client is silent, so its waiters must leave their queues (`XF-5`). Pass them to
+    /// [`return_waiters`](Connection::return_waiters).
+    Silent,
     /// These grants did not reach the peer, and are to be taken back at once (`OP-7`, `TR-10`).
     Undelivered(Vec<Grant>),
     /// So many acquires have left flight: their answers are wholly handed over, or never will be (`AD-1`).
@@ -21,6 +24,9 @@ impl Connection {
     pub(in crate::server) fn poll_report(&mut self) -> Option<Report> {
         if core::mem::take(&mut self.has_left) {
             return Some(Report::Left);
+        }
+        if core::mem::take(&mut self.liveness.is_expired) {
+            return Some(Report::Silent);
         }
         let undelivered = self.delivery.take_undelivered();
         if !undelivered.is_empty() {
@@ -40,7 +46,7 @@ impl Connection {
     /// Returns whether to call [`Hub::update`](crate::server::Hub::update).
     #[must_use]
     pub fn wants_update(&self) -> bool {
-        self.has_left || self.delivery.has_reports()
+        self.has_left || self.liveness.is_expired || self.delivery.has_reports()
     }
 
     /// What the transport has taken since the last call, in frames and bytes.

@@ -248,3 +248,29 @@ fn forbidden_requests_fail_without_closing_the_connection() {
     assert_eq!((rig.error(id), rig.peer(a).failure), (AcquireError::Forbidden, None));
     assert_eq!(rig.claim_release(release), Some(Err(ReleaseError::Forbidden)));
 }
+
+/// `XF-5`
+#[test]
+fn a_waiter_pings_while_it_only_receives() {
+    let (mut rig, a) = Rig::standalone();
+    let copies = [(); 4].map(|()| rig.lock_on(a, &options(60)).1);
+    let ops = copies.each_ref().map(|copy| {
+        rig.pass(crate::rig::millis(900));
+        rig.answer(a, Reply::Busy { id: copy.id });
+        rig.ops(a)
+    });
+    assert_eq!(ops, ["", "", "P", ""]);
+}
+
+/// `XF-5`
+#[test]
+fn a_waiter_that_was_removed_for_silence_resumes_with_its_position() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, first) = rig.lock_on(a, &options(60));
+    rig.answer(a, queued(&first, 7));
+    rig.answer(a, Reply::Stale { id: first.id, stamp: 0 });
+    let second = rig.only(a, 'A');
+    assert_eq!((second.request, second.position), (first.request, Some(Position::new(1, 7))));
+    rig.answer(a, Reply::TimedOut { id: second.id });
+    assert_eq!(rig.claim(id), Some(Err(TIMEOUT)));
+}

@@ -70,6 +70,13 @@ pub(in super::super) const CASES: &[Case<Bench>] = &[
         position,
     ),
     Case::new(
+        "extension/silent-waiter",
+        &["XF-5"],
+        "The waiter of a silent connection gets `S` after about 10 s and is not granted. The connection stays open.",
+        silent_waiter,
+    )
+    .slow(),
+    Case::new(
         "extension/key-set",
         &["XA-8"],
         "A set takes all its keys or none, and any one of them releases it.",
@@ -201,6 +208,18 @@ fn position(bench: &mut Bench) -> Verdict {
         token = peer.reply(waiter)?.token()?;
     }
     peer.release(token, held.key())
+}
+
+fn silent_waiter(bench: &mut Bench) -> Verdict {
+    let (mut holder, held, token) = hold(bench)?;
+    let (mut silent, request) = (bench.extended()?, bench.request("k", 60));
+    let (waiter, position) = silent.acquire(&request)?.queued()?;
+    thread::sleep(Duration::from_secs(9));
+    silent.reply(waiter)?.stamp()?;
+    holder.release(token, held.key())?;
+    bench.expect_free(held.key(), "the silent waiter has left the queue")?;
+    let token = silent.acquire(&Acquire { position, ..request.resumed() })?.token()?;
+    silent.release(token, held.key())
 }
 
 fn key_set(bench: &mut Bench) -> Verdict {
