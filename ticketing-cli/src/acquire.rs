@@ -84,6 +84,7 @@ Exit codes:
          lock may be free or held
   70     internal error
   71     cannot write the token; the lock was released
+  74     not acquired: the server cannot write its state
   75     not acquired: the wait timed out or the server is busy (-E changes
          this code; with -n, add -v to see the reason)
   76     indeterminate: the lock may stay held until its lease expires

@@ -131,10 +131,12 @@ Exit codes (for the first server that failed):
   64  invalid arguments or environment
   69  cannot resolve the name, connect, or complete the TLS handshake
   71  cannot write the output
+  74  the server cannot write its state
   75  the acquire was rejected or timed out, or no listed server is the leader
   76  the release was not confirmed
-  77  wrong or missing secret, no valid challenge from the server, or the
-      server's certificate was rejected";
+  77  wrong or missing secret, no valid challenge from the server, the
+      server's certificate was rejected, or the secret does not cover the key
+      (see --key-prefix)";
 
 /// How to reach servers.
 #[derive(Args, Debug)]

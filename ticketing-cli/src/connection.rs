@@ -28,6 +28,10 @@ pub(crate) enum Step {
     Certificate,
     Authenticate,
     Acquire,
+    /// Within the acquire, the check that the secret covers the key.
+    Authorize,
+    /// Within the acquire, the server's write to its state.
+    Persist,
     Release,
 }
 
@@ -37,7 +41,8 @@ impl Step {
             Self::Connect | Self::Tls => exit::NO_SERVER,
             #[cfg(feature = "tls")]
             Self::Certificate => exit::AUTH,
-            Self::Authenticate => exit::AUTH,
+            Self::Authenticate | Self::Authorize => exit::AUTH,
+            Self::Persist => exit::STORAGE_FAILED,
             Self::Acquire => exit::NOT_ACQUIRED,
             Self::Release => exit::UNKNOWN,
         }
@@ -52,7 +57,7 @@ impl fmt::Display for Step {
             #[cfg(feature = "tls")]
             Self::Certificate => "tls",
             Self::Authenticate => "authenticate",
-            Self::Acquire => "acquire",
+            Self::Acquire | Self::Authorize | Self::Persist => "acquire",
             Self::Release => "release",
         })
     }

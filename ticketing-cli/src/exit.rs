@@ -9,6 +9,8 @@ use ticketing_tokio::Secret;
 
 /// No server could be reached.
 pub(crate) const NO_SERVER: u8 = 69;
+/// The server cannot write its state.
+pub(crate) const STORAGE_FAILED: u8 = 74;
 /// The lock was not acquired, and that is certain.
 pub(crate) const NOT_ACQUIRED: u8 = 75;
 /// It is not known whether the lock was acquired.

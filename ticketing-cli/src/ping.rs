@@ -1,37 +1,33 @@
 //! `ticketing ping`: times each step of one connection.
 //!
 //! The client library retries and reconnects, which would hide the failures that `ping` exists to show. This
-//! module therefore drives the protocol and rustls directly on a blocking socket. It never repeats a request,
+//! module therefore drives the protocol and rustls directly on a blocking socket. It never retries after a failure,
 //! and tries a hostname's next address only if the previous one is unreachable or silent during the
 //! handshake.
+
+mod answer;
+mod base;
+mod extended;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use ticketing_program::{Escaped, report};
-use ticketing_proto::id::Owner;
 use ticketing_proto::key::Key;
-use ticketing_proto::limits::{Lease, READ_BUFFER_LEN, Wait};
+use ticketing_proto::limits::{Lease, READ_BUFFER_LEN};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
+use ticketing_proto::wire::extended::Features;
 
+use self::answer::Answer;
 use crate::arguments::PingArgs;
 use crate::connection::transport::Patience;
 use crate::connection::{Connection, Failed, Step, first_responsive, resolve};
-use crate::exit::{Failure, NO_SECRET, WRONG_SECRET, say, secret_advice};
+use crate::exit::{Failure, say};
 use crate::tls;
 
 /// How long the lock of a ping lasts if its release gets lost.
-const LEASE: u8 = 5;
-
-/// What a server says to an acquire.
-enum Answer {
-    /// With this token.
-    Granted(u64),
-    /// It does not lead; this one does.
-    Moved(String),
-}
+const LEASE: Lease = Lease::from_secs(5).expect("a valid lease");
 
 /// How a server answers.
 struct Pong {
@@ -101,81 +97,48 @@ fn ping_one(
             wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
             steps.push((Step::Tls, Instant::now()));
         }
-        wire.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
+        wire.negotiate(secret, Features::EXTENDED, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
         steps.push((Step::Authenticate, Instant::now()));
         Ok((wire, steps))
     })?;
     let mut laps: Vec<_> = steps.into_iter().map(|(step, end)| lap(step, end)).collect();
 
     let offers_extension = wire.offers_extension;
-    let answer = wire.acquire(key, timeout).map_err(|failed| match failed {
-        Failed(Step::Authenticate, _) if secret.is_empty() => {
-            Failed(Step::Authenticate, NO_SECRET.to_owned())
-        }
-        Failed(Step::Authenticate, why) => Failed(Step::Authenticate, why + &secret_advice(secret)),
-        failed => failed,
-    })?;
-    let token = match answer {
+    let acquire = if offers_extension { extended::acquire } else { base::acquire };
+    let token = match acquire(&mut wire, key, timeout).map_err(|why| Failed(Step::Acquire, why))? {
         Answer::Granted(token) => token,
         Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
+        refusal => return Err(refusal.explain(secret, key)),
     };
     laps.push(lap(Step::Acquire, Instant::now()));
 
-    let request = Request::Release(Release { token, key: key.as_key_ref() });
-    wire.ask(&request, timeout, |reply| match reply {
-        Reply::Released { token: released, .. } if released == token => Ok(()),
-        other => Err(unexpected(&other)),
-    })
-    .map_err(|why| Failed(Step::Release, why))?;
-    laps.push(lap(Step::Release, Instant::now()));
+    let release = if offers_extension { extended::release } else { base::release };
+    match release(&mut wire, key, token, timeout).map_err(|why| Failed(Step::Release, why))? {
+        Answer::Released => laps.push(lap(Step::Release, Instant::now())),
+        refusal => return Err(Failed(Step::Release, refusal.explain(secret, key).1)),
+    }
 
     Ok(Pong { laps, leader: None, offers_extension })
 }
 
 impl Connection {
-    fn acquire(&mut self, key: &Key, timeout: Duration) -> Result<Answer, Failed> {
-        let (Some(lease), Some(owner)) = (Lease::from_secs(LEASE), Owner::new(1)) else {
-            return Err(Failed(Step::Acquire, "internal error: invalid ping request".to_owned()));
-        };
-        let request = Request::Acquire(Acquire { wait: Wait::NONE, lease, owner, key: key.as_key_ref() });
-        let answer = self.ask(&request, timeout, |reply| match reply {
-            Reply::Acquired { token, .. } => Ok(Ok(Answer::Granted(token.value()))),
-            Reply::Moved { leader } => Ok(Ok(Answer::Moved(leader.to_owned()))),
-            Reply::Error(Reason::AuthFailed) => Ok(Err(WRONG_SECRET.to_owned())),
-            other => Err(unexpected(&other)),
-        });
-        match answer {
-            Ok(Ok(answer)) => Ok(answer),
-            // The response to the challenge was wrong, which only shows now.
-            Ok(Err(why)) => Err(Failed(Step::Authenticate, why)),
-            Err(why) => Err(Failed(Step::Acquire, why)),
-        }
-    }
-
-    /// Sends a request and takes the next reply that is one.
-    fn ask<T>(
+    /// Sends a request, and passes the input to `take` until that returns the reply.
+    fn exchange<T>(
         &mut self,
-        request: &Request<'_>,
+        request: &[u8],
         timeout: Duration,
-        take: impl Fn(Reply<'_>) -> Result<T, String>,
+        mut take: impl FnMut(&mut &[u8]) -> Result<Option<T>, String>,
     ) -> Result<T, String> {
         let mut patience = Patience::new(timeout);
-        let mut bytes = Vec::new();
-        request.encode(&mut bytes);
         // The server may have said why before it closed: that is worth more than the write's error.
-        let written = self.stream.write_all(&bytes);
+        let written = self.stream.write_all(request);
         loop {
             let pending = std::mem::take(&mut self.pending);
             let mut input = pending.as_slice();
-            while let Some(frame) = self.decoder.next(&mut input).map_err(|error| error.to_string())? {
-                match Reply::parse(frame).map_err(|error| error.to_string())? {
-                    // A push, no answer (`RD-3`).
-                    Reply::LeaderChanged { .. } => {}
-                    reply => {
-                        let taken = take(reply)?;
-                        self.pending = input.to_vec();
-                        return Ok(taken);
-                    }
+            while !input.is_empty() {
+                if let Some(taken) = take(&mut input)? {
+                    self.pending = input.to_vec();
+                    return Ok(taken);
                 }
             }
             let mut buffer = [0; READ_BUFFER_LEN];
@@ -185,21 +148,5 @@ impl Connection {
             })?;
             self.pending.extend_from_slice(buffer.get(..len).unwrap_or_default());
         }
-    }
-}
-
-fn unexpected(reply: &Reply<'_>) -> String {
-    match reply {
-        Reply::TimedOut { .. } => "the key is already held".to_owned(),
-        Reply::Busy { .. } => {
-            "the server is busy, or the secret does not cover the key (see --key-prefix)".to_owned()
-        }
-        Reply::NotHeld { .. } => "the lock was not held".to_owned(),
-        Reply::Error(Reason::NotActive) => {
-            "the server is shutting down, or is waiting for leases to expire after a restart".to_owned()
-        }
-        Reply::Error(Reason::NoLeader) => "the cluster has no leader".to_owned(),
-        Reply::Error(reason) => format!("the server returned the error {reason}"),
-        _ => "the server's response does not match the request".to_owned(),
     }
 }

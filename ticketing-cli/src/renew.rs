@@ -52,6 +52,7 @@ Exit codes (after any failure except 80, the previous lease still applies):
   64  invalid arguments or environment, or missing token or request id
   69  no server was reachable
   71  cannot write the output
+  74  the server cannot write its state
   75  the server is busy
   76  the renewal was not confirmed, or the leader is not listed in --server
   77  wrong or missing secret, the secret does not cover the key, or the

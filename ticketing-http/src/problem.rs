@@ -65,6 +65,7 @@ codes! {
     Busy = "busy", TOO_MANY_REQUESTS;
     Unsupported = "unsupported", NOT_IMPLEMENTED;
     Unavailable = "unavailable", SERVICE_UNAVAILABLE;
+    StorageFailed = "storage_failed", SERVICE_UNAVAILABLE;
 }
 
 /// A failed request. `detail` never contains a request id or a bearer token.
@@ -150,7 +151,7 @@ impl Problem {
         if self.code == Code::Unauthorized {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
-        if matches!(self.code, Code::Busy | Code::Unavailable) {
+        if matches!(self.code, Code::Busy | Code::Unavailable | Code::StorageFailed) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         // The body may be unread, and a retry through a TCP load balancer should reach another node.
@@ -171,6 +172,10 @@ impl From<AcquireError> for Problem {
             AcquireError::Busy => Self::new(
                 Code::Busy,
                 "the server is at an admission limit; retry later with a new request_id",
+            ),
+            AcquireError::StorageFailed => Self::new(
+                Code::StorageFailed,
+                "the server cannot write its state; retry later with a new request_id",
             ),
             AcquireError::Finished => Self::new(
                 Code::RequestFinished,
@@ -200,7 +205,11 @@ impl From<CallError> for Problem {
                 Code::NotHeld,
                 "no hold matches this key, token and request_id; stop the work that the lock protects",
             ),
-            CallError::Busy => Self::new(Code::Busy, "the server cannot persist the renewal; retry later"),
+            CallError::Busy => Self::new(Code::Busy, "the server cannot renew the lock now; retry later"),
+            CallError::StorageFailed => Self::new(
+                Code::StorageFailed,
+                "the server cannot write its state, so the lease was not extended; retry before it expires",
+            ),
             CallError::Forbidden => Self::forbidden(),
             CallError::Auth => Self::rejected_by_leader(),
             CallError::Unsupported => Self::unsupported(),

@@ -187,6 +187,7 @@ Exit codes:
   69   no server was reachable or granting locks before the deadline; the lock
        may be free or held
   70   internal error
+  74   not acquired: the server cannot write its state
   75   not acquired: the wait timed out or the server is busy (-E changes this
        code; with -n, add -v to see the reason)
   76   indeterminate: the command did not run, but the lock may stay held until

@@ -166,6 +166,7 @@ impl Client {
             Err(CallError::NotHeld) => Ok(None),
             Err(CallError::Unsupported) => Err(unsupported("renewal")),
             Err(error @ CallError::Busy) => Err(Failure::new(exit::NOT_ACQUIRED, error)),
+            Err(error @ CallError::StorageFailed) => Err(Failure::new(exit::STORAGE_FAILED, error)),
             Err(error @ CallError::Forbidden) => Err(Failure::new(exit::AUTH, error)),
             Err(error @ (CallError::Unconfirmed | CallError::Auth)) => {
                 Err(self.unconfirmed(error, "renewed"))
@@ -245,6 +246,7 @@ impl Client {
                     format_args!("{error}{}", self.secret_advice),
                 ));
             }
+            AcquireError::StorageFailed => exit::STORAGE_FAILED,
             AcquireError::Forbidden => exit::AUTH,
             AcquireError::Unsupported => {
                 return Missed::Otherwise(unsupported(request.extended_feature.unwrap_or("the request")));

@@ -28,6 +28,7 @@ mod run;
 mod scripts;
 mod secrets;
 mod serve;
+mod storage;
 mod support;
 mod terminal;
 mod tls;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Holds, Inheritance, Locks as _};
+use ticketing_proto::lock::{Holds, Inheritance, Locks as _, Table};
 use ticketing_proto::server::Hub;
 use ticketing_proto::time::Instant;
 
@@ -36,8 +36,8 @@ pub trait Record: Send {
     /// minutes of shorter leases.
     ///
     /// # Errors
-    /// Must fail if the value is not durable. The server logs the error and rejects acquires with longer
-    /// leases as busy (`B`).
+    /// Must fail if the value is not durable. The server logs the error and rejects requests with longer
+    /// leases with `storage_failed`, or as busy (`B`) on the base protocols.
     fn record_leases(&mut self, longest: Duration) -> io::Result<()>;
 
     /// Returns the maximum lease duration that is known to be durable. Defaults to zero.
@@ -180,6 +180,7 @@ impl Recorded {
             }
             (Entry::Tokens, Err(error)) => error,
         };
+        hub.with(now, Table::handle_not_reserved);
         log.not_reserved(&error, left);
         false
     }

@@ -73,6 +73,8 @@ fn requests(page: &mut Page, overview: &Overview) {
     page.counter("ticketing_requests_forbidden_total", help, seen.forbidden);
     let help = "Waiters removed because their client was silent for 10 s.";
     page.counter("ticketing_silent_waiters_total", help, seen.silent_waiters);
+    let help = "Acquires and renewals that failed because the state cannot be written.";
+    page.counter("ticketing_storage_failures_total", help, seen.storage_failures);
     let help = "Error responses sent to clients, by reason.";
     let errors = Reason::ALL.map(|reason| (reason.as_str(), seen.errors_of(reason)));
     page.counters("ticketing_errors_total", help, "reason", errors);

@@ -101,6 +101,10 @@ pub enum AcquireError {
     /// The caller's request ID has timed out, was cancelled, or its hold has ended (`XA-4`).
     #[error("the request ID is finished, so nothing is held; use a new request ID")]
     Finished,
+    /// The server cannot write its state (`XR-2`). The lock may well be free. The base protocol reports
+    /// [`Busy`](Self::Busy) instead.
+    #[error("the server cannot write its state, so nothing was granted; check the server's disk and log")]
+    StorageFailed,
 }
 
 impl AcquireError {
@@ -222,8 +226,9 @@ pub enum CallError {
     /// No server confirmed the request within 5 s. A ticket keeps its previous validity (`XR-4`).
     #[error("the request was not confirmed within 5 s; it is safe to retry")]
     Unconfirmed,
-    /// The server could not persist the renewal. A ticket keeps its previous validity.
-    #[error("the server could not persist the renewal; retry before the lease expires")]
+    /// The server has no fencing token for the renewal (`XR-1`). Older servers also report a failed write this way.
+    /// A ticket keeps its previous validity.
+    #[error("the server cannot renew the lock now; retry before the lease expires")]
     Busy,
     /// The extended protocol is not available, or the ticket was granted without it (`XN-3`).
     #[error(
@@ -245,6 +250,11 @@ pub enum CallError {
     /// The lease is outside the protocol's range. Nothing was sent.
     #[error(transparent)]
     UnsupportedDuration(#[from] UnsupportedDuration),
+    /// The server cannot write its state, and did not extend the hold (`XR-2`). A ticket keeps its previous validity.
+    #[error(
+        "the server cannot write its state, so the lease was not extended; check the server's disk and log"
+    )]
+    StorageFailed,
 }
 
 /// The reason a ticket is no longer valid (`XR-4`).

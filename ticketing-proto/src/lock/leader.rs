@@ -246,6 +246,7 @@ const fn needs_commit(kind: OperationKind, status: Status) -> bool {
         Status::Queued(_)
         | Status::TimedOut
         | Status::Busy
+        | Status::StorageFailed
         | Status::Superseded
         | Status::Mismatch
         | Status::Forbidden

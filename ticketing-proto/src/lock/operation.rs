@@ -172,7 +172,7 @@ pub enum Status {
     Queued(Position),
     /// The wait expired, or the waiter was withdrawn.
     TimedOut,
-    /// A limit was reached, the tokens are exhausted, or the lease cannot be persisted.
+    /// A limit was reached, or the tokens are exhausted.
     Busy,
     /// The request is finished and holds nothing (`XA-4`).
     Finished,
@@ -194,6 +194,8 @@ pub enum Status {
     Unavailable,
     /// The result is indeterminate: leadership was lost, or a found hold could not be renewed.
     Unknown,
+    /// The lease or a token reservation cannot be persisted. Nothing was granted or extended (`XR-2`).
+    StorageFailed,
 }
 
 /// What a cancellation or withdrawal removed.

@@ -125,6 +125,8 @@ pub struct LockStatistics {
     pub resumed_holds: u64,
     /// Resumed acquires that kept their queue position.
     pub resumed_waiters: u64,
+    /// Acquires and renewals that failed because the state cannot be written.
+    pub storage_failures: u64,
 }
 
 impl Table {
@@ -220,6 +222,7 @@ impl<J: Journal> Table<J> {
 
     /// Extends the token range to `last`. The range never shrinks.
     pub fn extend_tokens(&mut self, last: Token) {
+        self.record.is_unreserved &= last.value() <= self.last_token;
         self.last_token = self.last_token.max(last.value());
     }
 
@@ -228,7 +231,7 @@ impl<J: Journal> Table<J> {
     fn judge(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let now = self.begin(now);
         if !self.admit(acquire.lease) {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let hash = self.leases.hash(key);
         let found = self.leases.find(hash, key).map(|found| found.slot);
@@ -241,7 +244,7 @@ impl<J: Journal> Table<J> {
             }
         }
         if !self.has_room_for_keys(now, 1) || self.tokens_left() == 0 {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let grant = match found {
             None => self.leases.grant_new(now, hash, key, acquire.lease),

@@ -83,6 +83,7 @@ pub(super) fn reply(id: u64, status: &Status) -> Reply<'static> {
         Status::Mismatch => Reply::Error { id, reason: Reason::RequestMismatch },
         Status::Forbidden => Reply::Error { id, reason: Reason::Forbidden },
         Status::Unavailable => Reply::Error { id, reason: Reason::NotActive },
+        Status::StorageFailed => Reply::Error { id, reason: Reason::StorageFailed },
         Status::Unknown => Reply::Unknown { id },
     }
 }

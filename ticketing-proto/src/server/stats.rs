@@ -84,6 +84,9 @@ pub struct Statistics {
     pub forbidden: u64,
     /// Waiters removed because their extended connection was silent for 10 s (`XF-5`).
     pub silent_waiters: u64,
+    /// Acquires and renewals that failed because the state cannot be written. Those of the base protocols also
+    /// count as [`busy`](Self::busy), which is their reply.
+    pub storage_failures: u64,
 }
 
 /// Statistics for one protocol variant.
@@ -212,6 +215,7 @@ impl Statistics {
             renewals_refused: locks.renewals_refused,
             resumed_holds: locks.resumed_holds,
             resumed_waiters: locks.resumed_waiters,
+            storage_failures: locks.storage_failures,
             waits: locks.waits.clone(),
             holds: locks.holds.clone(),
             ..self.clone()

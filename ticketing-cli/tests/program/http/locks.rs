@@ -9,7 +9,8 @@ use serde_json::json;
 
 use super::support::{Api, ID, OTHER_ID};
 use crate::cluster::Cluster;
-use crate::support::{Server, Wire};
+use crate::storage::break_state;
+use crate::support::{Evidence, Server, Wire};
 
 #[test]
 fn a_key_set_is_acquired_renewed_and_released() {
@@ -126,6 +127,24 @@ fn a_full_queue_is_busy() {
     let _waiting = api.queue(None);
     api.await_waiters(1);
     assert_eq!(api.queue(None).problem(429, "busy")["definite"], true);
+}
+
+#[test]
+fn a_storage_failure_is_definite_and_extends_nothing() {
+    let files = Evidence::new();
+    let (_server, api) = Api::start_in(&files, &["--state-dir", &files.text("state")]);
+    let held = api.send("acquire", json!({"key": "k", "lease": 100, "request_id": ID})).ok();
+    break_state(&files);
+    for (operation, body) in [
+        ("renew", json!({"key": "k", "token": held["token"], "request_id": ID, "lease": 250})),
+        ("acquire", json!({"key": "k", "request_id": ID, "lease": 250})),
+        ("acquire", json!({"key": "free", "lease": 250})),
+    ] {
+        assert_eq!(api.send(operation, body).problem(503, "storage_failed")["definite"], true);
+    }
+    let lock = api.admin("/api/locks/k").ok();
+    assert!(lock["lease_left_seconds"].as_f64().unwrap() <= 100.0, "{lock}");
+    api.await_metric("ticketing_storage_failures_total 3");
 }
 
 #[test]

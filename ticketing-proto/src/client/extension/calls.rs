@@ -319,6 +319,7 @@ impl Calls {
             ) => Ok(Answer::Cancelled(effect)),
             (Op::Ping, Reply::Pong { .. }) => Ok(Answer::RoundTrip(now.saturating_since(sent_at))),
             (_, Reply::Error { reason: Reason::Forbidden, .. }) => Err(CallError::Forbidden),
+            (_, Reply::Error { reason: Reason::StorageFailed, .. }) => Err(CallError::StorageFailed),
             (_, Reply::Error { .. }) => Err(CallError::Refused),
             _ => return Err(ProtocolError::UnknownAnswer),
         };

@@ -4,7 +4,7 @@ use super::{BUDGET, Table};
 use crate::id::Token;
 use crate::lock::command::Command;
 use crate::lock::holds::Site;
-use crate::lock::{Journal, Outcome};
+use crate::lock::{Journal, Outcome, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -87,7 +87,11 @@ impl<J: Journal> Table<J> {
     fn drain_one(&mut self) -> bool {
         let waiter = self.waiting.first().filter(|_| self.is_draining);
         if let Some(waiter) = waiter {
-            self.answer(waiter, Outcome::Busy);
+            let status = self.refusal(self.waiting.lease_of(waiter), Status::Busy);
+            match self.waiting.request_of(waiter) {
+                Some(&(request, _)) => self.fail_waiter(waiter, request, status),
+                None => self.answer(waiter, Outcome::Busy),
+            }
         }
         waiter.is_some()
     }

@@ -8,7 +8,7 @@ use crate::id::{ConnectionId, RequestId, Token};
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 use crate::lock::operation::Pending;
-use crate::lock::{Caller, Cancelled, Event, Grant, Journal, Locks as _, Release, Status};
+use crate::lock::{Caller, Cancelled, Completion, Event, Grant, Journal, Locks as _, Release, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -64,31 +64,54 @@ impl<J: Journal> Table<J> {
         if !self.permits(caller, Live::Hold { slot, token }) {
             return Status::Forbidden;
         }
-        if !self.extend_lease(now, caller.connection, slot, token, lease) {
-            return Status::Busy;
-        }
-        self.statistics.renewals += 1;
-        Status::Renewed
+        self.extend_lease(now, caller.connection, (slot, token), lease, Status::Renewed)
     }
 
-    /// Renews a live extended hold. Returns `false` if the lease cannot be persisted or no token is left.
+    /// Renews a live extended hold and returns `confirmation`, which is `Renewed` or `Found`, or else the failure.
+    ///
+    /// A lease that is not persisted yet changes nothing, because the write may fail (`XR-2`). The caller withholds
+    /// the confirmation, and [`confirm_recorded`](Self::confirm_recorded) applies the renewal.
     pub(super) fn extend_lease(
         &mut self,
         now: Instant,
         connection: ConnectionId,
-        slot: u32,
-        token: Token,
+        (slot, token): (u32, Token),
         lease: LeaseSecs,
-    ) -> bool {
+        confirmation: Status,
+    ) -> Status {
+        let is_renewal = confirmation == Status::Renewed;
         if self.record.refuses(lease) || self.tokens_left() == 0 {
-            return false;
+            // To an acquire, `Busy` would claim that the request holds nothing.
+            return self.refusal(lease, if is_renewal { Status::Busy } else { Status::Unknown });
+        }
+        if !self.record.covers(lease) {
+            return confirmation;
         }
         self.leases.renew(now, slot, token, lease);
         self.track_grant(now, connection, Grant { token, place: slot });
         if self.notices.are_wanted() {
             self.note_hold(connection, slot, token, Event::Renewed { token, lease });
         }
-        true
+        self.statistics.renewals += u64::from(is_renewal);
+        self.statistics.resumed_holds += u64::from(!is_renewal);
+        confirmation
+    }
+
+    /// Returns the result of a withheld request, now that its `lease` is persisted.
+    pub(super) fn confirm_recorded(&mut self, pending: Pending, lease: LeaseSecs) -> Pending {
+        if let Some(failure) = self.failure_of(pending) {
+            return failure;
+        }
+        let Completion { connection, status, .. } = pending.completion;
+        let renewed = pending.hold.filter(|_| !matches!(status, Status::Granted { .. }));
+        let slot = renewed.and_then(|(request, _)| self.leases.holds().slot_of_request(request));
+        let Some(hold) = slot.and_then(|slot| Some((slot, self.leases.slot(slot).token?))) else {
+            return pending;
+        };
+        match self.extend_lease(self.leases.now(), connection, hold, lease, status) {
+            result if result == status => pending,
+            failure => pending.failed(failure),
+        }
     }
 
     #[inline(never)]
@@ -176,10 +199,9 @@ impl<J: Journal> Table<J> {
         pending.failed(match (pending.completion.status, pending.hold) {
             (Status::Granted { grant, .. }, Some((request, _))) => {
                 self.take_back(now, grant);
-                self.fail_copy(request, Status::Busy)
+                self.fail_copy(request, Status::StorageFailed)
             }
-            (Status::Renewed, _) => Status::Busy,
-            _ => Status::Unknown,
+            _ => Status::StorageFailed,
         })
     }
 

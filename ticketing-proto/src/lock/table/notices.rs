@@ -68,7 +68,7 @@ impl<J: Journal> Table<J> {
             }
             Status::Queued(_) => Event::Queued { wait: Some(copy.wait) },
             Status::TimedOut => Event::TimedOut { waited: Duration::ZERO },
-            Status::Busy => Event::Busy,
+            Status::Busy | Status::StorageFailed => Event::Busy,
             _ => return,
         };
         for key in copy.keys.as_slice() {

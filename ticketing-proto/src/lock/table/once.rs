@@ -13,7 +13,7 @@ impl<J: Journal> Table<J> {
     pub(super) fn judge_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let now = self.begin(now);
         if !self.admit(acquire.lease) {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         self.askers.insert(acquire.connection);
         let site = self.leases.site(key);
@@ -35,7 +35,7 @@ impl<J: Journal> Table<J> {
             }
         }
         if !self.has_room_for_keys(now, 1) || self.tokens_left() == 0 {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let slot = self.use_slot(site);
         self.grant_once(now, acquire, key, slot)
@@ -51,7 +51,7 @@ impl<J: Journal> Table<J> {
         token: Token,
     ) -> Option<Outcome> {
         if self.tokens_left() == 0 {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         self.statistics.holds.record(self.leases.held_for(now, slot));
         self.leases.end_hold(Command::Release { keys: Site::Slot(slot), token });

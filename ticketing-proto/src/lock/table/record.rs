@@ -12,7 +12,7 @@ use crate::key::KeyRef;
 use crate::limits::{EXPIRY_SWEEP, LeaseSecs};
 use crate::lock::encoding::rounded_up;
 use crate::lock::operation::Pending;
-use crate::lock::{Acquire, Answer, Asked, Grant, Inheritance, Journal, Locks as _, Outcome};
+use crate::lock::{Acquire, Answer, Asked, Grant, Inheritance, Journal, Locks as _, Outcome, Status};
 use crate::time::Instant;
 
 /// What is on record is lowered when no longer lease was granted for so long.
@@ -45,6 +45,8 @@ pub(super) struct Record {
     next_look: Option<Instant>,
     /// The holds of the server's earlier life are over then.
     pub(super) earlier_until: Instant,
+    /// Whether the latest attempt to reserve tokens failed.
+    pub(super) is_unreserved: bool,
 }
 
 impl Record {
@@ -57,6 +59,7 @@ impl Record {
         refused: 0,
         next_look: None,
         earlier_until: Instant::ORIGIN,
+        is_unreserved: false,
     };
 
     /// There is one, and this is in it.
@@ -126,7 +129,7 @@ impl Record {
     }
 
     /// This is on record now: gives what may be heard of.
-    fn changed(&mut self, longest: Duration) -> impl Iterator<Item = Withheld> + use<> {
+    fn changed(&mut self, longest: Duration) -> impl Iterator<Item = (LeaseSecs, Withheld)> + use<> {
         (self.limit, self.recorded) = (secs_of(longest), secs_of(longest));
         if self.refused <= self.recorded {
             self.refused = 0;
@@ -135,7 +138,7 @@ impl Record {
         let (told, kept_back): (VecDeque<_>, _) =
             take(&mut self.kept_back).into_iter().partition(is_on_record);
         self.kept_back = kept_back;
-        told.into_iter().map(|(_, answer)| answer)
+        told.into_iter()
     }
 
     /// Something that was kept back, and can't be put on record.
@@ -197,19 +200,20 @@ impl<J: Journal> Table<J> {
     /// Reports that `longest` was durably persisted.
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {
         self.advance_clock(now);
-        for withheld in self.record.changed(longest) {
+        for (lease, withheld) in self.record.changed(longest) {
             match withheld {
                 Withheld::Base(answer) => self.answers.push_back(self.as_it_is_now(answer)),
                 Withheld::Extended(pending) => {
-                    let pending = self.failure_of(pending).unwrap_or(pending);
+                    let pending = self.confirm_recorded(pending, lease);
                     self.completions.push_back(pending);
                 }
             }
         }
     }
 
-    /// Reports that persisting failed and only `on_record` is durable. Acquires with a longer lease fail with
-    /// `Busy` until [`handle_recorded`](Self::handle_recorded) covers them.
+    /// Reports that persisting failed and only `on_record` is durable. Requests with a longer lease fail until
+    /// [`handle_recorded`](Self::handle_recorded) covers them: with [`Status::StorageFailed`], or with
+    /// [`Outcome::Busy`] on the base protocols.
     pub fn handle_not_recorded(&mut self, now: Instant, on_record: Duration) {
         self.handle_recorded(now, on_record);
         // Each key goes to its next waiter, who may want too much as well: some of them are refused with the next try.
@@ -227,7 +231,32 @@ impl<J: Journal> Table<J> {
                 }
                 None => return,
             }
+            self.statistics.storage_failures += 1;
         }
+    }
+
+    /// Reports that no more tokens could be reserved. Once the remaining ones are used, requests fail as after
+    /// [`handle_not_recorded`](Self::handle_not_recorded), until [`extend_tokens`](Self::extend_tokens) adds some.
+    pub const fn handle_not_reserved(&mut self) {
+        self.record.is_unreserved = true;
+    }
+
+    /// Returns `StorageFailed` if a failed write rules out `lease`, and `otherwise` if the refusal has another cause.
+    #[cold]
+    pub(super) fn refusal(&mut self, lease: LeaseSecs, otherwise: Status) -> Status {
+        let is_failing = self.record.is_unreserved || self.record.is_refusing();
+        if self.record.refuses(lease) || is_failing && self.tokens_left() == 0 {
+            self.statistics.storage_failures += 1;
+            return Status::StorageFailed;
+        }
+        otherwise
+    }
+
+    /// Like [`refusal`](Self::refusal), for the base protocols, which can only say `Busy`.
+    #[cold]
+    pub(super) fn refuse_base(&mut self, lease: LeaseSecs) -> Outcome {
+        self.refusal(lease, Status::Busy);
+        Outcome::Busy
     }
 
     /// An answer that was kept back. If it is a grant whose hold has ended meanwhile, be it with its lease, it is `B`: another one

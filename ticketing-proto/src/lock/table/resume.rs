@@ -9,7 +9,7 @@ use crate::lock::holds::{Holder, Site};
 use crate::lock::operation::Pending;
 use crate::lock::waiting::{Kind, Left};
 use crate::lock::{
-    Acquire, Caller, Completion, Event, Journal, Keys, Locks as _, OperationKind, Outcome, Resumable, Status,
+    Acquire, Caller, Completion, Event, Journal, Keys, Locks as _, OperationKind, Resumable, Status,
 };
 use crate::time::Instant;
 
@@ -42,6 +42,7 @@ impl<J: Journal> Table<J> {
         if matches!(status, Status::TimedOut | Status::Busy) {
             self.finished.insert(copy.request);
         }
+        let status = if status == Status::Busy { self.refusal(copy.lease, status) } else { status };
         if self.notices.are_wanted() {
             self.note_resumable(connection, copy, status);
         }
@@ -198,12 +199,7 @@ impl<J: Journal> Table<J> {
         if copy.attempt > 0 {
             self.leases.set_resumed(slot, true);
         }
-        if !self.extend_lease(now, acquire.connection, slot, token, copy.lease) {
-            // `Busy` would claim that the request holds nothing.
-            return Status::Unknown;
-        }
-        self.statistics.resumed_holds += 1;
-        Status::Found(token)
+        self.extend_lease(now, acquire.connection, (slot, token), copy.lease, Status::Found(token))
     }
 
     /// Replaces `waiter` with a new copy. This passes no admission limit, because usage does not grow.
@@ -260,14 +256,11 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Fails a resumable waiter with `TimedOut` or `Busy`, and finishes its request.
+    /// Fails a resumable waiter with `status`, and finishes its request.
     #[inline(never)]
-    pub(super) fn fail_waiter(&mut self, waiter: u32, request: RequestId, outcome: Outcome) {
+    pub(super) fn fail_waiter(&mut self, waiter: u32, request: RequestId, status: Status) {
         self.finished.insert(request);
-        self.complete_waiter(
-            waiter,
-            if outcome == Outcome::TimedOut { Status::TimedOut } else { Status::Busy },
-        );
+        self.complete_waiter(waiter, status);
     }
 
     /// Removes a resumable waiter that was not granted, and reports `status` to its connection.

@@ -20,14 +20,14 @@ impl<J: Journal> Table<J> {
     pub(super) fn judge_set(&mut self, now: Instant, acquire: Acquire, keys: &Keys<'_>) -> Option<Outcome> {
         let now = self.begin(now);
         if !self.admit(acquire.lease) {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let sites = self.look_up(now, keys.as_slice());
         if sites.iter().any(|&site| self.is_used(site)) {
             return self.queue_for_all(now, acquire, &sites, Kind::Set);
         }
         if !self.has_room_for_keys(now, sites.len() as u64) || self.tokens_left() == 0 {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let slots: Vec<u32> = sites.iter().map(|&site| self.use_slot(site)).collect();
         let grant = self.leases.grant_all(now, &slots, acquire.lease).expect("there is a token");
@@ -47,7 +47,7 @@ impl<J: Journal> Table<J> {
             return Some(Outcome::TimedOut);
         }
         if !self.admits_waiter(now, sites) {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         let Some(waiter) = self.seat(now, acquire, sites, kind) else { return Some(Outcome::Busy) };
         self.waiters.raise();

@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::Table;
 use crate::limits::LeaseSecs;
 use crate::lock::waiting::Left;
-use crate::lock::{Acquire, Answer, Asked, Grant, Journal, Locks as _, Outcome};
+use crate::lock::{Acquire, Answer, Asked, Grant, Journal, Locks as _, Outcome, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -16,7 +16,7 @@ impl<J: Journal> Table<J> {
         }
         // What makes room may take the last token.
         if self.is_draining || !self.has_room_for_waiter(now, slot) || self.tokens_left() == 0 {
-            return Some(Outcome::Busy);
+            return Some(self.refuse_base(acquire.lease));
         }
         if self.waiting.join(now, self.leases.queue_mut(slot), slot, acquire).is_none() {
             return Some(Outcome::Busy);
@@ -67,7 +67,10 @@ impl<J: Journal> Table<J> {
     /// Removes a waiter that was not granted, and reports `outcome` to its connection.
     pub(super) fn answer(&mut self, waiter: u32, outcome: Outcome) {
         match self.waiting.request_of(waiter) {
-            Some(&(request, _)) => self.fail_waiter(waiter, request, outcome),
+            Some(&(request, _)) if outcome == Outcome::TimedOut => {
+                self.fail_waiter(waiter, request, Status::TimedOut);
+            }
+            Some(&(request, _)) => self.fail_waiter(waiter, request, Status::Busy),
             None => self.answer_base(waiter, outcome),
         }
     }

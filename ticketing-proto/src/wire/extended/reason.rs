@@ -34,10 +34,12 @@ pub enum Reason {
     BadRequest,
     /// A reason that this version does not know. A client treats it as a rejection.
     Unknown,
+    /// The server cannot write its state. The request had no effect.
+    StorageFailed,
 }
 
 impl Reason {
-    const KNOWN: [Self; 13] = [
+    const KNOWN: [Self; 14] = [
         Self::BadRequestId,
         Self::BadLease,
         Self::BadLabel,
@@ -51,6 +53,7 @@ impl Reason {
         Self::BadOp,
         Self::FrameTooLong,
         Self::BadRequest,
+        Self::StorageFailed,
     ];
 
     /// Returns the reason as sent on the wire.
@@ -70,6 +73,7 @@ impl Reason {
             Self::BadOp => "bad_op",
             Self::FrameTooLong => "frame_too_long",
             Self::BadRequest => "bad_request",
+            Self::StorageFailed => "storage_failed",
             Self::Unknown => "unknown",
         }
     }

@@ -255,3 +255,17 @@ fn more_holds_than_fit_in_the_window_are_all_renewed() {
 fn one_client_renews_100_000_holds() {
     renew_many(100_000);
 }
+
+#[test]
+fn automatic_renewal_outlasts_a_storage_failure_or_an_unknown_reason() {
+    use ticketing_proto::wire::extended::Reason;
+
+    for reason in [Reason::StorageFailed, Reason::Unknown] {
+        let (mut rig, a) = Rig::standalone();
+        rig.hold(a, &options(0).lease(secs(30)).auto_renew(), 1);
+        let error = move |frame: &Frame| Some(Reply::Error { id: frame.id, reason });
+        assert!(rig.serve(a, secs(28), error).len() > 10);
+        rig.serve(a, secs(30), |frame| Some(Reply::Renewed { id: frame.id }));
+        assert_eq!((rig.losses(), rig.peer(a).failure), (vec![], None));
+    }
+}

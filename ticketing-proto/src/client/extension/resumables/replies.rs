@@ -143,6 +143,7 @@ const fn refusal(reply: Reply<'_>) -> Option<AcquireError> {
         Reply::Superseded { .. } => AcquireError::Superseded,
         Reply::Error { reason: Reason::Forbidden, .. } => AcquireError::Forbidden,
         Reply::Error { reason: Reason::RequestMismatch, .. } => AcquireError::RequestMismatch,
+        Reply::Error { reason: Reason::StorageFailed, .. } => AcquireError::StorageFailed,
         Reply::Error { .. } => AcquireError::Refused,
         _ => return None,
     })

@@ -82,6 +82,23 @@ fn a_renewal_is_busy_while_no_token_is_reserved() {
     assert_eq!(node.renew(1, 1, 10, "k"), Some(Status::Renewed));
 }
 
+#[test]
+fn running_out_of_tokens_after_a_failed_reservation_is_a_storage_failure() {
+    let mut node =
+        standalone(TableConfig { tokens: TokenRange { next: token(1), last: token(2) }, ..config() });
+    node.locks.handle_not_reserved();
+    granted(node.acquire(copy(1, &["k"])));
+    queued(node.acquire(copy(2, &["k"])));
+    assert_eq!(node.renew(1, 1, 10, "k"), Some(Status::Renewed));
+    node.pass(secs(1));
+    assert_eq!(node.statuses(), [Status::StorageFailed]);
+    let refused =
+        [node.renew(1, 1, 10, "k"), node.acquire(copy(1, &["k"])), node.acquire(copy(3, &["free"]))];
+    assert_eq!(refused, [Some(Status::StorageFailed); 3]);
+    node.locks.extend_tokens(token(3));
+    assert_eq!([(); 2].map(|()| node.renew(1, 1, 10, "k")), [Status::Renewed, Status::Busy].map(Some));
+}
+
 /// Returns a server whose persisted bound is 10 s, and on which request 1 holds `k`.
 fn persistent() -> Node<Table> {
     let mut node = standalone(config());
@@ -101,6 +118,7 @@ fn a_longer_lease_is_persisted_before_it_is_confirmed() {
     assert_eq!((node.statuses().len(), node.locks.to_record()), (0, Some(secs(30))));
     node.locks.handle_recorded(node.now, secs(30));
     assert_eq!(node.statuses(), [Status::Renewed, Status::Found(token(1))]);
+    assert_eq!(node.hold("k").unwrap().lease_left, secs(30));
 
     queued(node.acquire(Resumable { lease: lease(40), ..copy(2, &["k"]) }));
     assert_eq!(node.renew(1, 1, 40, "k"), None);
@@ -128,8 +146,11 @@ fn a_failed_write_confirms_nothing_and_keeps_confirmed_holds() {
     };
     assert_eq!(send(&mut node), [None; 3]);
     node.locks.handle_not_recorded(node.now, secs(10));
-    assert_eq!(node.statuses(), [Status::Busy, Status::Unknown, Status::Busy]);
-    assert_eq!(send(&mut node), [Status::Busy, Status::Unknown, Status::Finished].map(Some));
+    assert_eq!(node.statuses(), [Status::StorageFailed; 3]);
+    assert_eq!(send(&mut node), [Status::StorageFailed, Status::StorageFailed, Status::Finished].map(Some));
+    assert_eq!(node.acquire(longer(3, "k")), Some(Status::StorageFailed));
+    assert_eq!(node.hold("k").unwrap().lease_left, secs(10), "a failed renewal extends nothing");
+    assert_eq!((node.locks.statistics().storage_failures, node.locks.statistics().renewals), (6, 0));
     assert_eq!((node.renew(1, 1, 10, "k"), node.hold("other")), (Some(Status::Renewed), None));
 }
 
