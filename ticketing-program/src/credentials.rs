@@ -1,6 +1,7 @@
 //! Loads and reloads the server's secret, admin token, certificate and key.
 
 mod file;
+mod slips;
 
 use std::path::PathBuf;
 
@@ -20,6 +21,8 @@ const READ_TOKEN: &str = "read-only admin token";
 #[derive(Clone, Default, Debug)]
 pub struct Credentials {
     secret: SecretSource,
+    /// The environment variable that selected `secret`, if any.
+    pub(crate) secret_variable: Option<&'static str>,
     /// The certificate's file, and the key's.
     tls: Option<(PathBuf, PathBuf)>,
     admin_token: SecretSource,
@@ -36,6 +39,8 @@ pub struct Credentials {
 pub struct Access {
     named: Option<server::Credentials>,
     admin_read_token: Secret,
+    /// A description of each client secret's rights, if there is a credentials file.
+    pub(crate) listing: Vec<String>,
 }
 
 impl Access {
@@ -55,6 +60,17 @@ impl Access {
     #[must_use]
     pub const fn admin_read_token(&self) -> &Secret {
         &self.admin_read_token
+    }
+
+    /// Returns a warning if a client secret is also the admin token.
+    fn reused_admin_token(&self, loaded: &Loaded) -> Option<String> {
+        let token = bearer_token(loaded.admin_token.expose());
+        let named = self.named.iter().flat_map(|named| named.as_slice()).map(server::Credential::secret);
+        let is_reused = named.chain([&loaded.secret]).any(|secret| bearer_token(secret.expose()) == token);
+        (is_reused && !token.is_empty()).then(|| {
+            "the admin token is also a client secret, so those clients can break any lock; use another"
+                .to_owned()
+        })
     }
 }
 
@@ -128,38 +144,58 @@ impl Credentials {
     /// Loads and validates the credentials. Blocks on file I/O.
     ///
     /// # Errors
-    /// Fails if a file is unreadable or invalid, the secret or admin token is shorter than 16 bytes (`AU-9`),
-    /// or TLS is configured without the `tls` feature.
+    /// Fails if a file is unreadable or invalid, the secret or admin token is shorter than 16 bytes (`AU-9`)
+    /// or is a placeholder, or TLS is configured without the `tls` feature.
     pub fn read(&self) -> Result<Loaded, Failure> {
         self.read_all().map(|(loaded, _)| loaded)
     }
 
     fn read_all(&self) -> Result<(Loaded, Access), Failure> {
         let secret = self.secret.read(SECRET)?;
-        secret::check_for_server(SECRET, &secret)?;
+        let source = match (self.secret_variable, &self.secret) {
+            (Some(variable), _) => format!("the environment variable {variable}"),
+            (None, source) => source.describe(),
+        };
+        secret::check_for_server(SECRET, &secret, &source)?;
         let admin_token = self.admin_token.read_token(ADMIN_TOKEN)?;
-        secret::check_for_server(ADMIN_TOKEN, &admin_token)?;
+        secret::check_for_server(ADMIN_TOKEN, &admin_token, &self.admin_token.describe())?;
         let admin_read_token = self.admin_read_token.read_token(READ_TOKEN)?;
-        secret::check_for_server(READ_TOKEN, &admin_read_token)?;
+        secret::check_for_server(READ_TOKEN, &admin_read_token, &self.admin_read_token.describe())?;
         let read_only = bearer_token(admin_read_token.expose());
         if !read_only.is_empty() && read_only == bearer_token(admin_token.expose()) {
             return Err(Failure::usage("the read-only admin token must differ from the admin token"));
         }
-        let named = self.named.as_deref().map(|path| file::read(path, &secret)).transpose()?;
         let mut loaded = Loaded { secret, admin_token, ..Loaded::default() };
+        let mut access = Access { admin_read_token, ..Access::default() };
+        if let Some(path) = &self.named {
+            let parsed = file::read(path, &loaded.secret, &source)?;
+            (access.named, access.listing) = (Some(parsed.credentials), parsed.listing);
+            loaded.warnings.extend(parsed.warnings);
+            if !loaded.secret.is_empty() {
+                access.listing.push(format!("the shared secret from {source} covers all keys"));
+            }
+            // Clients use the same variables, so the operator's shell may have one set for another purpose.
+            loaded.warnings.extend(self.secret_variable.map(|variable| {
+                format!(
+                    "{variable} sets a shared secret that covers all keys, despite --credentials-file; unset it, or \
+                     pass --secret-file if that is intended"
+                )
+            }));
+        }
+        loaded.warnings.extend(access.reused_admin_token(&loaded));
         self.read_tls(&mut loaded)?;
         loaded.warnings.extend(self.secret.warning(SECRET));
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));
         loaded.warnings.extend(self.admin_read_token.warning(READ_TOKEN));
         loaded.warnings.extend(self.secret.hint(&loaded.secret));
         loaded.warnings.extend(self.named.as_deref().and_then(|path| openness(path, "credentials")));
-        if loaded.secret.is_empty() && named.as_ref().is_some_and(|named| named.as_slice().is_empty()) {
+        if loaded.secret.is_empty() && access.named().is_some_and(|named| named.as_slice().is_empty()) {
             loaded.warnings.push("the credentials file has no entries, so no client can connect".to_owned());
         }
         if let Some((_, key)) = &self.tls {
             loaded.warnings.extend(openness(key, "key"));
         }
-        Ok((loaded, Access { named, admin_read_token }))
+        Ok((loaded, access))
     }
 
     /// Reloads the credentials and passes them to `reload`. Blocks on file I/O.

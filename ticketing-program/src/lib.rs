@@ -30,6 +30,7 @@ mod descriptors;
 mod escape;
 mod failure;
 mod first_token;
+mod guessable;
 mod log;
 mod manager;
 mod openness;

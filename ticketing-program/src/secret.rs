@@ -9,6 +9,7 @@ use ticketing_host::input::{MAX_SECRET_FILE, MIN_SECRET, bearer_token, read_file
 use ticketing_proto::wire::auth::Secret;
 
 use crate::failure::Failure;
+use crate::guessable::guessable;
 use crate::openness::openness;
 
 /// The environment variable that contains the secret.
@@ -52,6 +53,11 @@ impl SecretVariables {
         } else {
             Self { secret: old_secret, file: old_file }
         }
+    }
+
+    /// Returns the name of the variable that supplies the secret, unless a flag overrides it.
+    pub(crate) fn name(&self) -> Option<&'static str> {
+        self.secret.as_ref().or(self.file.as_ref()).map(|&(name, _)| name)
     }
 }
 
@@ -100,6 +106,14 @@ impl SecretSource {
         Err(Failure::usage(format_args!("the {what} {cause}; its file must contain one line of UTF-8")))
     }
 
+    /// Names the source for a message.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::File(path) => format!("the file {}", path.display()),
+            Self::None | Self::Variable(_) => "the environment".to_owned(),
+        }
+    }
+
     /// Returns a warning if `secret`, read from this source, has bytes that were probably added by accident.
     pub(crate) fn hint(&self, secret: &Secret) -> Option<String> {
         let hint = secret_hint(secret)?;
@@ -146,12 +160,15 @@ pub fn secret_source(
     Ok(file.map_or(SecretSource::None, SecretSource::File))
 }
 
-/// Refuses a secret, or what is like one, that is too short for a server (`AU-9`).
-pub(crate) fn check_for_server(what: &str, secret: &Secret) -> Result<(), Failure> {
-    match secret.len() {
-        0 | MIN_SECRET.. => Ok(()),
-        len => Err(Failure::usage(format_args!(
-            "the {what} is too short ({len} bytes); use {MIN_SECRET} bytes or more"
+/// Refuses a secret or token from `source` that is too short for a server (`AU-9`), or easy to guess.
+pub(crate) fn check_for_server(what: &str, secret: &Secret, source: &str) -> Result<(), Failure> {
+    match (secret.len(), guessable(secret.expose())) {
+        (0, _) | (MIN_SECRET.., None) => Ok(()),
+        (MIN_SECRET.., Some(why)) => Err(Failure::usage(format_args!(
+            "the {what} from {source} {why}, so anyone could guess it; use a random value"
+        ))),
+        (len, _) => Err(Failure::usage(format_args!(
+            "the {what} is too short ({len} bytes); use {MIN_SECRET} bytes or more in {source}"
         ))),
     }
 }
@@ -259,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_server_refuses_a_short_secret() {
-        let check = |secret| check_for_server(SECRET, &secret);
+        let check = |secret| check_for_server(SECRET, &secret, "");
         assert!(check(Secret::new([b'x'; 15])).is_err());
         assert!(check(Secret::new([b'x'; 16])).is_ok());
         assert!(check(Secret::default()).is_ok());

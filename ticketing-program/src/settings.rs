@@ -185,7 +185,8 @@ impl Settings {
         self.bootstrap_token(legacy.as_ref()).map(drop)
     }
 
-    /// Implements `--check-config`: prints warnings to stderr, runs `checks` and reports success on stdout.
+    /// Implements `--check-config`: prints warnings to stderr, runs `checks`, and prints each credential's
+    /// prefixes and the verdict on stdout.
     ///
     /// `program` is the name of the binary. A standalone server passes [`check_files`](Self::check_files).
     ///
@@ -201,6 +202,9 @@ impl Settings {
             drop(writeln!(io::stderr(), "{program}: warning: {warning}"));
         }
         checks(self)?;
+        for line in &self.credentials.access().listing {
+            report(format_args!("{program}: {line}\n"))?;
+        }
         report(format_args!("{program}: the configuration is good\n"))
     }
 

@@ -79,9 +79,12 @@ pub fn resolve(
     let is_argument = ServerOption::find(SECRET_FILE).is_some_and(|option| arguments.has(option));
     let named = secret_file.as_deref();
     let (flag, configured): (Option<&Path>, _) = if is_argument { (named, None) } else { (None, named) };
-    let secret = secret_source(flag, SecretVariables::from_lookup(variable), configured)?;
+    let variables = SecretVariables::from_lookup(variable);
+    let secret_variable = variables.name().filter(|_| flag.is_none());
+    let secret = secret_source(flag, variables, configured)?;
     settings.credentials = Credentials::new(secret, tls_cert, tls_key)?
         .with_admin_tokens(draft.admin_token_file, draft.admin_read_token_file)?;
+    settings.credentials.secret_variable = secret_variable;
     settings.credentials.named = draft.credentials_file;
     settings.credentials.is_base_protocol = draft.is_base_protocol;
     settings.loaded = settings.credentials.load()?;

@@ -9,7 +9,7 @@ use crate::frames::{Frames, field};
 use crate::input::{assert_exit, check_config};
 use crate::operate::Operated;
 use crate::serve::single_node;
-use crate::support::{Evidence, Wire, eventually, stderr};
+use crate::support::{Evidence, Wire, eventually, stderr, stdout, ticketing};
 
 const OLD: &str = "hunter2-the-old-one";
 const NEW: &str = "hunter2-the-new-one";
@@ -201,4 +201,68 @@ fn the_read_only_token_reads_but_changes_nothing() {
     reload(&operated, "read", &format!("{SHARED} \n"), "must differ");
     reload(&operated, "read", NEW, "credentials reloaded");
     assert_eq!([OLD, NEW].map(|token| status("GET /metrics", token)), [401, 200]);
+}
+
+#[test]
+fn check_config_lists_the_prefixes_and_no_secret() {
+    let files = Evidence::new();
+    let file = files.write("credentials", format!("a {OLD} a/ \\u{{2f}}/host/\n\nroot {NEW} *"));
+    let output = check_config(&["--credentials-file", &file]);
+    let expected = "ticketing: credential a (line 1) covers a/ //host/\n\
+                    ticketing: credential root (line 3) covers all keys\n\
+                    ticketing: the configuration is good\n";
+    assert_eq!(stdout(&output), expected, "{}", stderr(&output));
+}
+
+#[test]
+fn a_reload_refuses_a_slip_and_keeps_the_prefixes() {
+    let operated = scoped(&[]);
+    reload(&operated, "credentials", &format!("team-a {OLD} a/ // by the ops team"), "line 1: field 4");
+    let mut client = connect(&operated, OLD);
+    client.acquire(0, 250, 1, "ops/k");
+    assert_eq!(client.acquired("ops/k").0, b'B');
+}
+
+#[test]
+fn a_placeholder_is_refused_as_any_secret_or_token() {
+    let cluster = single_node();
+    let files = &cluster.evidence;
+    let (file, token) = (files.write("peers.secret", "${TICKETING_VALUE}\n"), files.write("token", OLD));
+    let (cluster_file, state) = (files.text("cluster.toml"), files.text("state"));
+    for arguments in [
+        &["--secret-file", &file][..],
+        &["--admin", "127.0.0.1:0", "--admin-token-file", &file],
+        &["--admin", "127.0.0.1:0", "--admin-token-file", &token, "--admin-read-token-file", &file],
+        &["--cluster", &cluster_file, "--node", "1", "--state-dir", &state],
+    ] {
+        assert_exit(&check_config(arguments), 64, &format!("{file} is an unexpanded variable"));
+    }
+    let reused =
+        check_config(&["--admin", "127.0.0.1:0", "--admin-token-file", &token, "--secret-file", &token]);
+    assert_exit(&reused, 0, "the admin token is also a client secret");
+}
+
+#[test]
+fn a_shared_secret_from_the_environment_is_named_beside_a_credentials_file() {
+    let files = Evidence::new();
+    let file = files.write("credentials", format!("a {OLD} a/"));
+    let (shared, old) = (files.write("shared", SHARED), files.write("old", OLD));
+    for (variable, other, same) in [
+        ("TICKETING_SECRET_FILE", shared.as_str(), old.as_str()),
+        ("TICKETING_TOKEN_FILE", &shared, &old),
+        ("TICKETING_SECRET", SHARED, OLD),
+    ] {
+        let check = |value: &str, arguments: &[&str]| {
+            let mut command = ticketing("serve");
+            command.args(["--check-config", "--credentials-file", &file]).args(arguments);
+            command.env(variable, value).output().expect("it starts")
+        };
+        assert_exit(&check(other, &[]), 0, &format!("warning: {variable} sets a shared secret"));
+        assert_exit(
+            &check(same, &[]),
+            64,
+            &format!("shared secret from the environment variable {variable},"),
+        );
+        assert!(!stderr(&check(same, &["--secret-file", &shared])).contains(variable));
+    }
 }

@@ -3,51 +3,91 @@
 //! It is not TOML, because the minimal binary has no TOML parser. Errors give line numbers and never quote the
 //! file, since a misplaced secret can be in any column.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, bearer_token, read_text, secret_hint};
+use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, bearer_token, read_text};
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
 
-use crate::escape::{classify, unescape_key};
+use super::slips;
+use crate::escape::{Escaped, EscapedKey, classify, unescape_key};
 use crate::failure::Failure;
 
 const FORMAT: &str = "expected `NAME SECRET PREFIX...`, where the prefix `*` covers all keys";
 
-/// Reads the file. No entry may repeat the `shared` secret, which would bypass its prefixes.
-pub(super) fn read(path: &Path, shared: &Secret) -> Result<Credentials, Failure> {
-    read_text(path, MAX_CONFIG_FILE)
-        .map_err(|error| error.to_string())
-        .and_then(|text| parse(&text, shared))
-        .map_err(|why| Failure::usage(format_args!("credentials file {}: {why}", path.display())))
+/// The contents of the file.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub(super) credentials: Credentials,
+    /// One line per credential with its name and prefixes, for `--check-config`.
+    pub(super) listing: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
-fn parse(text: &str, shared: &Secret) -> Result<Credentials, String> {
+/// A line with a credential.
+struct Line<'a> {
+    number: usize,
+    credential: Credential,
+    /// The prefixes as written.
+    fields: Vec<&'a str>,
+}
+
+/// Reads the file. No entry may repeat the `shared` secret, which would bypass its prefixes. `source` is the
+/// origin of that secret.
+pub(super) fn read(path: &Path, shared: &Secret, source: &str) -> Result<Parsed, Failure> {
+    let in_file = |message: &str| format!("credentials file {}: {message}", path.display());
+    let mut parsed = read_text(path, MAX_CONFIG_FILE)
+        .map_err(|error| error.to_string())
+        .and_then(|text| parse(&text, shared, source))
+        .map_err(|why| Failure::usage(in_file(&why)))?;
+    parsed.warnings.iter_mut().for_each(|warning| *warning = in_file(warning));
+    Ok(parsed)
+}
+
+fn parse(text: &str, shared: &Secret, source: &str) -> Result<Parsed, String> {
     // A file that is being rewritten must not revoke every secret.
     if text.trim_ascii().is_empty() {
         return Err("the file is empty; to have no credentials, leave a # comment in it".to_owned());
     }
-    let (mut credentials, mut numbers) = (Vec::<Credential>::new(), Vec::new());
-    for (number, line) in (1_usize..).zip(text.lines()) {
+    let shared = bearer_token(shared.expose());
+    let mut lines = Vec::<Line<'_>>::new();
+    for (number, text) in (1_usize..).zip(text.lines()) {
         let wrong = |why: &str| format!("line {number}: {why}");
-        let Some(credential) = parse_line(line).map_err(|why| wrong(&why))? else { continue };
-        if credential.secret().expose() == bearer_token(shared.expose()) {
-            return Err(wrong("the secret equals the shared secret, which covers all keys; use another"));
+        let Some(line) = parse_line(number, text).map_err(|why| wrong(&why))? else { continue };
+        if line.credential.secret().expose() == shared {
+            return Err(wrong(&format!(
+                "the secret equals the shared secret from {source}, which covers all keys; remove that setting or \
+                 use another secret"
+            )));
         }
-        if let Some(at) = credentials.iter().position(|other| other.secret() == credential.secret()) {
-            return Err(wrong(&format!("the secret is already used on line {}", numbers[at])));
+        if let Some(other) = lines.iter().find(|other| other.credential.secret() == line.credential.secret())
+        {
+            return Err(wrong(&format!("the secret is already used on line {}", other.number)));
         }
-        if credentials.len() == Credentials::MAX_LEN {
+        if lines.len() == Credentials::MAX_LEN {
             return Err(wrong(&format!("more than {} credentials", Credentials::MAX_LEN)));
         }
-        credentials.push(credential);
-        numbers.push(number);
+        lines.push(line);
     }
-    Credentials::new(credentials).map_err(|error| error.to_string())
+    let secrets: BTreeSet<_> =
+        lines.iter().map(|line| line.credential.secret().expose()).chain([shared]).collect();
+    let is_secret = |field: &str| secrets.contains(field.as_bytes());
+    for Line { number, credential, fields } in &lines {
+        if is_secret(credential.name()) || fields.iter().copied().any(is_secret) {
+            return Err(format!("line {number}: the name or a prefix is a secret; {FORMAT}"));
+        }
+    }
+    Ok(Parsed {
+        listing: lines.iter().map(Line::describe).collect(),
+        warnings: lines.iter().filter_map(Line::warning).collect(),
+        credentials: Credentials::new(lines.into_iter().map(|line| line.credential).collect())
+            .map_err(|error| error.to_string())?,
+    })
 }
 
 /// Returns `None` for a blank line or a comment.
-fn parse_line(line: &str) -> Result<Option<Credential>, String> {
+fn parse_line(number: usize, line: &str) -> Result<Option<Line<'_>>, String> {
     // Concatenated files have a byte order mark in the middle.
     let line = line.strip_prefix('\u{feff}').unwrap_or(line).trim_ascii();
     if line.contains('\r') {
@@ -55,28 +95,54 @@ fn parse_line(line: &str) -> Result<Option<Credential>, String> {
     }
     let mut fields = line.split_ascii_whitespace();
     let Some(name) = fields.next().filter(|name| !name.starts_with('#')) else { return Ok(None) };
-    let secret = Secret::new(visible(fields.next().ok_or(FORMAT)?)?.as_bytes());
+    let (name, written) = (visible(name)?, visible(fields.next().ok_or(FORMAT)?)?);
+    let fields: Vec<_> =
+        fields.take_while(|field| !field.starts_with('#')).map(visible).collect::<Result<_, _>>()?;
+    slips::check_identity(name, written, &fields).map_err(|why| format!("{why}; {FORMAT}"))?;
+    let secret = Secret::new(written.as_bytes());
     if secret.len() < MIN_SECRET {
         return Err(format!("the secret is shorter than {MIN_SECRET} bytes; {FORMAT}"));
     }
-    if let Some(hint) = secret_hint(&secret) {
-        return Err(format!("the secret {hint}; {FORMAT}"));
-    }
-    let mut prefixes = Vec::new();
-    for field in fields.take_while(|field| !field.starts_with('#')) {
-        let prefix = visible(field)?.strip_suffix('*').unwrap_or(field);
-        if prefix.contains(['*', ',', '"', '\'']) {
-            return Err(
-                "a prefix contains a comma, a quote or an inner `*`; separate plain prefixes with spaces"
-                    .to_owned(),
-            );
-        }
-        prefixes.push(unescape_key(prefix));
-    }
-    if prefixes.is_empty() {
+    if fields.is_empty() {
         return Err(FORMAT.to_owned());
     }
-    Credential::new(visible(name)?, secret, prefixes).map(Some).map_err(|error| error.to_string())
+    let prefixes = fields.iter().map(|field| unescape_key(field.strip_suffix('*').unwrap_or(field)));
+    // This bounds the number of fields for the next check.
+    let credential = Credential::new(name, secret, prefixes).map_err(|error| error.to_string())?;
+    slips::check_prefixes(&fields)?;
+    Ok(Some(Line { number, credential, fields }))
+}
+
+impl Line<'_> {
+    fn describe(&self) -> String {
+        let show = |(at, prefix): (usize, &str)| match prefix {
+            "" => "all keys".to_owned(),
+            _ if slips::may_be_secret(&self.fields, at) => format!("(field {} is hidden)", at + 3),
+            _ => EscapedKey(prefix).to_string().replace('*', r"\u{2a}"),
+        };
+        let prefixes: Vec<_> = self.credential.prefixes().enumerate().map(show).collect();
+        format!(
+            "credential {} (line {}) covers {}",
+            Escaped(self.credential.name()),
+            self.number,
+            prefixes.join(" ")
+        )
+    }
+
+    /// Describes the first field that is a valid prefix, but may be something else.
+    fn warning(&self) -> Option<String> {
+        (0..self.fields.len()).find_map(|at| {
+            let suspicion = if slips::may_be_secret(&self.fields, at) {
+                "a misplaced secret"
+            } else if slips::may_be_prose(&self.fields, at) {
+                "a comment without `#`"
+            } else {
+                return None;
+            };
+            let (number, field) = (self.number, at + 3);
+            Some(format!("line {number}: field {field} counts as a prefix but may be {suspicion}; append `*` to confirm it"))
+        })
+    }
 }
 
 fn visible(field: &str) -> Result<&str, String> {
@@ -92,7 +158,106 @@ mod tests {
 
     /// `$` stands for the start of a secret.
     fn parsed(text: &str) -> Result<Credentials, String> {
-        parse(&text.replace('$', "hunter2-hunter2-"), &Secret::new(*b"hunter2-hunter2-shared "))
+        let shared = Secret::new(*b"hunter2-hunter2-shared ");
+        parse(&text.replace('$', "hunter2-hunter2-"), &shared, "--secret-file")
+            .map(|parsed| parsed.credentials)
+    }
+
+    const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015";
+    const BASE64: &str = "n4bQgYhMfWWaL+qgxVrQFaO/TxsrC4I/";
+
+    /// Parses `line` as line 2, with a secret in place of `SECRET`.
+    fn second_line(line: &str) -> Result<Parsed, String> {
+        let line =
+            line.replace(" SECRET", " hunter2-hunter2-1").replace("HEX", HEX).replace("BASE64", BASE64);
+        parse(&format!("# teams\r\n{line}\r\n"), &Secret::default(), "")
+    }
+
+    #[test]
+    fn slips_are_refused_by_line_number() {
+        let comments =
+            ["//", "/*", ";", ";;", "--", "%", "!", "<!--", "REM", "-", "—", "(", "[", "|", "\\", "＃"];
+        let mut cases: Vec<_> =
+            comments.map(|marker| (format!("b SECRET b/ {marker} a new service"), "comment")).into();
+        for marker in ["//", "/*", ";", "--", "%", "!", "<!--", "::", "'", "* ", "- ", "rem "] {
+            cases.push((format!("{marker}billing SECRET b/"), "comment"));
+            cases.push((format!("{marker} billing-service-prod SECRET b/"), "comment"));
+        }
+        let others = [
+            ("b SECRET b/ //a new service", "comment"),
+            ("b SECRET b/# a new service", "comment"),
+            ("b SECRET b/// a new service", "comment"),
+            ("b SECRET b/; a new service", "comment"),
+            ("b SECRET b/ (a new service)", "comment"),
+            ("b SECRET b/;c/", "semicolon"),
+            ("b SECRET “b/”", "quote"),
+            ("b “hunter2-hunter2-1” b/", "quotes"),
+            ("b, hunter2-hunter2-1, b/", "comma"),
+            ("b ${BILLING_SECRET} b/", "unexpanded"),
+            ("b {{ billing_secret }} b/", "unexpanded"),
+            ("b $(cat billing.secret) b/", "unexpanded"),
+            ("b /run/secrets/billing b/", "a path"),
+            ("b SECRET ${TEAM}/", "unexpanded"),
+            ("b SECRET $TEAM/", "unexpanded"),
+            ("b SECRET {{ team }}/", "unexpanded"),
+            ("${NAME} SECRET b/", "unexpanded"),
+            ("b  billing/invoices/ reports/", "missing"),
+            ("HEX billing-service-prod b/", "swapped"),
+            ("b SECRET b/ root hunter2-hunter2-2 *", "joined"),
+            ("b SECRET b/root hunter2-hunter2-2 *", "joined"),
+            ("b SECRET b/ ops hunter2-hunter2-2 deploy/", "joined"),
+            ("b SECRET b ops HEX deploy", "joined"),
+            ("b SECRET b/ops BASE64 deploy/", "joined"),
+            (r"b SECRET b/\nops HEX deploy/", "joined"),
+            ("b SECRET b/ *", "only prefix"),
+            ("b SECRET SECRET b/", "is a secret"),
+            ("\u{200b}#b SECRET b/", "invisible"),
+        ];
+        cases.extend(others.map(|(line, cause)| (line.to_owned(), cause)));
+        for (line, cause) in cases {
+            let error = second_line(&line).expect_err(&line);
+            assert!(error.starts_with("line 2: ") && error.contains(cause), "{line}: {error}");
+            assert!(!["hunter2", HEX, BASE64].iter().any(|secret| error.contains(secret)), "{error}");
+        }
+    }
+
+    #[test]
+    fn unusual_and_escaped_prefixes_stay_valid() {
+        for (written, listed) in [
+            ("*", "all keys"),
+            ("/* /var/lock/ https://example.com/ jobs", "/ /var/lock/ https://example.com/ jobs"),
+            (
+                "USER# ORDER# {tenant}: [prod] @scope/ a--b l’été",
+                "USER# ORDER# {tenant}: [prod] @scope/ a--b l’été",
+            ),
+            (
+                "a/ billing-service-production reports/quarterly b/",
+                "a/ billing-service-production reports/quarterly b/",
+            ),
+            ("a/ tenant/HEX/ b/", "a/ tenant/HEX/ b/"),
+            (r"\u{2f}/host/ \u{24}SYS/ \u{3b} \u{2a}", r"//host/ $SYS/ ; \u{2a}"),
+            ("a/ db* HEX* b/", "a/ db HEX b/"),
+        ] {
+            let parsed = second_line(&format!("@b: SECRET {written} # // ${{X}}")).expect(written);
+            assert_eq!(
+                parsed.listing,
+                [format!("credential @b: (line 2) covers {}", listed.replace("HEX", HEX))]
+            );
+            assert!(parsed.warnings.is_empty(), "{:?}", parsed.warnings);
+        }
+    }
+
+    #[test]
+    fn ambiguous_prefixes_get_a_warning_and_possible_secrets_are_hidden() {
+        for (written, listed, warning) in [
+            ("b/ a new service", "b/ a new service", "comment"),
+            ("HEX b/", "(field 3 is hidden) b/", "secret"),
+            ("deploy nightly-database-backup cron", "deploy (field 4 is hidden) cron", "secret"),
+        ] {
+            let parsed = second_line(&format!("b SECRET {written}")).expect(written);
+            assert_eq!(parsed.listing, [format!("credential b (line 2) covers {listed}")]);
+            assert!(parsed.warnings[0].contains(warning), "{:?}", parsed.warnings);
+        }
     }
 
     #[test]
@@ -116,14 +281,14 @@ mod tests {
             ("$ a a/", "shorter than 16"),
             ("a = $ a/", "shorter than 16"),
             ("a \"$\" a/", "enclosed in quotes"),
-            ("a $ a/, $", "comma"),
+            ("a $ a/, $2", "comma"),
             ("a $ */a", "inner `*`"),
             ("a $ a/\u{a0}b/", r"\u{a0}"),
             ("a $1 a/\rb $2 *", "carriage return"),
             ("a $ $$$$$$$$$", "invalid key prefix"),
             ("$$$$$ $ a/", "invalid credential name"),
             ("#\n$a $ a/\n$b $ b/", "line 3: the secret is already used on line 2"),
-            ("a $shared a/", "equals the shared secret"),
+            ("a $shared a/", "equals the shared secret from --secret-file"),
             (&many, "line 257: more than 256"),
         ] {
             let error = parsed(text).expect_err(text);

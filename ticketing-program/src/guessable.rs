@@ -1,0 +1,148 @@
+//! Recognizes text that stands where a secret belongs, but that anyone could guess.
+
+/// The delimiters of variables and template expressions that can appear anywhere in a value.
+const EXPRESSIONS: [(&str, &str); 5] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("{%", "%}"), ("<%", "%>")];
+/// The delimiters of placeholders that make up a whole value.
+const PLACEHOLDERS: [(&str, &str); 11] = [
+    ("%", "%"),
+    ("%(", ")s"),
+    ("@", "@"),
+    ("__", "__"),
+    ("<", ">"),
+    ("{", "}"),
+    ("#{", "}"),
+    ("((", "))"),
+    ("[", "]"),
+    ("`", "`"),
+    ("$[", "]"),
+];
+/// The starts of references to a secret that is stored elsewhere.
+const REFERENCES: [&str; 11] =
+    ["/etc/", "/run/", "/var/", "/home/", "/mnt/", "file:", "env:", "$env:", "op://", "vault:", "ref+"];
+
+/// Returns why `secret` cannot be meant as a secret, such as "is blank". The result does not quote it.
+pub(crate) fn guessable(secret: &[u8]) -> Option<&'static str> {
+    let text = str::from_utf8(secret).ok()?.trim_start_matches('\u{feff}').trim();
+    let is_comment =
+        |line: &str| line.is_empty() || ["# ", "// ", "; "].iter().any(|start| line.starts_with(start));
+    let text = text.trim_matches(['"', '\'']);
+    Some(match text {
+        "" => "is blank",
+        // A generated secret can contain any symbol, but is hardly ever one whole expression.
+        _ if looks_random(text) && !is_enclosed(text, &EXPRESSIONS) => return None,
+        _ if text.lines().map(str::trim).all(is_comment) => "is only a comment",
+        _ if is_placeholder(text) => "is an unexpanded variable or a placeholder",
+        _ if REFERENCES.iter().any(|start| text.starts_with(start)) => {
+            "is a path or a reference, not a value"
+        }
+        _ => return None,
+    })
+}
+
+fn is_placeholder(text: &str) -> bool {
+    has_expression(text)
+        || is_enclosed(text, &PLACEHOLDERS)
+        || text.strip_prefix('$').is_some_and(is_identifier)
+        // `NAME=` from an environment file, with an empty or unexpanded value.
+        || text.split_once('=').is_some_and(|(name, value)| {
+            name.contains('_') && is_identifier(name) && (value.is_empty() || value.starts_with('$'))
+        })
+        || text.bytes().all(|byte| byte == b'*')
+}
+
+/// Returns whether `text` contains a variable or template expression, or starts one that it does not close.
+pub(crate) fn has_expression(text: &str) -> bool {
+    EXPRESSIONS.iter().any(|(open, close)| {
+        text.split_once(open).is_some_and(|(before, after)| before.is_empty() || after.contains(close))
+    })
+}
+
+fn is_enclosed(text: &str, delimiters: &[(&str, &str)]) -> bool {
+    delimiters.iter().any(|(open, close)| text.strip_prefix(open).is_some_and(|rest| rest.ends_with(close)))
+}
+
+fn is_identifier(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphabetic())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// Returns whether `text` looks like the output of a generator: hexadecimal, or with frequent changes between
+/// lowercase letters, capitals, digits and symbols.
+pub(crate) fn looks_random(text: &str) -> bool {
+    let is_hexadecimal = text.bytes().filter(u8::is_ascii_hexdigit).count() >= 16
+        && text.bytes().all(|byte| byte.is_ascii_hexdigit() || b"-{}".contains(&byte));
+    let class = |byte: u8| match byte {
+        b'a'..=b'z' => Some(0),
+        b'A'..=b'Z' => Some(1),
+        b'0'..=b'9' => Some(2),
+        // These separate the words of names and paths.
+        b'-' | b'_' | b'.' | b'/' | b':' | b' ' | 0x80.. => None,
+        _ => Some(3),
+    };
+    // A capital followed by a lowercase letter starts a word.
+    let is_change =
+        |pair: &&[u8]| class(pair[0]).zip(class(pair[1])).is_some_and(|(a, b)| a != b && (a, b) != (1, 0));
+    let changes = text.as_bytes().windows(2).filter(is_change).count();
+    let is_variable_name = text.contains('_') && !text.bytes().any(|byte| byte.is_ascii_lowercase());
+    is_hexadecimal || (changes >= (text.len() / 4).max(5) && !is_variable_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use sha2::{Digest as _, Sha256};
+
+    use super::*;
+
+    #[test]
+    fn placeholders_references_and_comments_are_guessable() {
+        for text in [
+            "${BILLING_SECRET}",
+            "\u{feff}\"${BILLING_SECRET:-changeme}\" \r\n",
+            "prod-${BILLING_SECRET}",
+            "$K8S_S3_V2_SECRET1",
+            "${k8s_s3_v2_secret1}",
+            "$billing_secret_key",
+            "$env:BILLING_SECRET",
+            "$(openssl rand -hex 32)",
+            "`cat billing.secret`",
+            "%BILLING_SECRET%",
+            "%(billing_secret)s",
+            "{{ .Values.billingSecret | b64dec }}",
+            "{{billing_secret}}",
+            "<%= @billing_secret %>",
+            "#{billing_secret}",
+            "@BILLING_SECRET@",
+            "__BILLING_SECRET__",
+            "<put the secret here>",
+            "TICKETING_SECRET=",
+            "TICKETING_SECRET=$SECRET",
+            "/run/secrets/billing",
+            "op://prod/billing/secret",
+            "# Paste the secret below.\n\n",
+            "****************",
+            "                ",
+        ] {
+            assert!(guessable(text.as_bytes()).is_some(), "{text}");
+        }
+    }
+
+    #[test]
+    fn passphrases_and_generated_secrets_are_not() {
+        for text in [
+            "correct horse battery staple",
+            "#hunter2-hunter2-2",
+            "$2b$12$R9h/cIPz0gi.URNNX3kh2OPST9",
+            "$Xk9mQ2vL7pR4tZw",
+            "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}",
+            "pa$$word-with-a-dollar",
+            "# comment\nthe-actual-secret",
+        ] {
+            assert_eq!(guessable(text.as_bytes()), None, "{text}");
+        }
+        for seed in 0..10_000_u32 {
+            let bytes = Sha256::digest(seed.to_be_bytes());
+            let printable: Vec<u8> = bytes.iter().map(|byte| b'!' + byte % 94).collect();
+            assert_eq!((guessable(&bytes), guessable(&printable)), (None, None), "{seed}");
+        }
+    }
+}
