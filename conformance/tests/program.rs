@@ -73,6 +73,17 @@ fn what_cannot_be_written_is_an_error() {
     }
 }
 
+#[test]
+fn a_closed_pipe_is_no_error() {
+    for arguments in [&["table"][..], &["server", "--list"], &["--help"]] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing-conformance"));
+        let output = command.args(arguments).stdout(writer).output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{arguments:?}: {output:?}");
+    }
+}
+
 fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }

@@ -127,9 +127,12 @@ async fn hand_over(args: &AcquireArgs, key: &str, held: Held) -> Result<u8, Fail
             held.keep();
             Ok(0)
         }
-        Err(failure) => {
+        Err(error) => {
             let outcome = held.release(std::future::pending::<()>()).await;
-            Err(Failure::new(failure.code, format_args!("{}; {outcome}", failure.message)))
+            Err(Failure::new(
+                exit::SYSTEM,
+                format_args!("cannot write to standard output: {error}; {outcome}"),
+            ))
         }
     }
 }

@@ -32,6 +32,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use ticketing_program::{KnownVariables, unless_closed};
 
 use self::cli::{Cli, Command};
 use self::exit::say;
@@ -45,8 +46,10 @@ fn main() -> ExitCode {
         Some(role) if role == run::start::START => return ExitCode::from(run::start::main(arguments)),
         _ => {}
     }
-    let cli = match cli::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let mut command = cli::command();
+    let matches = command.try_get_matches_from_mut(env::args_os());
+    let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+        Ok(parsed) => parsed,
         Err(mut error) => {
             let given: Vec<_> = env::args_os().collect();
             // Help is no refusal.
@@ -54,9 +57,9 @@ fn main() -> ExitCode {
             source::show_plain_usage(&mut error, given.into_iter());
             // Help goes to stdout, errors to stderr; if nobody listens there, the exit code still tells.
             let printed = error.print().and_then(|()| io::stdout().flush());
-            if let (false, Err(error)) = (error.use_stderr(), printed) {
-                say(format_args!("cannot write to standard output: {error}"));
-                return ExitCode::from(exit::SYSTEM);
+            if let (false, Err(failure)) = (error.use_stderr(), unless_closed(printed)) {
+                say(format_args!("{}", failure.message));
+                return ExitCode::from(failure.code);
             }
             if let Some(variable) = variable {
                 say(format_args!("the value comes from the environment variable {variable}"));
@@ -64,8 +67,15 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { 0 });
         }
     };
+    let variables = source::variables_read(&command, &matches);
+    // A server logs these warnings instead.
+    if !matches!(cli.command, Command::Serve(_)) {
+        for warning in KnownVariables::of_client(variables.clone()).warnings(env::vars_os()) {
+            say(format_args!("warning: {warning}"));
+        }
+    }
     let result = match &cli.command {
-        Command::Serve(args) => serve::serve(args),
+        Command::Serve(args) => serve::serve(args, variables),
         Command::Reload(args) => reload::reload(args),
         Command::Run(args) => run::run(args),
         Command::Ping(args) => ping::ping(args),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ticketing_program::input::{read_text, read_text_from};
-use ticketing_program::{Escaped, Json, print_line, report};
+use ticketing_program::{Escaped, Json, print_line, try_report};
 use ticketing_tokio::{Instant, RequestId, Token, now};
 
 use crate::exit::{self, Failure, say};
@@ -105,8 +105,8 @@ pub(crate) struct Receipt {
 }
 
 impl Receipt {
-    pub(crate) fn print(self, format: &FormatArgs, key: &str, valid_until: Instant) -> Result<(), Failure> {
-        report(format_args!("{}\n", self.line(format, key, valid_until)))
+    pub(crate) fn print(self, format: &FormatArgs, key: &str, valid_until: Instant) -> io::Result<()> {
+        try_report(format_args!("{}\n", self.line(format, key, valid_until)))
     }
 
     fn line(self, format: &FormatArgs, key: &str, valid_until: Instant) -> String {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use ticketing_program::unless_closed;
 use ticketing_proto::limits::Lease;
 
 use crate::arguments::ClientArgs;
@@ -78,6 +79,6 @@ async fn renew_and_print(args: &RenewArgs) -> Result<u8, Failure> {
     let client = Client::new(args.client.addresses(), secret, tls, false)?;
     let renewed = client.renew(&args.held.key, token, request_id, args.lease).await?;
     let valid_until = renewed.ok_or_else(|| args.held.not_held())?;
-    Receipt { token, request_id: None }.print(&args.format, &args.held.key, valid_until)?;
+    unless_closed(Receipt { token, request_id: None }.print(&args.format, &args.held.key, valid_until))?;
     Ok(0)
 }

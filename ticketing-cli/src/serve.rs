@@ -11,7 +11,8 @@ use std::io;
 
 use nix::sys::signal::Signal;
 use ticketing_program::{
-    HttpSettings, LogHandle, Look, Manager, Settings, print_line, ready_line, resolve, resolve_http,
+    HTTP_OPTIONS, HttpSettings, KnownVariables, LogHandle, Look, Manager, ServerOption, Settings, print_line,
+    ready_line, resolve, resolve_http,
 };
 use ticketing_tokio::{Server, ServerHandle};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -27,11 +28,13 @@ use crate::config;
 use crate::exit::{self, Failure};
 use crate::reload::ReloadListener;
 
-/// Serves until it is told to end, and gives the exit code.
-pub(crate) fn serve(args: &ServeArgs) -> Result<u8, Failure> {
+/// Serves until it is told to end, and gives the exit code. `variables` are those that clap has read.
+pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Failure> {
     let file = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
     let mut settings = resolve(&args.options.0, |name| env::var_os(name), &file)?;
     let mut http = resolve_http(&args.options.0, |name| env::var_os(name), &file)?;
+    let known = KnownVariables::of_server(HTTP_OPTIONS.iter().map(ServerOption::variable).chain(variables));
+    settings.loaded.warnings.extend(known.warnings(env::vars_os()));
     http::check(&http, &settings, args.cluster.is_some())?;
     let place = match (&args.cluster, &args.node) {
         (Some(path), Some(node)) => Some(Place::read(path, node, args.listen_peers, &mut settings)?),

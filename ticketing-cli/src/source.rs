@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::{OsStr, OsString};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Command, CommandFactory as _};
+use clap::{ArgMatches, Command, CommandFactory as _};
 
 use crate::cli::Cli;
 
@@ -17,6 +17,15 @@ pub(crate) fn variable_at_fault(error: &clap::Error, arguments: &[OsString]) -> 
     let names = env::vars_os().map(|(name, _)| name);
     let mut ours = names.filter(|name| name.to_string_lossy().starts_with("TICKETING_"));
     ours.find(is_at_fault).map(|name| name.to_string_lossy().into_owned())
+}
+
+/// Returns the environment variables that clap reads for the subcommand in `matches`.
+pub(crate) fn variables_read(command: &Command, matches: &ArgMatches) -> Vec<String> {
+    let own = command.get_arguments().filter_map(|argument| Some(argument.get_env()?.to_str()?.to_owned()));
+    let nested = matches
+        .subcommand()
+        .and_then(|(name, matches)| Some(variables_read(command.find_subcommand(name)?, matches)));
+    own.chain(nested.into_iter().flatten()).collect()
 }
 
 /// What is wrong, without the line on the usage: in that each option with a variable stands as if it were required.

@@ -263,8 +263,14 @@ fn help_version_and_check_need_nothing() {
     };
     assert!(good(&["--help"]).contains("--state-dir DIR  [env: TICKETING_STATE_DIR]"));
     assert_eq!(good(&["--version"]), format!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")));
+    let dir = tempfile::tempdir().expect("a directory");
     assert_eq!(
-        good(&["--check-config", "--max-connections=100"]),
+        good(&[
+            "--check-config",
+            "--max-connections=100",
+            "--state-dir",
+            dir.path().to_str().expect("UTF-8")
+        ]),
         "ticketing-mio: the configuration is good\n"
     );
 }
@@ -365,4 +371,27 @@ fn a_shutdown_that_cannot_save_its_holds_fails() {
     server.signal(Signal::SIGTERM);
     assert_eq!(server.child.wait().expect("it ends").code(), Some(71));
     assert!(fs::read_to_string(log).expect("a log").contains(holds.to_str().expect("UTF-8")));
+}
+
+#[test]
+fn empty_mistyped_and_missing_settings_are_reported() {
+    for (variable, value, code, message) in [
+        ("TICKETING_STATE_DIR", "", 64, "TICKETING_STATE_DIR: the path is empty"),
+        ("TICKETING_STATEDIR", "state", 0, "did you mean TICKETING_STATE_DIR?"),
+        ("TICKETING_CLUSTER", "cluster.toml", 0, "unknown environment variable TICKETING_CLUSTER"),
+        ("TICKETING_LOG_LEVEL", "info", 0, "no state directory"),
+    ] {
+        let output = program(&["--check-config"]).env(variable, value).output().expect("it starts");
+        let has_message = String::from_utf8_lossy(&output.stderr).contains(message);
+        assert!(output.status.code() == Some(code) && has_message, "{output:?}");
+    }
+}
+
+#[test]
+fn a_closed_pipe_is_no_error() {
+    for flag in ["-h", "--help", "--version", "--check-config"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        assert!(program(&[flag]).stdout(writer).output().expect("it starts").status.success(), "{flag}");
+    }
 }

@@ -42,16 +42,34 @@ impl Failure {
     }
 }
 
-/// Writes a command's result to stdout and flushes it.
+/// Writes a command's result to stdout and flushes it. A reader that has closed its pipe, like `head`, is
+/// not an error.
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] if stdout cannot be written.
 pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
+    unless_closed(try_report(text)).map(drop)
+}
+
+/// Like [`report`], for output whose loss the caller must handle.
+///
+/// # Errors
+/// Returns the I/O error, including a broken pipe.
+pub fn try_report(text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    stdout
-        .write_fmt(text)
-        .and_then(|()| stdout.flush())
-        .map_err(|error| Failure::new(SYSTEM, format_args!("cannot write to standard output: {error}")))
+    stdout.write_fmt(text).and_then(|()| stdout.flush())
+}
+
+/// Takes the result of a write to stdout, and returns `false` if the reader has closed its pipe.
+///
+/// # Errors
+/// Fails with [`SYSTEM`] on any other error.
+pub fn unless_closed(written: io::Result<()>) -> Result<bool, Failure> {
+    match written {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Failure::new(SYSTEM, format_args!("cannot write to standard output: {error}"))),
+    }
 }
 
 /// Prints an informational line to stdout, ignoring write errors.

@@ -41,12 +41,15 @@ mod sources;
 mod state;
 mod thread;
 mod values;
+mod variables;
 
 pub use credentials::{Access, Credentials, Loaded};
 #[expect(deprecated, reason = "part of the released API")]
 pub use descriptors::make_room;
 pub use escape::{Escaped, EscapedKey, unescape_key};
-pub use failure::{Failure, INTERNAL, SYSTEM, USAGE, by_signal, print_line, report};
+pub use failure::{
+    Failure, INTERNAL, SYSTEM, USAGE, by_signal, print_line, report, try_report, unless_closed,
+};
 pub use log::{Json, Log, LogFormat, LogHandle};
 pub use manager::{Look, Manager};
 pub use options::{ENDING, Form, HTTP_OPTIONS, HttpSettings, NOTES, OPTIONS, READY, ServerOption};
@@ -59,6 +62,7 @@ pub use sources::{Source, resolve, resolve_http};
 pub use thread::start_thread;
 pub use ticketing_host::input;
 pub use values::{HttpAddress, switch, words};
+pub use variables::KnownVariables;
 
 /// The number of connections that the admin API serves concurrently.
 const ADMIN_CONNECTIONS: usize = 64;

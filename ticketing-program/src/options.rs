@@ -459,6 +459,9 @@ impl ServerOption {
         };
         match self.takes {
             Takes::Text(_, set) | Takes::List(_, set) | Takes::Number(set) => set(draft, text()?)?,
+            Takes::Path(..) if value.as_encoded_bytes().trim_ascii().is_empty() => {
+                return Err("the path is empty; set it or remove the setting".to_owned());
+            }
             Takes::Path(_, field) => *field(draft) = Some(value.into()),
             Takes::Limit(field) => *field(&mut draft.settings.limits) = limit(text()?)?.get(),
             Takes::Switch(field) => *field(draft) = switch(text()?)?,

@@ -197,7 +197,7 @@ impl Settings {
         program: &str,
         checks: impl FnOnce(&Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        for warning in self.loaded.warnings.iter().chain(&self.copy_warning()) {
+        for warning in self.warnings().chain(self.copy_warning().as_deref()) {
             // That nobody listens is no reason to fail.
             drop(writeln!(io::stderr(), "{program}: warning: {warning}"));
         }
@@ -206,6 +206,11 @@ impl Settings {
             report(format_args!("{program}: {line}\n"))?;
         }
         report(format_args!("{program}: the configuration is good\n"))
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = &str> {
+        let no_state = "no state directory is set, so a restart forgets held locks and can grant them again; set --state-dir";
+        self.loaded.warnings.iter().map(String::as_str).chain(self.state_dir.is_none().then_some(no_state))
     }
 
     /// Installs the global logger on stderr and logs any configuration warnings.
@@ -220,7 +225,7 @@ impl Settings {
         if let Some(refusal) = &self.loaded.refusal {
             error!(error = %refusal, "clients will reject this server's certificate");
         }
-        for warning in &self.loaded.warnings {
+        for warning in self.warnings() {
             warn!("{warning}");
         }
         if !self.has_authentication() {

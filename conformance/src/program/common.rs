@@ -138,7 +138,11 @@ fn write(path: &Path, text: &str) -> Result<()> {
     if path == Path::new("-") {
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
-        return written.map_err(|error| format!("cannot write to standard output: {error}").into());
+        return match written {
+            // A reader such as `head` has seen enough.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            written => written.map_err(|error| format!("cannot write to standard output: {error}").into()),
+        };
     }
     fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()).into())
 }

@@ -5,6 +5,7 @@ mod client;
 mod common;
 mod server;
 
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use args::{Args, Command};
@@ -18,7 +19,8 @@ fn main() -> ExitCode {
         Command::Table(table) => table.run(),
     };
     result.unwrap_or_else(|error| {
-        eprintln!("ticketing-conformance: {error}");
+        // Unlike `eprintln!`, this does not panic on a closed pipe.
+        drop(writeln!(io::stderr(), "ticketing-conformance: {error}"));
         common::USAGE.into()
     })
 }

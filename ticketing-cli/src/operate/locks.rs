@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use ticketing_program::admin::{Break, Broken, Labeled, LabeledDetails, LabeledLocks, Lock};
-use ticketing_program::{Escaped, EscapedKey, Json, report};
+use ticketing_program::{Escaped, EscapedKey, Json, report, try_report, unless_closed};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
@@ -48,7 +48,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             text += &if args.json { json(lock)? } else { table::line(lock, has_labels) };
             text.push('\n');
         }
-        report(format_args!("{text}"))?;
+        if !unless_closed(try_report(format_args!("{text}")))? {
+            break;
+        }
         from = next.filter(|_| args.all);
         if next.is_some() && !args.all {
             say(format_args!("there may be more locks; use --all to list them"));

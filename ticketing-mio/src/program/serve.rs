@@ -1,6 +1,6 @@
 //! From settings to the end of the server.
 
-use std::process;
+use std::{env, process};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
 use signal_hook::iterator::Signals;
@@ -8,8 +8,8 @@ use ticketing_mio::{Server, ServerConfig};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
-    Failure, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, print_line, ready_line, report,
-    start_thread,
+    Failure, KnownVariables, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, print_line, ready_line,
+    report, start_thread,
 };
 use tracing::info;
 
@@ -30,6 +30,7 @@ pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
         Command::Help => report(format_args!("{}", help()))?,
         Command::Version => report(format_args!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")))?,
         Command::Serve(mut settings) => {
+            settings.loaded.warnings.extend(KnownVariables::of_server([]).warnings(env::vars_os()));
             settings.reserve_descriptors(0)?;
             if settings.is_check {
                 settings.check_and_report("ticketing-mio", Settings::check_files)?;

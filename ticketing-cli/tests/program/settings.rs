@@ -1,0 +1,71 @@
+//! Settings that are empty, mistyped or missing.
+
+use ticketing_program::{Form, OPTIONS};
+
+use crate::input::{assert_exit, check_config};
+use crate::operate::Operated;
+use crate::support::{Evidence, Server, eventually, stderr, ticketing};
+
+#[test]
+fn an_empty_server_path_is_refused_from_every_source() {
+    let files = Evidence::new();
+    let table = OPTIONS.iter().filter(|option| option.form() == Form::Path).map(|option| option.name);
+    for name in table.clone().chain(["config", "cluster", "reload-socket"]) {
+        let variable = format!("TICKETING_{}", name.replace('-', "_").to_uppercase());
+        let output = ticketing("serve").arg("--check-config").env(&variable, "").output();
+        assert_exit(&output.expect("it starts"), 64, &variable);
+        assert_exit(&check_config(&[&format!("--{name}=")]), 64, name);
+    }
+    for (name, blank) in table.flat_map(|name| [(name, ""), (name, " ")]) {
+        let file = files.write("serve.toml", format!("{name} = '{blank}'"));
+        assert_exit(&check_config(&["--config", &file]), 64, &format!("line 1, {name}: the path is empty"));
+    }
+}
+
+#[test]
+fn an_empty_client_path_is_refused() {
+    let operated = Operated::start(&[]);
+    let (server, admin) = (operated.server.address(), &operated.admin);
+    for (words, variable) in [
+        (["ping", "--server", &server], "TICKETING_SECRET_FILE"),
+        (["ping", "--server", &server], "TICKETING_TLS_CA"),
+        (["status", "--admin", admin], "TICKETING_ADMIN_TOKEN_FILE"),
+    ] {
+        let output = ticketing(words[0]).args(&words[1..]).env(variable, "").output();
+        assert_exit(&output.expect("it starts"), 64, variable);
+    }
+}
+
+#[test]
+fn a_server_warns_about_a_mistyped_variable_and_missing_state() {
+    let output = ticketing("serve").arg("--check-config").env("TICKETING_STATEDIR", "hunter2").output();
+    let output = output.expect("it starts");
+    assert_exit(&output, 0, "TICKETING_STATEDIR; did you mean TICKETING_STATE_DIR?");
+    assert_exit(&output, 0, "no state directory");
+    assert!(!stderr(&output).contains("hunter2"));
+    let operated = Operated::start(&[]);
+    eventually("a warning", || operated.evidence.read("log").contains("no state directory"));
+}
+
+#[test]
+fn a_server_started_by_run_accepts_its_variables() {
+    let (server, files) = (Server::start(), Evidence::new());
+    let mut run = server.run(&["--key", "a", "--key", "b", "--", env!("CARGO_BIN_EXE_ticketing"), "serve"]);
+    run.env("TICKETING_CHECK_CONFIG", "true").env("TICKETING_STATE_DIR", files.path("state"));
+    run.env("TICKETING_CONFIG", files.write("serve.toml", "")).env("TICKETING_HTTP_MAX_CONNECTIONS", "5");
+    run.env("TICKETING_MAX_CONNECTIONS", "5")
+        .env("TICKETING_SERVERS", server.address())
+        .env("TICKETING_TLS", "false");
+    let output = run.output().expect("it starts");
+    assert!(output.status.success() && !stderr(&output).contains("warning"), "{output:?}");
+}
+
+#[test]
+fn a_client_warns_only_about_a_near_miss() {
+    let server = Server::start();
+    let mut run = server.run(&["k", "--", "true"]);
+    let output = run.env("TICKETING_SERVER", server.address()).env("TICKETING_DATABASE", "x").output();
+    let output = output.expect("it starts");
+    assert_exit(&output, 0, "TICKETING_SERVER; did you mean TICKETING_SERVERS?");
+    assert!(!stderr(&output).contains("DATABASE"), "{output:?}");
+}
