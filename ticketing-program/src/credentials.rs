@@ -65,7 +65,7 @@ impl Access {
     /// Returns a warning if a client secret is also the admin token.
     fn reused_admin_token(&self, loaded: &Loaded) -> Option<String> {
         let token = bearer_token(loaded.admin_token.expose());
-        let named = self.named.iter().flat_map(|named| named.as_slice()).map(server::Credential::secret);
+        let named = self.named.iter().flat_map(server::Credentials::as_slice).map(server::Credential::secret);
         let is_reused = named.chain([&loaded.secret]).any(|secret| bearer_token(secret.expose()) == token);
         (is_reused && !token.is_empty()).then(|| {
             "the admin token is also a client secret, so those clients can break any lock; use another"

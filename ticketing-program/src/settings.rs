@@ -414,7 +414,7 @@ impl Life {
         match left.longest.as_secs() + u64::from(left.longest.subsec_nanos() > 0) {
             0 => info!("shutdown complete; no locks are held"),
             secs if left.holds.is_some() => {
-                info!(secs, "shutdown complete; the next start restores the held locks")
+                info!(secs, "shutdown complete; the next start restores the held locks");
             }
             secs => info!(secs, "shutdown complete; the next start waits for earlier leases to expire"),
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use crate::escape::Escaped;
-use crate::options::OPTIONS;
+use crate::options::{OPTIONS, ServerOption};
 use crate::secret::SECRET_VARIABLES;
 
 const PREFIX: &str = "TICKETING_";
@@ -72,7 +72,7 @@ impl KnownVariables {
 }
 
 fn option_variables() -> impl Iterator<Item = String> {
-    OPTIONS.iter().flat_map(|option| option.variables())
+    OPTIONS.iter().flat_map(ServerOption::variables)
 }
 
 fn normalized(name: &str) -> String {
