@@ -1,4 +1,6 @@
-//! openraft's storage suite, crash recovery, and format compatibility.
+//! openraft's storage suite and crash recovery.
+
+mod released;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +12,6 @@ use openraft::storage::RaftStateMachine as _;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _, StorageError};
 use tempfile::TempDir;
-use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::Secret;
 
 use super::*;
@@ -235,10 +236,10 @@ async fn a_directory_is_private_to_one_node_and_can_be_checked_while_in_use() {
 
 #[test]
 fn the_log_and_the_snapshot_must_both_be_intact() {
-    let directory = fixture("with-snapshot");
+    let directory = fixture("741c9fa/with-snapshot");
     fs::remove_dir_all(directory.path().join(LOG)).unwrap();
     assert_needs_replacement(&directory, "the Raft log is missing");
-    let directory = fixture("with-snapshot");
+    let directory = fixture("741c9fa/with-snapshot");
     fs::write(directory.path().join("snapshot"), [1, 0]).unwrap();
     assert_needs_replacement(&directory, "corrupt snapshot");
     fs::remove_file(directory.path().join("snapshot")).unwrap();
@@ -263,7 +264,7 @@ fn the_log_version_follows_the_feature_level() {
 
 #[test]
 fn data_from_a_newer_release_asks_for_an_upgrade() {
-    let (log, snapshot) = (directory_with(&[]), fixture("with-snapshot"));
+    let (log, snapshot) = (directory_with(&[]), fixture("741c9fa/with-snapshot"));
     drop(disk(log.path(), MAX_LEVEL + 1));
     fs::write(snapshot.path().join("snapshot"), [200; 20]).unwrap();
     for directory in [log, snapshot] {
@@ -272,87 +273,34 @@ fn data_from_a_newer_release_asks_for_an_upgrade() {
     }
 }
 
-/// Copies a state directory written by release 741c9fa. See `tests/fixtures/741c9fa/README.md`.
+/// Copies a state directory written by a release. See the READMEs in `tests/fixtures`.
 fn fixture(name: &str) -> TempDir {
     let directory = directory_with(&[]);
-    for (path, bytes) in contents(&Path::new("tests/fixtures/741c9fa").join(name)) {
+    for (path, bytes) in contents(&Path::new("tests/fixtures").join(name)) {
         fs::write(directory.path().join(path), bytes).unwrap();
     }
     directory
 }
 
-/// Applies the whole log and checks what both fixtures have in common.
+/// Applies the entries after the snapshot.
 async fn replay(opened: &mut Opened) {
-    let entries = entries(opened).into_iter().map(|record| Ok((entry_of(record).unwrap(), None)));
+    let applied = opened.machine.applied();
+    let entries = entries(opened).into_iter().filter(|record| Some(record.place) > applied);
+    let entries = entries.map(|record| Ok((entry_of(record).unwrap(), None)));
     opened.machine.apply(futures_util::stream::iter(entries)).await.unwrap();
-    let (_, members) = opened.machine.applied_state().await.unwrap();
-    assert!(members.voter_ids().eq([1, 2, 3]));
-    let member = members.membership().get_node(&3).unwrap();
-    assert_eq!((member.instance, member.peer_address.as_str()), (opened.instance, "127.0.0.1:28703"));
-    assert_eq!(opened.log.read_vote().await.unwrap(), Some(Ballot { term: 1, node: 1, is_won: true }.into()));
-    assert_eq!(opened.machine.view().level(), BASE_LEVEL);
-}
-
-/// Returns the token and the lease of a held key.
-fn hold(opened: &Opened, key: &str) -> Option<(u64, u16)> {
-    let hold = opened.machine.view().inspect(|holds, _| holds.hold(KeyRef::new(key.as_bytes()).unwrap()))?;
-    Some((hold.token.value(), hold.lease.secs()))
-}
-
-#[tokio::test]
-async fn opens_a_released_log() {
-    let directory = fixture("log-only");
-    let mut opened = reopen(directory.path()).unwrap();
-    replay(&mut opened).await;
-    let holds = ["alpha", "beta", "gamma"].map(|key| hold(&opened, key));
-    assert_eq!(holds, [Some((1000, 250)), None, Some((1002, 200))]);
-}
-
-#[tokio::test]
-async fn opens_a_released_snapshot_and_the_log_after_it() {
-    let directory = fixture("with-snapshot");
-    let mut opened = reopen(directory.path()).unwrap();
-    let holds = |opened: &Opened| [0, 126, 1, 127].map(|n| hold(opened, &format!("bench-bef2f8a2-{n}")));
-    let totals =
-        |opened: &Opened| opened.machine.view().inspect(|holds, _| (holds.len(), holds.last_given()));
-    assert_eq!(opened.machine.applied(), Some(Place { term: 1, index: 7669 }));
-    assert_eq!(holds(&opened), [Some((317_997, 30)), Some((318_060, 30)), None, None]);
-    assert_eq!(totals(&opened), (64, 318_060));
-    replay(&mut opened).await;
-    assert_eq!(holds(&opened), [None, None, Some((318_061, 30)), Some((318_124, 30))]);
-    assert_eq!(totals(&opened), (64, 318_124));
-}
-
-/// A rollback depends on this.
-#[test]
-fn the_base_level_is_written_in_the_released_format() {
-    use raft_log::codeq::{Decode as _, Encode as _};
-
-    let directory = fixture("with-snapshot");
-    let released = contents(directory.path());
-    let applied = reopen(directory.path()).unwrap().machine.applied().unwrap();
-    let archive = Archive::on_disk(directory.path());
-    archive.add(vec![Record { place: applied, content: Content::Blank }], None);
-    archive.update().unwrap();
-    let rewritten = contents(directory.path());
-    assert!(released.iter().all(|(path, bytes)| rewritten[path] == *bytes));
-
-    let segment = &released[Path::new(FIRST_SEGMENT)];
-    let (mut rest, mut encoded) = (&segment[..], Vec::new());
-    while !rest.is_empty() {
-        raft_log::RaftLogRecord::<crate::log::tests::Form>::decode(&mut rest)
-            .unwrap()
-            .encode(&mut encoded)
-            .unwrap();
-    }
-    assert!(encoded == *segment);
 }
 
 #[tokio::test]
 async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() {
+    for name in ["741c9fa/with-snapshot", "b4c5df6/log-only"] {
+        assert_snapshots_agree(name).await;
+    }
+}
+
+async fn assert_snapshots_agree(name: &str) {
     let mut snapshots = Vec::new();
     for snapshot_after in [0, usize::MAX] {
-        let directory = fixture("with-snapshot");
+        let directory = fixture(name);
         let mut config = config(directory.path());
         config.environment.snapshot_after = snapshot_after;
         let mut opened = open_blocking(&config).unwrap();

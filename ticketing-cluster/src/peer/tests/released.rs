@@ -1,19 +1,27 @@
-//! Compatibility with peer messages captured from release 741c9fa.
+//! Compatibility with peer messages captured from releases 741c9fa and b4c5df6.
 
 use bytes::BytesMut;
 use hmac::Mac as _;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::LeaseSecs;
-use ticketing_proto::lock::{Command, Keys};
+use ticketing_proto::lock::{self, Command, Keys};
 
 use super::*;
 use crate::order::Order;
 use crate::peer::handshake::frames;
 use crate::record::{Change, Content};
 
-/// Returns a captured request and its response.
+/// Returns a request and its response, captured from 741c9fa.
 fn captured(name: &str) -> [BytesMut; 2] {
-    let mut lines = include_str!("741c9fa.txt").lines();
+    find(include_str!("741c9fa.txt"), name)
+}
+
+fn captured_b4c5df6(name: &str) -> [BytesMut; 2] {
+    find(include_str!("b4c5df6.txt"), name)
+}
+
+fn find(capture: &str, name: &str) -> [BytesMut; 2] {
+    let mut lines = capture.lines();
     let line = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
     <[&str; 2]>::from(line.split_once(' ').unwrap()).map(|hex| {
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
@@ -21,11 +29,18 @@ fn captured(name: &str) -> [BytesMut; 2] {
 }
 
 /// Decodes an exchange, and checks that this version encodes it identically.
-fn decoded([request, response]: [BytesMut; 2]) -> (Request, Answer) {
+fn decoded(exchange: [BytesMut; 2]) -> (Request, Answer) {
+    decoded_in(1, exchange)
+}
+
+fn decoded_in(protocol: u16, [request, response]: [BytesMut; 2]) -> (Request, Answer) {
     let asked: Numbered<Request> = decode(&request).unwrap();
     let answer = decode::<Numbered<Answer>>(&response).unwrap().body.upgrade();
     assert_eq!(encode(&asked), request);
-    assert_eq!(encode(&Numbered { number: asked.number, body: answer.clone().downgrade(1) }), response);
+    assert_eq!(
+        encode(&Numbered { number: asked.number, body: answer.clone().downgrade(protocol) }),
+        response
+    );
     (asked.body, answer)
 }
 
@@ -164,4 +179,50 @@ async fn the_release_is_accepted_until_the_feature_level_rises() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn protocol_3_keeps_its_encoding() {
+    let exchange = |name| decoded_in(3, captured_b4c5df6(name));
+    let change = |name| match exchange(name) {
+        (Request::Append { mut records, .. }, Answer::Append(Appended::All)) => records.remove(0).content,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(change("level"), Content::Change(Change::Level { level: 3 }));
+    for name in ["grant", "renew", "expire"] {
+        let Content::Change(Change::Batch { commands, .. }) = change(name) else { panic!("{name}") };
+        let (mut rest, mut encoded) = (&commands[..], Vec::new());
+        while !rest.is_empty() {
+            lock::Change::read(&mut rest).unwrap().write(&mut encoded);
+        }
+        assert_eq!(encoded, commands);
+    }
+    let snapshot = include_bytes!("../../../tests/fixtures/b4c5df6/with-snapshot/snapshot");
+    assert!(matches!(
+        exchange("snapshot"),
+        (Request::Snapshot { at: 0, part, is_last: true, .. }, Answer::Snapshot(Some(_))) if part == snapshot[..]
+    ));
+    assert!(matches!(exchange("report"), (Request::Report, Answer::Report(it)) if it.feature_level == 3));
+    assert!(matches!(exchange("survey"), (Request::Survey, Answer::Survey(it)) if it.members.len() == 3));
+    assert!(matches!(exchange("ages"), (Request::Ages, Answer::Ages(_))));
+    assert!(matches!(exchange("tunnel"), (Request::Tunnel, Answer::Tunnel)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn b4c5df6_is_accepted_at_feature_level_3() {
+    let [hello, welcome] = captured_b4c5df6("hello");
+    assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), captured_b4c5df6("proof"));
+    // The captured greeting expects node 1 with this instance.
+    let instance = 0xf120_2ed4_c8b0_6967_125c_73fe_f547_701d;
+    let current =
+        Acquaintance::new("fixture".to_owned(), Identity { id: 1, instance }, vec![Secret::new(SECRET)]);
+    current.require_level(3);
+    let (here, there) = duplex(4096);
+    let mut release = frames(Box::new(there));
+    let (accepted, ()) = tokio::join!(current.receive(Box::new(here)), async {
+        release.send(hello.clone().freeze()).await.unwrap();
+        let welcome = release.next().await.unwrap().unwrap();
+        release.send(proof("dialler", &hello, &welcome)).await.unwrap();
+    });
+    assert_eq!(accepted.unwrap().protocol, 3);
 }

@@ -1,0 +1,105 @@
+//! Compatibility with state directories written by releases.
+
+use ticketing_proto::id::Token;
+use ticketing_proto::key::KeyRef;
+
+use super::*;
+
+/// Applies the log and checks what both fixtures of 741c9fa have in common.
+async fn replay_741c9fa(opened: &mut Opened) {
+    replay(opened).await;
+    let (_, members) = opened.machine.applied_state().await.unwrap();
+    assert!(members.voter_ids().eq([1, 2, 3]));
+    let member = members.membership().get_node(&3).unwrap();
+    assert_eq!((member.instance, member.peer_address.as_str()), (opened.instance, "127.0.0.1:28703"));
+    assert_eq!(opened.log.read_vote().await.unwrap(), Some(Ballot { term: 1, node: 1, is_won: true }.into()));
+    assert_eq!(opened.machine.view().level(), BASE_LEVEL);
+}
+
+/// Returns the token and the lease of a held key.
+fn hold(opened: &Opened, key: &str) -> Option<(u64, u16)> {
+    let hold = opened.machine.view().inspect(|holds, _| holds.hold(KeyRef::new(key.as_bytes()).unwrap()))?;
+    Some((hold.token.value(), hold.lease.secs()))
+}
+
+#[tokio::test]
+async fn opens_a_released_log() {
+    let directory = fixture("741c9fa/log-only");
+    let mut opened = reopen(directory.path()).unwrap();
+    replay_741c9fa(&mut opened).await;
+    let holds = ["alpha", "beta", "gamma"].map(|key| hold(&opened, key));
+    assert_eq!(holds, [Some((1000, 250)), None, Some((1002, 200))]);
+}
+
+#[tokio::test]
+async fn opens_a_released_snapshot_and_the_log_after_it() {
+    let directory = fixture("741c9fa/with-snapshot");
+    let mut opened = reopen(directory.path()).unwrap();
+    let holds = |opened: &Opened| [0, 126, 1, 127].map(|n| hold(opened, &format!("bench-bef2f8a2-{n}")));
+    let totals =
+        |opened: &Opened| opened.machine.view().inspect(|holds, _| (holds.len(), holds.last_given()));
+    assert_eq!(opened.machine.applied(), Some(Place { term: 1, index: 7669 }));
+    assert_eq!(holds(&opened), [Some((317_997, 30)), Some((318_060, 30)), None, None]);
+    assert_eq!(totals(&opened), (64, 318_060));
+    replay_741c9fa(&mut opened).await;
+    assert_eq!(holds(&opened), [None, None, Some((318_061, 30)), Some((318_124, 30))]);
+    assert_eq!(totals(&opened), (64, 318_124));
+}
+
+/// A rollback depends on this.
+#[test]
+fn the_base_level_is_written_in_the_released_format() {
+    assert_rewrites_identically("741c9fa/with-snapshot");
+}
+
+fn assert_rewrites_identically(name: &str) {
+    use raft_log::codeq::{Decode as _, Encode as _};
+
+    let directory = fixture(name);
+    let released = contents(directory.path());
+    let applied = reopen(directory.path()).unwrap().machine.applied().unwrap();
+    let archive = Archive::on_disk(directory.path());
+    archive.add(vec![Record { place: applied, content: Content::Blank }], None);
+    archive.update().unwrap();
+    let rewritten = contents(directory.path());
+    assert!(released.iter().all(|(path, bytes)| rewritten[path] == *bytes));
+
+    let segment = &released[Path::new(FIRST_SEGMENT)];
+    let (mut rest, mut encoded) = (&segment[..], Vec::new());
+    while !rest.is_empty() {
+        raft_log::RaftLogRecord::<crate::log::tests::Form>::decode(&mut rest)
+            .unwrap()
+            .encode(&mut encoded)
+            .unwrap();
+    }
+    assert!(encoded == *segment);
+}
+
+#[tokio::test]
+async fn opens_released_extended_holds() {
+    let request = 0x7260_44a7_9f6c_bb68_ced0_8300_3bfc_2c15_u128.to_be_bytes();
+    for name in ["b4c5df6/log-only", "b4c5df6/with-snapshot"] {
+        let directory = fixture(name);
+        let mut opened = reopen(directory.path()).unwrap();
+        assert_eq!(opened.machine.view().level(), 3);
+        replay(&mut opened).await;
+        let holds = ["alpha", "beta", "gamma", "delta"].map(|key| hold(&opened, key).unwrap());
+        assert_eq!(holds, [(1000, 250), (1001, 200), (1001, 200), (1005, 240)]);
+        let mut encoded = Vec::new();
+        opened.machine.view().inspect(|holds, _| {
+            assert_eq!(holds.len(), 4);
+            assert_eq!(holds.last_renewal(KeyRef::new(b"beta").unwrap()), Token::new(1002));
+            holds.write(&mut encoded);
+        });
+        // The encoding is the only public view of request ids and labels.
+        for field in [&request[..], b"nightly", b"gateway"] {
+            assert!(encoded.windows(field.len()).any(|bytes| bytes == field), "{name}: {field:?}");
+        }
+    }
+}
+
+/// A rollback to b4c5df6 depends on this.
+#[test]
+fn level_3_is_written_in_the_released_format() {
+    assert_rewrites_identically("b4c5df6/with-snapshot");
+}
