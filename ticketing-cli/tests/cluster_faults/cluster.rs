@@ -25,8 +25,9 @@ pub(crate) fn current() -> PathBuf {
     env::var_os("TICKETING_UNDER_TEST").map_or(env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
 
-pub(crate) fn released() -> PathBuf {
-    env::var_os("TICKETING_RELEASED").expect("TICKETING_RELEASED is not set").into()
+pub(crate) fn released(commit: &str) -> PathBuf {
+    let variable = format!("TICKETING_RELEASE_{}", commit.to_uppercase());
+    env::var_os(&variable).unwrap_or_else(|| panic!("{variable} is not set")).into()
 }
 
 pub(crate) fn others(id: usize) -> [usize; 2] {
@@ -167,8 +168,12 @@ impl Cluster {
 
     /// Returns a client command that knows every node.
     pub(crate) fn client(&self, arguments: &str) -> Command {
+        self.client_of(&current(), arguments)
+    }
+
+    pub(crate) fn client_of(&self, program: &Path, arguments: &str) -> Command {
         let servers = IDS.map(|id| self.node(id).client.address().to_string()).join(",");
-        let mut command = Command::new(current());
+        let mut command = Command::new(program);
         command.args(arguments.split(' ')).env("TICKETING_SERVERS", servers);
         command
     }

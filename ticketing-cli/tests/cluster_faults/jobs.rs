@@ -1,6 +1,7 @@
 //! `ticketing run` processes that use a cluster while a test injects faults.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use ticketing_testkit::process::Process;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, current};
 
 /// A `run --renew` whose command lasts until [`finish`](Self::finish).
 pub(crate) struct Holder {
@@ -19,7 +20,11 @@ pub(crate) struct Holder {
 impl Holder {
     /// Returns once the command is running. `arguments` end with the key.
     pub(crate) fn start(cluster: &Cluster, arguments: &str) -> Self {
-        let mut command = cluster.client(&format!("run --renew --wait 60 {arguments} -- sh -c"));
+        Self::start_with(cluster, &current(), arguments)
+    }
+
+    pub(crate) fn start_with(cluster: &Cluster, program: &Path, arguments: &str) -> Self {
+        let mut command = cluster.client_of(program, &format!("run --renew --wait 60 {arguments} -- sh -c"));
         command.arg("echo $TICKETING_FENCE; cat").stdin(Stdio::piped()).stdout(Stdio::piped());
         let (mut process, mut line) = (Process::start(command), String::new());
         BufReader::new(process.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();

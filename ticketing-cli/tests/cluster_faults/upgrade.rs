@@ -1,4 +1,4 @@
-//! Node-by-node upgrade from the released binary, and rollback.
+//! Node-by-node upgrade from released binaries, and rollback.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -30,8 +30,8 @@ fn level_has_risen(cluster: &Cluster) -> bool {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_cluster_is_upgraded_and_rolled_back_under_load() {
-    let released = released();
+fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
+    let released = released("741c9fa");
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let token = cluster.acquire("held", 250);
@@ -73,4 +73,31 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     assert!(cluster.acquire("held", 60) > token);
     assert_eq!(cluster.lock("renewed")["token"], renewed.token);
     renewed.finish();
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
+    let released = released("b4c5df6");
+    let mut cluster = Cluster::new("election-timeout = 3");
+    cluster.start_all(&released);
+    let holders = [(&released, "old-client"), (&current(), "new-client")]
+        .map(|(program, key)| (key, Holder::start_with(&cluster, program, &format!("--lease 15 {key}"))));
+    let jobs = ["shared", "shared"].map(|key| run_jobs(&cluster, "--wait 30", key));
+
+    for program in [&current(), &released, &current()] {
+        for id in IDS {
+            switch(&mut cluster, id, program);
+        }
+    }
+    for finish in jobs {
+        finish();
+    }
+    for (key, holder) in holders {
+        wait_until("the job has outlived its first lease", || {
+            cluster.lock(key)["held_seconds"].as_f64().expect("the lock was lost") > 15.0
+        });
+        assert_eq!(cluster.lock(key)["token"], holder.token);
+        holder.finish();
+    }
 }
