@@ -1,13 +1,40 @@
 //! File system operations that make a state directory durable.
 
-use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Returns a function that prefixes an error with `path`.
+/// Returns a function that prefixes an error with `path`, unless the error already starts with it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+    move |error| {
+        let prefix = format!("{}: ", path.display());
+        if error.to_string().starts_with(&prefix) {
+            return error;
+        }
+        io::Error::new(error.kind(), format!("{prefix}{error}"))
+    }
+}
+
+pub(crate) fn copy_error(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
+}
+
+/// Reads a file, if it exists.
+pub(crate) fn read_existing(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(at(path)),
+    }
+}
+
+/// Replaces a file in the state directory atomically and durably.
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary).map_err(at(&temporary))?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
+    fs::rename(&temporary, path).map_err(at(&temporary))?;
+    sync_directory(path.parent().expect("the file is in the state directory"))
 }
 
 /// Syncs a file left by an earlier process, if it exists, so that later reads return durable data.

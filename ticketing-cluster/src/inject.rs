@@ -8,7 +8,7 @@
 pub use crate::drive::drive_frontend;
 pub use crate::environment::{Blocking, Environment, Probe, Randomness};
 pub use crate::frontend::Frontend;
-pub use crate::log::{Durable, Journal};
+pub use crate::log::{Durable, Journal, Watermark};
 pub use crate::opened::{Opened, Store};
 pub use crate::record::{Ballot, Change, Content, Members, Place, Record};
 pub use crate::state::{Archive, Snapshots};

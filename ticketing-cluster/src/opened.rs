@@ -1,9 +1,10 @@
 //! The interface between a node and its storage backend.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
 use crate::environment::Environment;
-use crate::log::{Closed, Journal, Log};
+use crate::log::{Closed, Journal, LOST, Log, Watermark};
 use crate::record::Place;
 use crate::state::{Archive, Machine};
 
@@ -26,12 +27,47 @@ pub struct Opened {
 impl Opened {
     /// Loads the latest snapshot and checks that it matches the log. May block.
     pub fn new(journal: impl Journal, archive: Archive, instance: u128) -> io::Result<Self> {
+        Self::load(journal, None, archive, instance)
+    }
+
+    /// Like [`new`](Self::new), and also checks that the log reaches `synced`, the position stored in `watermark`.
+    pub fn with_watermark(
+        journal: impl Journal,
+        watermark: impl Watermark,
+        synced: u64,
+        archive: Archive,
+        instance: u128,
+    ) -> io::Result<Self> {
+        check_synced(journal.position(), synced)?;
+        Self::load(journal, Some(Arc::new(watermark)), archive, instance)
+    }
+
+    fn load(
+        journal: impl Journal,
+        watermark: Option<Arc<dyn Watermark>>,
+        archive: Archive,
+        instance: u128,
+    ) -> io::Result<Self> {
         let machine = Machine::open(archive)?;
         let (purged, last) = journal.ends();
         check_complete(journal.ballot().is_some() || last.is_some(), purged, &machine)?;
-        let (log, closed) = Log::new(journal);
+        let (log, closed) = Log::new(journal, watermark);
         Ok(Self { log, closed, machine, instance })
     }
+}
+
+/// Checks that a log whose intact records reach `end` has everything that was synced.
+pub(crate) fn check_synced(end: u64, synced: u64) -> io::Result<()> {
+    let problem = match synced {
+        _ if end >= synced => return Ok(()),
+        LOST => {
+            "a leader found that the Raft log has lost entries that this node had acknowledged".to_owned()
+        }
+        _ => format!(
+            "the Raft log has lost entries or a vote: {synced} bytes were synced, but only {end} are intact"
+        ),
+    };
+    Err(io::Error::new(ErrorKind::InvalidData, problem))
 }
 
 /// Checks that the snapshot and the log together hold the node's whole history.

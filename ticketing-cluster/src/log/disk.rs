@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use raft_log::api::raft_log_writer::RaftLogWriter as _;
 use raft_log::chunked_wal::{ChunkedWal, WalLock};
-use raft_log::{Config, RaftLog, RaftWalTypes};
+use raft_log::codeq::Span as _;
+use raft_log::{Config, RaftLog, RaftWalTypes, Segment};
 
 use super::format::{Form, OnDurable, Owner};
 use super::journal::{Durable, Journal};
+use crate::files::at;
 use crate::record::{Ballot, Change, Content, Place, Record, check_level};
 
 /// The size of a file of the log, in bytes. What is in the one that is written to is in memory, too.
@@ -20,6 +22,9 @@ const FILE_LEN: usize = 16 << 20;
 /// A log in segment files with checksummed records. See [`recovery`](super::recovery) for crash handling.
 pub(crate) struct Disk {
     log: RaftLog<Form>,
+    directory: Arc<Path>,
+    /// The offset of the end of the last record.
+    end: u64,
 }
 
 impl Disk {
@@ -27,18 +32,26 @@ impl Disk {
     ///
     /// The caller must sync the log before relying on either.
     pub(crate) fn open(directory: &Path, owner: Owner) -> io::Result<(Self, u128)> {
-        let mut log: RaftLog<Form> = RaftLog::open(Arc::new(Self::config(directory)?))?;
-        let instance = log.log_state().user_data.as_ref().unwrap_or(&owner).instance;
-        match &log.log_state().user_data {
+        let log: RaftLog<Form> = RaftLog::open(Arc::new(Self::config(directory)?)).map_err(at(directory))?;
+        let end = log.stat().open_chunk.global_end;
+        let mut disk = Self { log, directory: directory.into(), end };
+        let instance = disk.log.log_state().user_data.as_ref().unwrap_or(&owner).instance;
+        match &disk.log.log_state().user_data {
             Some(stored) => stored.check(directory, &owner.cluster, owner.id)?,
-            None => log.save_user_data(Some(owner)).map(drop)?,
+            None => disk.write(|log| log.save_user_data(Some(owner)))?,
         }
-        Ok((Self { log }, instance))
+        Ok((disk, instance))
+    }
+
+    /// Runs a write, which returns the extent of the log's last record.
+    fn write(&mut self, write: impl FnOnce(&mut RaftLog<Form>) -> io::Result<Segment>) -> io::Result<()> {
+        self.end = write(&mut self.log).map_err(at(&self.directory))?.end().0;
+        Ok(())
     }
 
     /// Takes the lock that an open log holds on its directory.
     pub(crate) fn lock(directory: &Path) -> io::Result<WalLock> {
-        ChunkedWal::<RaftWalTypes<Form>>::acquire_lock(&Self::config(directory)?.wal)
+        ChunkedWal::<RaftWalTypes<Form>>::acquire_lock(&Self::config(directory)?.wal).map_err(at(directory))
     }
 
     pub(crate) fn config(directory: &Path) -> io::Result<Config> {
@@ -61,7 +74,7 @@ impl Disk {
     fn raise_version(&mut self, version: u16) -> io::Result<()> {
         check_level(version)?;
         if let Some(owner) = self.log.log_state().user_data.clone().filter(|owner| owner.version < version) {
-            self.log.save_user_data(Some(Owner { version, ..owner }))?;
+            self.write(|log| log.save_user_data(Some(Owner { version, ..owner })))?;
         }
         Ok(())
     }
@@ -82,7 +95,7 @@ impl Journal for Disk {
         let mut records = Vec::new();
         let mut len = 0;
         for entry in self.log.read(range.start, range.end.max(range.start)) {
-            let ((term, index), content) = entry?;
+            let ((term, index), content) = entry.map_err(at(&self.directory))?;
             len += content.len();
             records.push(Record { place: Place { term, index }, content });
             if len >= at_most {
@@ -96,8 +109,12 @@ impl Journal for Disk {
         self.log.on_disk_size()
     }
 
+    fn position(&self) -> u64 {
+        self.end
+    }
+
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()> {
-        self.log.save_vote((ballot.term, (ballot.is_won, ballot.node))).map(drop)
+        self.write(|log| log.save_vote((ballot.term, (ballot.is_won, ballot.node))))
     }
 
     fn append(&mut self, records: Vec<Record>) -> io::Result<()> {
@@ -108,7 +125,7 @@ impl Journal for Disk {
         }
         let entries =
             records.into_iter().map(|Record { place, content }| ((place.term, place.index), content));
-        self.log.append(entries).map(drop)
+        self.write(|log| log.append(entries))
     }
 
     fn cut_behind(&mut self, last: Option<Place>) -> io::Result<()> {
@@ -116,14 +133,16 @@ impl Journal for Disk {
         if last >= end {
             return Ok(());
         }
-        self.log.truncate(last.max(dropped).map_or(0, |last| last.index + 1)).map(drop)
+        self.write(|log| log.truncate(last.max(dropped).map_or(0, |last| last.index + 1)))
     }
 
     fn drop_until(&mut self, place: Place) -> io::Result<()> {
-        self.log.purge((place.term, place.index)).map(drop)
+        self.write(|log| log.purge((place.term, place.index)))
     }
 
     fn sync(&mut self, durable: Durable) -> io::Result<()> {
-        self.log.flush(true, Some(OnDurable(durable)))
+        let directory = Arc::clone(&self.directory);
+        let durable = move |outcome: io::Result<()>| durable(outcome.map_err(at(&directory)));
+        self.log.flush(true, Some(OnDurable(Box::new(durable)))).map_err(at(&self.directory))
     }
 }

@@ -24,6 +24,12 @@ pub trait Journal: Send + 'static {
     /// How many bytes the entries have, about.
     fn size(&self) -> u64;
 
+    /// Returns how much has been written since the log was created. Every write increases it, including a truncation.
+    /// The default suits a log without a [`Watermark`](super::Watermark).
+    fn position(&self) -> u64 {
+        0
+    }
+
     /// Replaces the vote.
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()>;
 

@@ -8,6 +8,7 @@ mod recovery;
 mod sync;
 #[cfg(test)]
 pub(crate) mod tests;
+mod watermark;
 
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -30,6 +31,8 @@ pub use self::journal::{Durable, Journal};
 pub(crate) use self::memory::Memory;
 pub(crate) use self::recovery::{Scan, segments};
 use self::sync::Syncs;
+pub use self::watermark::Watermark;
+pub(crate) use self::watermark::{LOST, Mark, WatermarkFile};
 use crate::engine::{EngineEntry, EngineLogId, EngineVote, Types, entry_of};
 use crate::record::{Place, Record};
 
@@ -41,6 +44,7 @@ const MAX_READ: usize = 1 << 20;
 pub(crate) struct Log {
     journal: Arc<Mutex<dyn Journal>>,
     syncs: Arc<Mutex<Syncs>>,
+    watermark: Option<Arc<dyn Watermark>>,
     /// How many bytes it had when that was last asked.
     len: Arc<AtomicU64>,
     /// From when entries are given to the journal until they are durable.
@@ -59,11 +63,11 @@ impl Closed {
 }
 
 impl Log {
-    pub(crate) fn new(journal: impl Journal) -> (Self, Closed) {
+    pub(crate) fn new(journal: impl Journal, watermark: Option<Arc<dyn Watermark>>) -> (Self, Closed) {
         let (open, closed) = mpsc::channel(1);
         let journal = Arc::new(Mutex::new(journal));
         let (syncs, len, writes) = Default::default();
-        (Self { journal, syncs, len, writes, _open: open }, Closed(closed))
+        (Self { journal, syncs, watermark, len, writes, _open: open }, Closed(closed))
     }
 
     /// How many bytes it has, and how long it took until entries were durable.

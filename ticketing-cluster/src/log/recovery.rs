@@ -7,9 +7,9 @@
 //! - runs into zeros that extend to the end of the file from the record's start or from a sector boundary.
 //!   This happens when the file size reaches the disk before the data.
 //!
-//! On a disk that retains synced data, such a record was never synced, and so never acknowledged. Any other
-//! damage is an error. That includes a zeroed page *followed by data*: out-of-order writeback can cause it,
-//! but the later data may also have been acknowledged, and the files cannot show which happened.
+//! A disk that loses synced data can leave the same picture, so the caller must first compare the end of the intact
+//! records with the [watermark](super::watermark). Any other damage is an error. That includes a zeroed page *followed by
+//! data*: out-of-order writeback can cause it, but the later data may also have been acknowledged.
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
@@ -37,6 +37,10 @@ pub(crate) struct Scan {
     pub(crate) is_used: bool,
     /// The last purged entry, which the snapshot must cover.
     pub(crate) purged: Option<Place>,
+    /// The offset of the end of the last intact record.
+    pub(crate) end: Option<u64>,
+    /// The last entry before the oldest segment.
+    preceding: Option<Place>,
     torn: Vec<TornTail>,
 }
 
@@ -68,16 +72,19 @@ impl Scan {
     pub(crate) fn of(directory: &Path) -> io::Result<Self> {
         // Measuring the newest file first gives a consistent view: once a segment has data, the older ones
         // are complete.
-        let mut files = Vec::new();
+        let (mut files, mut is_purging) = (Vec::new(), false);
         for (offset, path) in segments(directory)?.into_iter().rev() {
             let file = match File::open(&path) {
                 // A running node has just purged this segment and the older ones.
-                Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => break,
+                Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
+                    is_purging = true;
+                    break;
+                }
                 file => file.map_err(at(&path))?,
             };
             files.push((offset, file.metadata().map_err(at(&path))?.len(), file, path));
         }
-        let (mut scan, mut end) = (Self::default(), None);
+        let mut scan = Self::default();
         for (offset, len, file, path) in files.into_iter().rev() {
             let mut bytes = Vec::new();
             file.take(len).read_to_end(&mut bytes).map_err(at(&path))?;
@@ -86,10 +93,10 @@ impl Scan {
                 if let Some(torn) = scan.torn.first() {
                     return Err(corrupt(&torn.path, torn.valid, "incomplete record in a closed segment"));
                 }
-                if end.is_some_and(|end| end != offset) {
+                if scan.end.is_some_and(|end| end != offset) {
                     return Err(corrupt(&path, 0, "the preceding segment is missing or truncated"));
                 }
-                end = Some(offset + valid);
+                scan.end = Some(offset + valid);
             }
             // The owner fits in the first sector and is synced before anything else is written.
             if scan.owner.is_none() && offset + len > SECTOR as u64 {
@@ -98,6 +105,10 @@ impl Scan {
             if valid < len {
                 scan.torn.push(TornTail { path, valid, len });
             }
+        }
+        if scan.preceding > scan.purged && !is_purging {
+            let why = "the first segment of the Raft log is missing";
+            return Err(at(directory)(io::Error::new(ErrorKind::InvalidData, why)));
         }
         Ok(scan)
     }
@@ -126,6 +137,9 @@ impl Scan {
                 Ok(WALRecord::Checkpoint(state)) => {
                     if let Some(owner) = state.user_data.as_ref().filter(|owner| owner.version > MAX_LEVEL) {
                         return Err(at(path)(unsupported("Raft log version", owner.version)));
+                    }
+                    if self.end.is_none() && start == 0 {
+                        self.preceding = state.last().map(|&(term, index)| Place { term, index });
                     }
                     self.is_used |= state.vote().is_some() || state.last().is_some();
                     self.owner.clone_from(&state.user_data);

@@ -6,9 +6,12 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{Durable, Journal, Log, aside};
+use super::watermark::SYNC_INTERVAL;
+use super::{Durable, Journal, LOST, Log, aside};
+use crate::environment::Environment;
+use crate::files::copy_error;
 
 /// Behind a sync that takes longer others may have to wait for the disk too: a write that begins a new file, a read of an
 /// old one.
@@ -57,7 +60,7 @@ struct Group {
 impl Group {
     fn complete(&mut self, outcome: &io::Result<()>) {
         for durable in take(&mut self.writes) {
-            durable(outcome.as_ref().map(drop).map_err(copy));
+            durable(outcome.as_ref().map(drop).map_err(copy_error));
         }
     }
 }
@@ -72,10 +75,6 @@ impl Drop for Group {
 
 fn stopped() -> io::Error {
     io::Error::other("the Raft log writer has stopped")
-}
-
-fn copy(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), error.to_string())
 }
 
 impl Log {
@@ -125,6 +124,22 @@ impl Log {
         self.write_through(|_| Ok(())).await
     }
 
+    /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the node.
+    pub(crate) async fn keep_watermark_durable(self, environment: Environment) {
+        while let Some(watermark) = self.watermark.clone() {
+            sleep(SYNC_INTERVAL).await;
+            if environment.unblock(move || watermark.sync()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Records that the log has lost acknowledged entries, so that it is never opened again.
+    pub(crate) async fn mark_lost(&self, environment: &Environment) -> io::Result<()> {
+        let Some(watermark) = self.watermark.clone() else { return Ok(()) };
+        environment.unblock(move || watermark.raise(LOST).and_then(|()| watermark.sync())).await
+    }
+
     /// Returns the duration of the last fsync, or of the pending one if it has already taken longer.
     pub(crate) fn sync_latency(&self) -> Duration {
         let syncs = self.syncs();
@@ -149,7 +164,9 @@ impl Log {
         syncs.under_way = Some(Instant::now());
         drop(syncs);
         // The journal's thread completes the writes directly, which saves a task wakeup per commit.
-        let started = journal.sync(Box::new(move |outcome| group.complete(&outcome)));
+        let (watermark, position) = (self.watermark.clone(), journal.position());
+        let raise = move |()| watermark.map_or(Ok(()), |watermark| watermark.raise(position));
+        let started = journal.sync(Box::new(move |outcome| group.complete(&outcome.and_then(raise))));
         started.inspect_err(|_| self.syncs().under_way = None)?;
         Ok(Some(done))
     }

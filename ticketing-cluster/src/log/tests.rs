@@ -61,7 +61,7 @@ impl<S: FnMut(Durable) + Send + 'static> Journal for Scripted<S> {
 /// A log, and the syncs that it has begun.
 fn log() -> (Log, mpsc::UnboundedReceiver<Durable>) {
     let (begun, syncs) = mpsc::unbounded_channel();
-    (Log::new(Scripted::new(move |durable| drop(begun.send(durable)))).0, syncs)
+    (Log::new(Scripted::new(move |durable| drop(begun.send(durable))), None).0, syncs)
 }
 
 fn append(log: &Log, index: u64, durable: impl FnOnce(io::Result<()>) + Send + 'static) -> io::Result<()> {
@@ -109,7 +109,7 @@ async fn the_log_is_cut_when_that_is_durable() {
 
 #[tokio::test]
 async fn a_write_fails_if_the_journal_drops_its_callback() {
-    let log = Log::new(Scripted::new(drop)).0;
+    let log = Log::new(Scripted::new(drop), None).0;
     for _ in 0..2 {
         assert_eq!(log.flush().await.unwrap_err().to_string(), "the Raft log writer has stopped");
     }
@@ -125,4 +125,27 @@ async fn sync_latency_includes_the_pending_fsync() {
     syncs.recv().await.unwrap()(Ok(()));
     tokio::time::sleep(second).await;
     assert_eq!(log.sync_latency(), second);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watermark_is_raised_before_a_write_completes_and_synced_periodically() {
+    struct Recorder(mpsc::UnboundedSender<&'static str>);
+    impl Watermark for Recorder {
+        fn raise(&self, _: u64) -> io::Result<()> {
+            self.0.send("raise").map_err(io::Error::other)
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            self.0.send("sync").map_err(io::Error::other)
+        }
+    }
+    let (record, mut events) = mpsc::unbounded_channel();
+    let log = Log::new(Memory::default(), Some(Arc::new(Recorder(record.clone())))).0;
+    append(&log, 0, move |_| record.send("complete").unwrap()).unwrap();
+    tokio::spawn(log.clone().keep_watermark_durable(crate::environment::Environment::default()));
+    for expected in ["raise", "complete", "sync", "sync"] {
+        assert_eq!(events.recv().await, Some(expected));
+    }
+    drop(events);
+    assert!(log.flush().await.is_err(), "a write succeeded without the watermark");
 }

@@ -355,6 +355,23 @@ async fn a_new_node_learns_hold_ages_from_its_peers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_inflated_ages_of_a_learner_do_not_reach_the_next_leader() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    let granted = Instant::now();
+    assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+    cluster.add_learner(SECOND).await;
+    let inflated = postcard::from_bytes(&postcard::to_stdvec(&vec![(1_u64, 4000_u32)]).unwrap()).unwrap();
+    let learner = &cluster.nodes[&4].steward.state;
+    learner.ages().receive(9, &inflated);
+    learner.ages().trust(9);
+    cluster.leader().await.0.transfer(2).await.unwrap();
+    sleep(3 * SECOND).await;
+    let age = |id| cluster.nodes[&id].inspect(|_, ages| ages.age(Token::new(1).unwrap(), Instant::now()));
+    assert!(age(4) > granted.elapsed() && (1..=3).all(|id| age(id) <= granted.elapsed()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn idle_unauthenticated_connections_are_bounded_and_do_not_block_peers() {
     use futures_util::FutureExt as _;
     use tokio::io::AsyncReadExt as _;

@@ -48,7 +48,7 @@ pub enum Role {
 }
 
 /// A leader without proposals appends an empty entry so often: that it can is what being ready means (`CL-13`).
-const BEAT: Duration = Duration::from_secs(2);
+pub(super) const BEAT: Duration = Duration::from_secs(2);
 
 /// Keeps the role up to date, until the engine stops.
 pub(super) struct Observer {
@@ -62,8 +62,6 @@ pub(super) struct Observer {
     pub(super) last_term: u64,
     /// Why this node can't go on, if it is known with another state.
     pub(super) hindrance: oneshot::Receiver<String>,
-    /// After so long without word from a majority this node does not count as its leader.
-    pub(super) lease: Duration,
     /// After so long without word from the leader this node knows of none.
     pub(super) election_timeout: Duration,
     pub(super) heard: Arc<Heard>,
@@ -79,7 +77,7 @@ impl Observer {
         let state = &steward.state;
         let mut server = self.raft.server_metrics();
         let mut data = self.raft.data_metrics();
-        let mut look = interval(self.lease.min(BEAT) / 4);
+        let mut look = interval(steward.timing.lease().min(BEAT) / 4);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_elected, mut beat) = (false, JoinSet::new());
         let mut hindrance = None;
@@ -132,7 +130,7 @@ impl Observer {
         let members = server.membership_config.membership();
         self.acquaintance.know(members.nodes().map(|(&id, member)| (id, member.instance)));
         let is_elected = server.state == ServerState::Leader;
-        if is_elected && self.has_majority() {
+        if is_elected && steward.has_majority() {
             let is_leading = matches!(*self.role.borrow(), Role::Leading { .. });
             let brought = members.nodes().map(|(_, member)| member.first_token);
             let change = Change::Lead {
@@ -182,18 +180,6 @@ impl Observer {
         }
     }
 
-    /// Whether a majority has lately answered this node as its leader.
-    fn has_majority(&self) -> bool {
-        let server = self.raft.server_metrics();
-        let is_alone = {
-            let server = server.borrow_watched();
-            server.membership_config.voter_ids().eq([server.id])
-        };
-        let data = self.raft.data_metrics();
-        let data = data.borrow_watched();
-        is_alone || data.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < self.lease)
-    }
-
     fn tell(&self, role: Role) {
         self.role.send_if_modified(|told| {
             let is_new = *told != role;
@@ -209,6 +195,20 @@ impl Observer {
             }
             is_new
         });
+    }
+}
+
+impl Steward {
+    /// Returns whether a quorum has acknowledged this node as its leader within the leader lease.
+    pub(super) fn has_majority(&self) -> bool {
+        let server = self.raft.server_metrics();
+        let is_alone = {
+            let server = server.borrow_watched();
+            server.membership_config.voter_ids().eq([server.id])
+        };
+        let data = self.raft.data_metrics();
+        let data = data.borrow_watched();
+        is_alone || data.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < self.timing.lease())
     }
 }
 

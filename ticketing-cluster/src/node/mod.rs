@@ -9,6 +9,7 @@ mod members;
 mod monitor;
 mod proposals;
 mod retention;
+mod stall;
 mod status;
 mod steward;
 #[cfg(test)]
@@ -205,11 +206,14 @@ impl Node {
                     steward.complete_changes(),
                     steward.monitor_peers(),
                     steward.raise_level(),
-                    steward.bound_log()
+                    steward.bound_log(),
+                    steward.resign_when_stalled(),
+                    steward.discount_clock_jumps()
                 );
             }
         });
-        tasks.spawn(timers::run(raft.clone(), log, timing, config.environment));
+        tasks.spawn(log.clone().keep_watermark_durable(config.environment.clone()));
+        tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&outside), timing, config.environment));
         let (hinder, hindrance) = oneshot::channel();
         tasks.spawn(async move {
             let why = tokio::select! {
@@ -227,7 +231,6 @@ impl Node {
             leaders_seen,
             last_term: 0,
             hindrance,
-            lease: timing.lease(),
             _stopped: steward.stopped.clone().drop_guard(),
             election_timeout,
             heard,

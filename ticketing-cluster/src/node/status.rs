@@ -91,7 +91,8 @@ impl Steward {
     fn warnings(&self) -> Vec<String> {
         let links = self.outside.round_trips().into_iter();
         let disk = self.timing.disk_warning(self.log.sync_latency(), self.outside.longest_round_trip());
-        links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk).collect()
+        let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
+        self.outside.clones.warnings().into_iter().chain(slow).collect()
     }
 
     /// What this node knows of the cluster.

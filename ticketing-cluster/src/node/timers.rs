@@ -4,6 +4,7 @@
 //! a vote. Values short enough for a prompt failover leave no time for a long round trip or an fsync. The node therefore
 //! configures openraft with long timeouts, and triggers heartbeats and elections itself. Safety depends on none of them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -13,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::engine::Types;
 use crate::environment::Environment;
 use crate::log::Log;
+use crate::peer::Outside;
 use crate::state::Machine;
 
 /// An fsync that takes this long is reported in the status.
@@ -30,6 +32,11 @@ impl Timing {
     /// How long after a heartbeat the leader accepts writes and followers reject other candidates.
     pub(super) fn lease(self) -> Duration {
         self.0 * 9 / 10
+    }
+
+    /// How long a stalled leader stays silent: enough for the followers to time out and elect another.
+    pub(super) fn resignation(self) -> Duration {
+        self.0 * 3
     }
 
     fn heartbeat(self) -> Duration {
@@ -70,7 +77,13 @@ impl Timing {
 }
 
 /// Triggers heartbeats and elections until Raft stops.
-pub(super) async fn run(raft: Raft<Types, Machine>, log: Log, timing: Timing, environment: Environment) {
+pub(super) async fn run(
+    raft: Raft<Types, Machine>,
+    log: Log,
+    outside: Arc<Outside>,
+    timing: Timing,
+    environment: Environment,
+) {
     let Timing(period) = timing;
     let draw_jitter = || period / 20 * u32::from(u8::from_le_bytes(environment.random_bytes())) / 256;
     let (started, mut jitter) = (Instant::now(), draw_jitter());
@@ -108,9 +121,12 @@ pub(super) async fn run(raft: Raft<Types, Machine>, log: Log, timing: Timing, en
                 // An election is in progress, in which the candidate and the voters fsync one after the other.
                 period + 2 * log.sync_latency().min(period) + 3 * turn
             };
+            // A node that could not replicate as the leader would often win again, because it has the longest log.
+            let deference =
+                if outside.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
             let retry =
                 attempted.map_or(Duration::ZERO, |at| (period / 2 + turn).saturating_sub(at.elapsed()));
-            let remaining = allowed.saturating_sub(silence).max(retry);
+            let remaining = (allowed + deference).saturating_sub(silence).max(retry);
             if remaining.is_zero() {
                 // Raft ignores the trigger on a node that may not campaign.
                 drop(raft.trigger().elect(!is_alone).await);

@@ -12,10 +12,12 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::clones::Clones;
 use super::confirmed::Confirmed;
 use super::connection::Connection;
 use super::handshake::{Acquaintance, Authenticated, Expected, HandshakeError, Identity, STEP_TIMEOUT};
 use super::message::{Answer, Numbered, Request};
+use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
 use super::tunnel::{self, Tunnels};
@@ -28,6 +30,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
 /// The maximum number of requests waiting for a connection.
 const MAX_WAITING: usize = 64;
+/// A snapshot transfer is in progress for this long after each acknowledged part.
+const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The round trips needed to connect: one each for TCP and TLS, and two for the handshake.
 pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
@@ -37,6 +42,8 @@ pub(crate) struct Outside {
     network: Arc<dyn Network>,
     pub(crate) tls: Option<PeerTls>,
     pub(crate) tunnels: Tunnels,
+    pub(crate) resignation: Resignation,
+    pub(crate) clones: Clones,
     /// How many pre-votes this node has granted to nodes with a lower id.
     pub(super) pre_votes_ceded: AtomicU64,
     /// By id, instance and address.
@@ -53,6 +60,10 @@ pub(crate) struct Link {
     pub(crate) abort_replication: Notify,
     /// A term in which this node campaigned, and an entry of its log that the peer probably had then.
     likely_match: Mutex<(u64, Option<Place>)>,
+    /// When the peer last acknowledged a part of a snapshot.
+    snapshot_progress: Mutex<Option<Instant>>,
+    /// When a failure to open a replication connection was last logged.
+    failure_logged: Mutex<Option<Instant>>,
 }
 
 /// How to reach one peer.
@@ -84,6 +95,8 @@ impl Outside {
             network,
             tls,
             tunnels: Tunnels::new(),
+            resignation: Resignation::default(),
+            clones: Clones::default(),
             pre_votes_ceded: AtomicU64::new(0),
             links: Mutex::default(),
         })
@@ -110,6 +123,8 @@ impl Outside {
             confirmed: Confirmed::default(),
             abort_replication: Notify::new(),
             likely_match: Mutex::default(),
+            snapshot_progress: Mutex::default(),
+            failure_logged: Mutex::default(),
         });
         links.retain(|_, link| link.strong_count() > 0);
         links.insert(key, Arc::downgrade(&link));
@@ -212,6 +227,31 @@ impl Link {
         place.filter(|_| noted_in == term)
     }
 
+    pub(super) fn note_snapshot_progress(&self) {
+        *lock(&self.snapshot_progress) = Some(Instant::now());
+    }
+
+    pub(crate) fn is_receiving_snapshot(&self) -> bool {
+        lock(&self.snapshot_progress).is_some_and(|at| at.elapsed() < SNAPSHOT_PART_TIMEOUT)
+    }
+
+    /// Opens a connection for entries or a snapshot.
+    ///
+    /// Logs a failure if the control connection works, because nothing else would report it.
+    pub(super) async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
+        let error = match self.route.connect(stall_timeout).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
+        };
+        let is_due = lock(&self.failure_logged).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_due && !self.round_trip().is_zero() {
+            *lock(&self.failure_logged) = Some(Instant::now());
+            let (peer, address) = (self.route.peer.id, &self.route.address);
+            tracing::warn!(peer, %address, %error, "failed to open a replication connection");
+        }
+        Err(error)
+    }
+
     /// Sends a request. After an error, the peer may or may not have processed it.
     pub(crate) async fn ask(&self, request: Request) -> Result<Answer, String> {
         let (answer, answered) = oneshot::channel();
@@ -226,7 +266,7 @@ impl Link {
 }
 
 impl Route {
-    pub(super) async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
+    async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
         Ok(self.outside.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
     }
 

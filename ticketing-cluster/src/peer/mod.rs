@@ -1,5 +1,6 @@
 //! How nodes speak to each other: who may, in which words, over which connections.
 
+mod clones;
 mod confirmed;
 mod connection;
 mod handshake;
@@ -7,6 +8,7 @@ mod link;
 mod message;
 mod remote;
 mod replication;
+mod resignation;
 mod secrets;
 mod service;
 mod succession;

@@ -78,6 +78,7 @@ impl Append {
 /// Sends one append on the control connection. openraft enforces the timeout.
 pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>) -> Outcome {
     let (ballot, previous) = (request.vote.into(), request.prev_log_id.map(Place::from));
+    link.route.outside.resignation.wait(ballot).await;
     let records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
     let append = Append::new(link, ballot, previous, &records);
     let request =
@@ -192,11 +193,11 @@ impl Pipeline<'_> {
         let mut records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
         let is_first = std::mem::take(&mut self.is_first);
         let link = self.link;
+        link.route.outside.resignation.wait(ballot).await;
         let connection = match &mut *self.connection {
             Some(connection) => connection,
             none => {
-                let (connected, ()) =
-                    tokio::join!(link.route.connect(STALL_TIMEOUT), guess_match(link, ballot));
+                let (connected, ()) = tokio::join!(link.connect(STALL_TIMEOUT), guess_match(link, ballot));
                 let connection = none.insert(connected.map_err(unreachable)?);
                 connection.busy_timeout = Some(BUSY_TIMEOUT);
                 connection
@@ -264,7 +265,7 @@ pub(super) async fn send_snapshot(
     ballot: Ballot,
     mut rest: Bytes,
 ) -> Result<Ballot, RPCError<Types>> {
-    let mut connection = link.route.connect(STALL_TIMEOUT).await.map_err(unreachable)?;
+    let mut connection = link.connect(STALL_TIMEOUT).await.map_err(unreachable)?;
     // A protocol 1 follower may reorder concurrent parts.
     let is_pipelined = connection.protocol > 1;
     if !is_pipelined {
@@ -281,7 +282,7 @@ pub(super) async fn send_snapshot(
         }
         match connection.receive().await.map_err(|error| broken(link, &error))?.body {
             Answer::Snapshot(Some(ballot)) => return Ok(ballot),
-            Answer::Snapshot(None) if !(is_last && connection.is_idle()) => {}
+            Answer::Snapshot(None) if !(is_last && connection.is_idle()) => link.note_snapshot_progress(),
             other => return Err(unexpected(other)),
         }
     }

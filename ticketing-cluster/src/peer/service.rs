@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::task::{coop::unconstrained, yield_now};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
+use super::clones::Source;
 use super::confirmed::Confirmed;
 use super::handshake::{Authenticated, Frames, HandshakeError};
 use super::link::Outside;
@@ -150,7 +151,7 @@ impl Service {
         let callers = Arc::new(Callers::default());
         let mut strangers = VecDeque::<oneshot::Sender<()>>::new();
         let mut connections = tokio::task::JoinSet::new();
-        loop {
+        for serial in 0.. {
             while connections.try_join_next().is_some() {}
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -176,7 +177,9 @@ impl Service {
                     _ = evicted => return service.tell_refused(&from, &"too many unauthenticated connections"),
                 };
                 match greeted {
-Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
+                    Ok(Ok(connection)) => {
+                        service.serve_peer(connection, &Source { serial, address: from }, &callers).await;
+                    }
                     Ok(Err(HandshakeError::WithoutState(_))) => service.relapsed.notify_one(),
                     Ok(Err(HandshakeError::Broken(error)))
                         if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -201,10 +204,11 @@ Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
     }
 
     /// Serves a connection until it closes or its secret is revoked.
-    async fn serve_peer(&self, connection: Authenticated, callers: &Callers) {
+    async fn serve_peer(&self, connection: Authenticated, source: &Source, callers: &Callers) {
         let Authenticated { frames, peer, protocol, secret } = connection;
         callers.come(peer.id);
-        let ended = secret.revoked.run_until_cancelled(self.answer(frames, protocol, callers)).await;
+        let probed = || self.outside.clones.probed(peer.id, source);
+        let ended = secret.revoked.run_until_cancelled(self.answer(frames, protocol, callers, probed)).await;
         if ended.is_none() {
             sleep(RECONNECT_GRACE).await;
         }
@@ -220,18 +224,20 @@ Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
 
     /// Starts requests in the order of their arrival, and responds to each as it completes.
     ///
-    /// Returns the connection and the request number if the peer requests a tunnel.
+    /// Calls `probed` for each report request but the first. Returns the connection and the request number if the peer
+    /// requests a tunnel.
     async fn answer(
         &self,
         mut frames: Frames,
         protocol: u16,
         callers: &Callers,
+        probed: impl Fn(),
     ) -> io::Result<Option<(Frames, u64)>> {
         let snapshot = &Mutex::new(Vec::new());
         let mut work = FuturesUnordered::new();
         let mut busy = interval_at(Instant::now() + BUSY_INTERVAL, BUSY_INTERVAL);
         busy.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut early_acks, mut buffered) = (0, 0);
+        let (mut early_acks, mut buffered, mut has_reported) = (0, 0, false);
         loop {
             tokio::select! {
                 biased;
@@ -257,6 +263,9 @@ Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
                     let Numbered { number, body } = decode(&request?).map_err(io::Error::other)?;
                     if matches!(body, Request::Tunnel) && work.is_empty() {
                         return Ok(Some((frames, number)));
+                    }
+                    if matches!(body, Request::Report) && std::mem::replace(&mut has_reported, true) {
+                        probed();
                     }
                     let respond = move |body: Answer| encode(&Numbered { number, body: body.downgrade(protocol) });
                     let mut is_acked = false;
@@ -362,9 +371,13 @@ Ok(Ok(connection)) => service.serve_peer(connection, &callers).await,
             Request::Report => return Answer::Report(self.desk.report()),
             Request::Survey => return Answer::Survey(self.desk.survey().await),
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
-            Request::Ages => return Answer::Ages(self.state.age_report()),
+            Request::Ages => return Answer::Ages(self.state.ages().trusted().report()),
             Request::Tunnel => return refuse("a tunnel needs an idle connection"),
             Request::Relapsed => {
+                // After a restart, the next leader would not know, and this node could vote.
+                if let Err(error) = self.log.mark_lost(self.state.environment()).await {
+                    tracing::error!(%error, "failed to mark the Raft log as damaged; do not restart this node");
+                }
                 self.relapsed.notify_one();
                 return refuse("the node is shutting down");
             }

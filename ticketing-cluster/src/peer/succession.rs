@@ -71,6 +71,7 @@ pub(super) async fn succeed(
     let members = seen.membership_config.membership();
     let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
     let Some(turn) = voters.iter().position(|&id| id == seen.id).filter(|_| is_missed()) else { return };
+    let turn = turn + if outside.resignation.is_recent() { voters.len() } else { 0 };
     // A leader that is still running needs time to reconnect.
     let round_trip = outside.longest_round_trip();
     let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + u32::try_from(turn).unwrap_or(u32::MAX - 1));

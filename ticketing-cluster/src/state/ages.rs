@@ -25,11 +25,11 @@ const RESOLUTION: Duration = Duration::from_millis(50);
 /// allow for that rate (`CD-3`). A further discount per transfer would compound under repeated restarts and keep
 /// long leases from ever expiring.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct AgeReport(Vec<(u64, u32)>);
+pub(crate) struct AgeReport(pub(super) Vec<(u64, u32)>);
 
 /// A lower bound on the age of each hold, on the node's monotonic clock (`CL-7`).
 ///
-/// A node times a hold from when it applied the grant, or from an earlier time learned from a peer. Ages are not
+/// A node times a hold from when it applied the grant, or from an earlier time learned from its peers. Ages are not
 /// persisted: if all nodes are down at the same time, every lease starts again.
 ///
 /// A renewal takes the next number from the token counter, so the same marks give its age (`XR-3`).
@@ -73,32 +73,58 @@ impl Ages {
         AgeReport(self.merged(now).into_iter().map(|(token, at)| (token, millis(at))).collect())
     }
 
-    /// Merges a report, keeping the greater age for each token.
-    pub(crate) fn learn(&mut self, report: &AgeReport) {
+    /// Converts a report that has just arrived to this node's clock.
+    pub(super) fn from_report(report: &AgeReport) -> Self {
         let now = Instant::now();
         let reported = report.0.iter().filter_map(|&(token, millis)| {
             Some((token, now.checked_sub(Duration::from_millis(millis.into()))?))
         });
-        let mut marks: Vec<_> = self.marks.drain(..).chain(reported).collect();
+        Self::from_marks(reported.collect())
+    }
+
+    /// Builds the series from unordered marks, using the earliest time for each token.
+    fn from_marks(mut marks: Vec<(u64, Instant)>) -> Self {
+        let mut ages = Self::default();
         marks.sort_by_key(|&(_, at)| at);
         for (token, at) in marks {
-            if self.marks.back().is_none_or(|&(covered, _)| covered < token) {
-                self.marks.push_back((token, at));
+            if ages.marks.back().is_none_or(|&(covered, _)| covered < token) {
+                ages.marks.push_back((token, at));
             }
         }
-        if self.marks.len() > MAX_MARKS {
-            self.marks = self.merged(now);
+        if ages.marks.len() > MAX_MARKS {
+            ages.marks = ages.merged(Instant::now());
         }
+        ages
+    }
+
+    /// Raises each token's age to its age in `other`.
+    pub(super) fn keep_greater(&mut self, other: &Self) {
+        *self = Self::from_marks(self.marks.iter().chain(&other.marks).copied().collect());
+    }
+
+    /// Returns the lesser of the two ages for each token.
+    pub(super) fn lesser(&self, other: &Self) -> Self {
+        let tokens = self.marks.iter().chain(&other.marks).map(|&(token, _)| token);
+        let later = |token| Some((token, self.granted_by(token)?.max(other.granted_by(token)?)));
+        Self::from_marks(tokens.filter_map(later).collect())
+    }
+
+    /// Lowers every age by `span`.
+    pub(super) fn discount(&mut self, span: Duration) {
+        let now = Instant::now();
+        self.marks.iter_mut().for_each(|(_, at)| *at = now.min(*at + span));
     }
 
     /// Returns a lower bound on the time from the grant of `token` to `now`, or zero for an unknown token.
     #[must_use]
     pub fn age(&self, token: Token, now: Instant) -> Duration {
-        let behind = self.marks.partition_point(|&(marked, _)| marked < token.value());
-        match self.marks.get(behind) {
-            Some((_, at)) => now.saturating_duration_since(*at),
-            None => Duration::ZERO,
-        }
+        self.granted_by(token.value()).map_or(Duration::ZERO, |at| now.saturating_duration_since(at))
+    }
+
+    /// Returns a time by which `token` had been granted.
+    fn granted_by(&self, token: u64) -> Option<Instant> {
+        let covering = self.marks.partition_point(|&(marked, _)| marked < token);
+        self.marks.get(covering).map(|&(_, at)| at)
     }
 
     /// Returns the marks merged to [`RESOLUTION`]: a few thousand at most.
@@ -179,12 +205,12 @@ mod tests {
         let report = peer.report();
         let mut restarted = Ages::starting_with(5);
         pass(300).await;
-        restarted.learn(&report);
+        restarted.keep_greater(&Ages::from_report(&report));
         // Neither replaying the log nor a less informed peer resets an age.
         restarted.mark(15);
         restarted.mark(21);
         pass(7).await;
-        restarted.learn(&Ages::starting_with(21).report());
+        restarted.keep_greater(&Ages::starting_with(21));
         let ages =
             [5, 10, 11, 20, 21, 22].map(|value| restarted.age(token(value), Instant::now()).as_millis());
         assert_eq!(ages, [6007, 6007, 1007, 1007, 7, 0]);
@@ -201,7 +227,7 @@ mod tests {
                 let report = ages.report();
                 assert!(report.0.len() < 1500);
                 ages = Ages::starting_with(value);
-                ages.learn(&report);
+                ages.keep_greater(&Ages::from_report(&report));
             }
         }
         for (token, at) in granted {

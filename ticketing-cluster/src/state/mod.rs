@@ -1,5 +1,6 @@
 //! What a node knows by having applied the log, as the consensus engine asks for it.
 
+mod age_exchange;
 mod ages;
 mod archive;
 mod replica;
@@ -19,6 +20,7 @@ use ticketing_proto::lock::Holds;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::age_exchange::AgeExchange;
 pub(crate) use self::ages::AgeReport;
 pub use self::ages::Ages;
 pub use self::archive::Archive;
@@ -68,8 +70,7 @@ struct Progress {
 #[derive(Clone)]
 pub(crate) struct View {
     environment: Environment,
-    /// Copy-on-write, so that a long inspection does not block the exchange of ages with peers.
-    ages: Arc<Mutex<Arc<Ages>>>,
+    ages: Arc<Mutex<AgeExchange>>,
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
     features_changed: Arc<Notify>,
@@ -88,7 +89,7 @@ pub(crate) struct Machine {
 
 impl View {
     fn new(state: State, progress: Progress, environment: Environment) -> Self {
-        let ages = Arc::new(Mutex::new(Arc::new(Ages::starting_with(progress.last_given))));
+        let ages = Arc::new(Mutex::new(AgeExchange::new(Ages::starting_with(progress.last_given))));
         let (state, progress) = (Arc::new(Mutex::new(state)), Arc::new(Mutex::new(progress)));
         Self { environment, ages, state, progress, features_changed: Arc::default(), turn: Arc::default() }
     }
@@ -112,16 +113,6 @@ impl View {
         self.features_changed.notified()
     }
 
-    /// Returns lower bounds on the ages of all grants, for a peer.
-    pub(crate) fn age_report(&self) -> AgeReport {
-        self.ages().report()
-    }
-
-    /// Merges a member's report. It may cover grants that this node has not applied yet.
-    pub(crate) fn learn_ages(&self, report: &AgeReport) {
-        Arc::make_mut(&mut self.ages()).learn(report);
-    }
-
     /// Validates a snapshot from a peer. An invalid one would stop the node if it reached Raft.
     pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<EngineSnapshot> {
         let hash_seed = self.environment.hash_seed();
@@ -135,7 +126,7 @@ impl View {
     /// Looks at the holds, and since when this node has known each of them. Nothing is applied meanwhile.
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
         let state = self.state();
-        let ages = Arc::clone(&self.ages());
+        let ages = Arc::clone(self.ages().trusted());
         look(state.replica.holds(), &ages)
     }
 
@@ -195,7 +186,7 @@ impl View {
         self.state.lock().expect("applying does not panic")
     }
 
-    fn ages(&self) -> MutexGuard<'_, Arc<Ages>> {
+    pub(crate) fn ages(&self) -> MutexGuard<'_, AgeExchange> {
         self.ages.lock().expect("not poisoned")
     }
 
@@ -218,7 +209,7 @@ impl View {
             probe.applied(record, state.replica.holds());
         }
         let (last_given, level) = (state.replica.holds().last_given(), state.replica.level());
-        Arc::make_mut(&mut self.ages()).mark(last_given);
+        self.ages().mark(last_given);
         let has_epoch = state.replica.leadership() > 0;
         drop(state);
         let mut progress = self.progress();
@@ -350,7 +341,7 @@ impl RaftStateMachine<Types> for Machine {
         let _turn = self.view.turn.lock().await;
         *self.view.state() = state;
         // The snapshot extends the same committed history, so the known ages remain valid.
-        Arc::make_mut(&mut self.view.ages()).mark(progress.last_given);
+        self.view.ages().mark(progress.last_given);
         *self.view.progress() = progress;
         self.view.features_changed.notify_waiters();
         self.view.notify_restored();

@@ -1,13 +1,12 @@
 //! Storage backends for the latest snapshot.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use crate::files::{at, sync_directory};
+use crate::files::{read_existing, replace_file};
 
 /// Stores the latest snapshot. Both methods may block.
 pub trait Snapshots: Send + Sync + 'static {
@@ -48,18 +47,10 @@ impl SnapshotFile {
 
 impl Snapshots for SnapshotFile {
     fn load(&self) -> io::Result<Option<Bytes>> {
-        match fs::read(self.path()) {
-            Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(read_existing(&self.path())?.map(Bytes::from))
     }
 
     fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
-        let temporary = self.directory.join("snapshot.new");
-        let mut file = File::create(&temporary).map_err(at(&temporary))?;
-        file.write_all(snapshot).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
-        fs::rename(&temporary, self.path()).map_err(at(&temporary))?;
-        sync_directory(&self.directory)
+        replace_file(&self.path(), snapshot)
     }
 }

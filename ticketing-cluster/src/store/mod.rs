@@ -1,4 +1,4 @@
-//! Opens and validates a node's persistent state: the Raft log and the latest snapshot.
+//! Opens and validates a node's persistent state: the Raft log, its watermark and the latest snapshot.
 
 #[cfg(test)]
 mod tests;
@@ -7,17 +7,20 @@ use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::config::{NodeConfig, Storage};
 use crate::environment::Environment;
 use crate::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
-use crate::log::{Disk, Log, Memory, Owner, Scan, segments};
-use crate::opened::{Opened, check_complete};
+use crate::log::{Disk, Log, Mark, Memory, Owner, Scan, WatermarkFile, segments};
+use crate::opened::{Opened, check_complete, check_synced};
 use crate::record::BASE_LEVEL;
 use crate::state::{Archive, Machine, SnapshotFile, SnapshotInMemory};
 
 /// The log's subdirectory in the state directory.
 const LOG: &str = "log";
+/// The watermark's file. It is outside the log's directory, so that it also reveals an outdated copy of that.
+const WATERMARK: &str = "synced";
 
 /// Opens the node's state, or creates it. Everything in the returned log is durable.
 pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
@@ -63,6 +66,7 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
     sync_ancestors(directory)?;
 
     let (scan, machine) = validate(directory, config)?;
+    let position = scan.end.unwrap_or(0);
     scan.repair()?;
     drop(lock);
     let owner = Owner {
@@ -72,7 +76,9 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
         version: BASE_LEVEL,
     };
     let (disk, instance) = Disk::open(&log, owner)?;
-    let (log, closed) = Log::new(disk);
+    // The segments were synced above.
+    let watermark = WatermarkFile::create(directory.join(WATERMARK), Mark { instance, position })?;
+    let (log, closed) = Log::new(disk, Some(Arc::new(watermark)));
     Ok(Opened { log, closed, machine, instance })
 }
 
@@ -97,7 +103,9 @@ fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)
 }
 
 fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
-    // Read the log first: a running node saves a snapshot before it purges the entries that it covers.
+    // The order matters if the node is running. It writes the log before it raises the watermark, and saves a snapshot
+    // before it purges the entries that the snapshot covers.
+    let mark = Mark::read(&directory.join(WATERMARK))?;
     let scan = Scan::of(&directory.join(LOG))?;
     if let Some(owner) = &scan.owner {
         owner.check(directory, &config.cluster.name, config.id)?;
@@ -106,5 +114,9 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
     let path = snapshot.path();
     let machine = Machine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
     check_complete(scan.is_used, scan.purged, &machine).map_err(at(directory))?;
+    // After a rollback, a release that ignores the watermark may have created another log here.
+    let is_for_log = |mark: &Mark| scan.owner.as_ref().is_none_or(|owner| owner.instance == mark.instance);
+    let synced = mark.filter(is_for_log).map_or(0, |mark| mark.position);
+    check_synced(scan.end.unwrap_or(0), synced).map_err(at(directory))?;
     Ok((scan, machine))
 }

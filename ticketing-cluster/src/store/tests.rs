@@ -1,6 +1,7 @@
 //! openraft's storage suite and crash recovery.
 
 mod released;
+mod watermark;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,7 +33,7 @@ struct InMemory;
 
 impl StoreBuilder<Types, Log, Machine> for InMemory {
     async fn build(&self) -> Result<((), Log, Machine), StorageError<Types>> {
-        Ok(((), Log::new(Memory::default()).0, Machine::open(Archive::in_memory()).unwrap()))
+        Ok(((), Log::new(Memory::default(), None).0, Machine::open(Archive::in_memory()).unwrap()))
     }
 }
 
@@ -150,7 +151,7 @@ async fn open_fails_unless_the_log_can_be_synced() {
         }
     }
     let mut config = config(Path::new("unused"));
-    config.store = Some(std::sync::Arc::new(Full));
+    config.store = Some(Arc::new(Full));
     assert_eq!(open(&config).await.err().map(|error| error.kind()), Some(ErrorKind::StorageFull));
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ticketing_cluster::{Order, Proposal, Role};
+use ticketing_cluster::{Node, Order, Proposal, Role};
 use tokio::time::Duration;
 
 use crate::world::{World, client, grant, grants, peer};
@@ -153,8 +153,8 @@ async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
     let restored = leader % 3 + 1;
     world.agreed(&[1, 2, 3]).await;
     world.stop(restored).await;
-    let (log, backup) = (world.directory(restored).join("log"), world.directory(restored).join("backup"));
-    copy(&log, &backup);
+    let (state, backup) = (world.directory(restored), world.directory(restored).with_extension("backup"));
+    copy(&state, &backup);
     world.start(restored).await;
     world.grant(&[leader], "b").await;
     world.agreed(&[1, 2, 3]).await;
@@ -162,11 +162,16 @@ async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
     world.has_caught_up(leader, restored).await;
 
     world.stop(restored).await;
-    std::fs::remove_dir_all(&log).unwrap();
-    std::fs::rename(&backup, &log).unwrap();
+    std::fs::remove_dir_all(&state).unwrap();
+    std::fs::rename(&backup, &state).unwrap();
     world.start(restored).await;
     world.role(restored, |role| matches!(role, Role::WithoutState { .. })).await;
     world.grant(&[leader], "c").await;
+
+    // The next leader would not know what the node has lost.
+    world.stop(restored).await;
+    let error = Node::start(world.config(restored)).await.err().unwrap().to_string();
+    assert!(error.contains("a leader found that the Raft log has lost entries"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,8 +184,8 @@ async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
     world.order(1, Order::Add { id: 2, peer: peer(2) }).await.unwrap();
     assert_eq!(world.agreed(&[1, 2]).await, 1);
     world.stop(2).await;
-    let (log, log_before) = (world.directory(2).join("log"), world.directory(2).join("log-before"));
-    copy(&log, &log_before);
+    let (state, before) = (world.directory(2), world.directory(2).with_extension("before"));
+    copy(&state, &before);
 
     // So many entries that the first ones are dropped, and then so much that a snapshot is due.
     let (_, leadership) = world.leader(&[1]).await;
@@ -201,8 +206,9 @@ async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
     for id in [1, 2] {
         world.stop(id).await;
     }
-    std::fs::remove_dir_all(&log).unwrap();
-    std::fs::rename(&log_before, &log).unwrap();
+    std::fs::rename(state.join("snapshot"), before.join("snapshot")).unwrap();
+    std::fs::remove_dir_all(&state).unwrap();
+    std::fs::rename(&before, &state).unwrap();
     for id in [1, 2] {
         world.start(id).await;
     }
@@ -215,6 +221,9 @@ fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in std::fs::read_dir(from).unwrap() {
         let file = file.unwrap();
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+        match file.path().is_dir() {
+            true => copy(&file.path(), &to.join(file.file_name())),
+            false => drop(std::fs::copy(file.path(), to.join(file.file_name())).unwrap()),
+        }
     }
 }

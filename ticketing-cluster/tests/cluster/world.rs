@@ -137,7 +137,7 @@ impl World {
         self.nodes.insert(id, node);
     }
 
-    fn config(&self, id: u64) -> NodeConfig {
+    pub(crate) fn config(&self, id: u64) -> NodeConfig {
         let mut nodes = self.founders.clone();
         if !nodes.iter().any(|node| node.id == id) {
             nodes.push(addresses(id));

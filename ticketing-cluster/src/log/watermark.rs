@@ -1,0 +1,138 @@
+//! Records how much of the log has been synced, outside the log (`CL-14`).
+//!
+//! The segments alone cannot distinguish a torn write from synced data that the disk later lost. The watermark can:
+//! it is raised after each fsync and before the writes are acknowledged, so a log that ends below it has lost data.
+//!
+//! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is therefore
+//! exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use crate::files::{at, copy_error, read_existing, replace_file};
+use crate::record::unsupported;
+
+/// The pause between two syncs of the watermark.
+pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The watermark of a log that is known to have lost data. No log reaches it.
+pub(crate) const LOST: u64 = u64::MAX;
+
+const VERSION: u8 = 1;
+
+/// The file has two copies of the mark, in separate pages. Every raise overwrites the first, possibly while the kernel
+/// is writing it back. The second changes only in a sync, so a power loss tears at most one of them.
+const LATEST_AT: usize = 0;
+const STABLE_AT: usize = 4096;
+
+/// Stores the highest [position](super::Journal::position) that has been synced.
+pub trait Watermark: Send + Sync + 'static {
+    /// Records `position` so that it survives a process crash, without waiting for the disk. Lower values are ignored.
+    fn raise(&self, position: u64) -> io::Result<()>;
+
+    /// Makes the recorded position durable. May block. After an error, `raise` fails too.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// The contents of a watermark file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Mark {
+    /// The instance ID of the log.
+    pub(crate) instance: u128,
+    pub(crate) position: u64,
+}
+
+impl Mark {
+    /// The version (u8), the instance, the position and a CRC-32 of those three.
+    const LEN: usize = 29;
+
+    /// Reads the file. Returns `None` if it is missing, as in a directory written by b4c5df6 or earlier.
+    pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
+        let Some(bytes) = read_existing(path)? else { return Ok(None) };
+        let copies = [LATEST_AT, STABLE_AT].map(|start| Self::decode(bytes.get(start..)?.first_chunk()?));
+        let copies: Vec<_> = copies.into_iter().flatten().collect::<Result<_, _>>().map_err(at(path))?;
+        let corrupt = || {
+            let why = "the file is corrupt, so the Raft log cannot be checked for lost entries";
+            at(path)(io::Error::new(ErrorKind::InvalidData, why))
+        };
+        copies.into_iter().max_by_key(|mark| mark.position).ok_or_else(corrupt).map(Some)
+    }
+
+    fn encode(self) -> [u8; Self::LEN] {
+        let mut bytes = [VERSION; Self::LEN];
+        bytes[1..17].copy_from_slice(&self.instance.to_be_bytes());
+        bytes[17..25].copy_from_slice(&self.position.to_be_bytes());
+        let checksum = crc32fast::hash(&bytes[..25]);
+        bytes[25..].copy_from_slice(&checksum.to_be_bytes());
+        bytes
+    }
+
+    /// Returns `None` if the checksum is wrong.
+    fn decode(bytes: &[u8; Self::LEN]) -> Option<io::Result<Self>> {
+        let (fields, checksum) = bytes.split_last_chunk()?;
+        if crc32fast::hash(fields).to_be_bytes() != *checksum {
+            return None;
+        }
+        let instance = u128::from_be_bytes(*fields[1..].first_chunk()?);
+        let position = u64::from_be_bytes(*fields.last_chunk()?);
+        Some(match fields[0] {
+            VERSION => Ok(Self { instance, position }),
+            version => Err(unsupported("watermark version", version.into())),
+        })
+    }
+}
+
+/// A watermark in a file.
+pub(crate) struct WatermarkFile {
+    path: PathBuf,
+    file: File,
+    /// The latest mark, or the error of a failed sync.
+    latest: Mutex<io::Result<Mark>>,
+    /// The durable position. Locked for the duration of a sync.
+    durable: Mutex<u64>,
+}
+
+impl WatermarkFile {
+    /// Durably replaces the file with one that contains `mark`. Blocks.
+    pub(crate) fn create(path: PathBuf, mark: Mark) -> io::Result<Self> {
+        let mut bytes = vec![0; STABLE_AT + Mark::LEN];
+        for start in [LATEST_AT, STABLE_AT] {
+            bytes[start..][..Mark::LEN].copy_from_slice(&mark.encode());
+        }
+        replace_file(&path, &bytes)?;
+        let file = OpenOptions::new().write(true).open(&path).map_err(at(&path))?;
+        Ok(Self { path, file, latest: Mutex::new(Ok(mark)), durable: Mutex::new(mark.position) })
+    }
+
+    fn latest(&self) -> MutexGuard<'_, io::Result<Mark>> {
+        self.latest.lock().expect("not poisoned")
+    }
+}
+
+impl Watermark for WatermarkFile {
+    fn raise(&self, position: u64) -> io::Result<()> {
+        let mut latest = self.latest();
+        let mark = latest.as_mut().map_err(|error| copy_error(error))?;
+        if position > mark.position {
+            mark.position = position;
+            self.file.write_all_at(&mark.encode(), LATEST_AT as u64).map_err(at(&self.path))?;
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut durable = self.durable.lock().expect("not poisoned");
+        let mark = *self.latest().as_ref().map_err(copy_error)?;
+        if mark.position > *durable {
+            let written = self.file.write_all_at(&mark.encode(), STABLE_AT as u64);
+            let synced = written.and_then(|()| self.file.sync_data()).map_err(at(&self.path));
+            synced.inspect_err(|error| *self.latest() = Err(copy_error(error)))?;
+            *durable = mark.position;
+        }
+        Ok(())
+    }
+}

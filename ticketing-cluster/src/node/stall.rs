@@ -1,0 +1,79 @@
+//! Replaces a leader whose heartbeats arrive but whose entries do not.
+//!
+//! Heartbeats use their own long-lived connections, so they can keep a leader in place that is unable to open a
+//! connection or to send a large message. Such a leader resigns by falling silent for a few election timeouts. If no
+//! other node can win, the term does not change and replication continues afterwards, so a needless resignation costs
+//! little.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::sleep;
+
+use super::Role;
+use super::leadership::BEAT;
+use super::steward::Steward;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a leader has been in contact with a quorum without serving.
+#[derive(Default)]
+struct Stall {
+    /// Counted in checks, so that a pause of this process is not blamed on replication.
+    duration: Duration,
+    /// Whether entries of its term commit, although too slowly to serve.
+    has_committed: bool,
+}
+
+impl Steward {
+    /// Resigns whenever this node is the leader and cannot commit. Runs until it is dropped.
+    pub(super) async fn resign_when_stalled(&self) {
+        // An idle leader appends an entry after one `BEAT`, or up to a quarter of that later.
+        let limit = self.limit.saturating_add(2 * BEAT);
+        let (mut stall, mut last_applied) = (Stall::default(), None);
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some(term) = self.replaceable_term() else {
+                stall = Stall::default();
+                continue;
+            };
+            let applied = self.raft.data_metrics().borrow_watched().last_applied;
+            let applied = applied.filter(|entry| entry.leader_id.term == term);
+            let has_committed = applied > std::mem::replace(&mut last_applied, applied);
+            if has_committed && matches!(*self.role.borrow(), Role::Leading { .. }) {
+                self.outside.resignation.clear();
+                stall = Stall::default();
+            } else if self.has_majority() && !self.is_sending_snapshot() {
+                stall.duration += CHECK_INTERVAL;
+                stall.has_committed |= has_committed;
+            }
+            if stall.duration >= limit.saturating_mul(1 + u32::from(stall.has_committed)) {
+                tracing::warn!(
+                    "heartbeats reach a quorum, but entries have not committed in time for {} s; resigning as the \
+                     leader. Check name resolution, the firewall and the MTU on this node, and the other nodes' disks",
+                    stall.duration.as_secs()
+                );
+                self.outside.resignation.begin(term, self.timing.resignation());
+                stall = Stall::default();
+            }
+        }
+    }
+
+    /// Returns the term if this node is the leader and the other voters are enough for a quorum.
+    fn replaceable_term(&self) -> Option<u64> {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        let is_replaceable =
+            server.state == ServerState::Leader && server.membership_config.voter_ids().count() > 2;
+        is_replaceable.then_some(server.vote.leader_id.term)
+    }
+
+    /// Returns whether a voter is receiving a snapshot. A new leader would start the transfer again.
+    fn is_sending_snapshot(&self) -> bool {
+        let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let links = self.links();
+        members.voter_ids().filter_map(|id| links.get(&id)).any(|link| link.is_receiving_snapshot())
+    }
+}
