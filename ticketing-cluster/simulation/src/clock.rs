@@ -19,6 +19,11 @@ impl Clock {
         Self { started: Instant::now(), started_at: at, fast_by }
     }
 
+    /// Accounts for a jump of the host's clock. [`now`](Self::now) includes the jump only in copies made before it.
+    pub(crate) fn jump(&mut self, by: Duration) {
+        self.started += by;
+    }
+
     /// What it shows at a time.
     pub(crate) fn shows(&self, at: Duration) -> Instant {
         let nanos = at.saturating_sub(self.started_at).as_nanos() as i128;

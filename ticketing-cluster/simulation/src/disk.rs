@@ -1,4 +1,5 @@
-//! A node's disk and page cache. Unsynced writes survive a process crash but may be lost with the power.
+//! A node's disk and page cache. Unsynced writes survive a process crash but may be lost with the power,
+//! and a damaged disk also loses synced ones.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -11,10 +12,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ticketing_cluster::inject::{
     self, Archive, Ballot, Blocking, Durable, Environment, Journal, Opened, Place, Record, Snapshots,
+    Watermark,
 };
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use super::oracle;
 use super::random::Random;
 
 /// What is on a disk, and outlives the node's process.
@@ -30,6 +33,15 @@ struct Platter {
     synced: Store,
     /// What lies between the two.
     pending: Vec<Change>,
+    /// The changes that led to `synced`.
+    history: Vec<Change>,
+    /// While the log is damaged, the number of changes that can still be read.
+    intact: Option<usize>,
+    /// Whether a node has accepted a damaged log.
+    has_lost_changes: bool,
+    /// The watermark in the page cache, and on the disk.
+    watermark: u64,
+    durable_watermark: u64,
     snapshot: Option<Bytes>,
     /// How many pending changes have certainly reached the page cache. The others may be buffered in the process.
     cached: usize,
@@ -78,6 +90,11 @@ impl Disk {
             written: Store::default(),
             synced: Store::default(),
             pending: Vec::new(),
+            history: Vec::new(),
+            intact: None,
+            has_lost_changes: false,
+            watermark: 0,
+            durable_watermark: 0,
             snapshot: None,
             cached: 0,
             sync_time,
@@ -124,12 +141,29 @@ impl Disk {
         platter.written = platter.synced.clone();
         platter.pending.iter().for_each(|change| platter.written.apply(change.clone()));
         if !has_power {
-            platter.synced = platter.written.clone();
-            platter.pending.clear();
+            platter.sync(platter.pending.len());
+            platter.watermark = platter.random.pick(&[platter.durable_watermark, platter.watermark]);
+            platter.durable_watermark = platter.watermark;
         }
         platter.cached = platter.pending.len();
         platter.writes_left = None;
         platter.cached > 0
+    }
+
+    /// Makes the last `changes` synced changes unreadable, and all unsynced ones. The node must be down.
+    pub(crate) fn damage(&self, changes: usize) {
+        let platter = &mut *self.lock();
+        platter.intact = Some(platter.history.len().saturating_sub(changes));
+    }
+
+    /// Makes the damaged data readable again.
+    pub(crate) fn repair(&self) {
+        self.lock().intact = None;
+    }
+
+    /// Returns whether the last vote of this disk's node was for `id`.
+    pub(crate) fn has_voted_for(&self, id: u64) -> bool {
+        self.lock().written.ballot.is_some_and(|ballot| ballot.node == id)
     }
 
     /// Returns whether the log has this entry and would keep it through a power loss.
@@ -142,15 +176,36 @@ impl inject::Store for Disk {
     fn open(&self, environment: &Environment) -> io::Result<Opened> {
         let (syncs, wanted) = mpsc::unbounded_channel();
         tokio::spawn(sync(self.clone(), wanted));
-        let instance = self.lock().instance;
-        let opened = Opened::new(
-            Open { disk: self.clone(), syncs },
-            Archive::new(self.clone(), environment),
-            instance,
-        );
-        opened.inspect_err(|error| {
-            crate::oracle::with(|oracle| oracle.fail(format_args!("a crash left unusable state: {error}")));
-        })
+        let (instance, watermark, intact) = {
+            let platter = self.lock();
+            (platter.instance, platter.watermark, platter.intact)
+        };
+        let journal = Open { disk: self.clone(), syncs };
+        let archive = Archive::new(self.clone(), environment);
+        let opened = Opened::with_watermark(journal, self.clone(), watermark, archive, instance);
+        match (&opened, intact) {
+            (Ok(_), None) => {}
+            (Ok(_), Some(intact)) => self.lock().lose_changes_after(intact),
+            (Err(_), Some(_)) => oracle::with(|oracle| oracle.tally.refused_logs += 1),
+            (Err(error), None) => {
+                oracle::with(|oracle| oracle.fail(format_args!("a crash left unusable state: {error}")));
+            }
+        }
+        opened
+    }
+}
+
+impl Watermark for Disk {
+    fn raise(&self, position: u64) -> io::Result<()> {
+        let mut platter = self.lock();
+        platter.watermark = platter.watermark.max(position);
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut platter = self.lock();
+        platter.durable_watermark = platter.watermark;
+        Ok(())
     }
 }
 
@@ -168,6 +223,23 @@ impl Snapshots for Disk {
 }
 
 impl Platter {
+    /// Makes the first `count` pending changes durable.
+    fn sync(&mut self, count: usize) {
+        for change in self.pending.drain(..count) {
+            self.synced.apply(change.clone());
+            self.history.push(change);
+        }
+    }
+
+    fn lose_changes_after(&mut self, intact: usize) {
+        self.history.truncate(intact);
+        self.pending = std::mem::take(&mut self.history);
+        self.synced = Store::default();
+        self.sync(intact);
+        self.written = self.synced.clone();
+        (self.cached, self.intact, self.has_lost_changes) = (0, None, true);
+    }
+
     fn count_write(&mut self) -> io::Result<()> {
         if let Some(left) = &mut self.writes_left {
             *left = left.saturating_sub(1);
@@ -196,9 +268,7 @@ async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
             let outcome = platter.count_write();
             if outcome.is_ok() {
                 platter.cached = 0;
-                let rest = platter.pending.split_off(changes);
-                let synced = std::mem::replace(&mut platter.pending, rest);
-                synced.into_iter().for_each(|change| platter.synced.apply(change));
+                platter.sync(changes);
             }
             outcome
         };
@@ -253,7 +323,17 @@ impl Journal for Open {
         self.disk.lock().written.records.values().map(|record| size_of_record(record) as u64).sum()
     }
 
+    fn position(&self) -> u64 {
+        let platter = self.disk.lock();
+        platter.intact.unwrap_or(platter.history.len() + platter.pending.len()) as u64
+    }
+
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()> {
+        if !ballot.is_won && self.disk.lock().has_lost_changes {
+            oracle::with(|oracle| {
+                oracle.fail(format_args!("{ballot:?} is cast on a log that lost synced changes"))
+            });
+        }
         self.write(Change::Ballot(ballot));
         Ok(())
     }

@@ -44,6 +44,13 @@ impl Host {
         self.inside(|runtime| runtime.block_on(net.run(id, clock, until)));
     }
 
+    /// Moves the host's monotonic clock forward while no time passes.
+    pub(crate) fn jump(&mut self, by: Duration) {
+        self.clock.jump(by);
+        self.net.set_clock(self.id, self.clock);
+        self.inside(|runtime| runtime.block_on(tokio::time::advance(by)));
+    }
+
     /// The host stood still until a time: its timers are late, and what has come meanwhile comes now.
     pub(crate) fn thaw(&self, at: Duration) {
         let clock = self.clock;

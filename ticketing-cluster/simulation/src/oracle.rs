@@ -64,8 +64,8 @@ pub(crate) struct Oracle {
     progress: BTreeMap<u64, u64>,
     /// The voters' disks. Empty once the membership may have changed.
     pub(crate) voters: Vec<Disk>,
-    /// Extra time allowed for a grant because of the plan's latency and fsync time.
-    slack: Duration,
+    /// Extra time allowed for a grant because of the plan's latency, fsync time and lasting defects.
+    pub(crate) slack: Duration,
     /// Bytes that the leader has yet to add to its entries.
     pub(crate) padding: usize,
     /// How many stale expiries the leader has yet to inject.

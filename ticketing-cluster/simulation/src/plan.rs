@@ -73,12 +73,46 @@ pub enum Fault {
     SlowDisk { node: u64, sync_time: Duration, lasts: Duration },
     /// Nothing more can be written.
     FullDisk { node: u64, lasts: Duration },
+    /// A process is killed, and the last synced changes of its log are unreadable until the fault ends.
+    DamageLog { node: u64, changes: usize, lasts: Duration },
+    /// The monotonic clock jumps forward, unless the node is serving as the leader.
+    ClockJump { node: u64, by: Duration },
+    /// The monotonic clock runs three times too fast. That may shorten leases on a leader, so the fault spares one,
+    /// and the process is restarted when it campaigns or the fault ends. One node is affected at a time.
+    FastClock { node: u64, lasts: Duration },
+    /// The node's host has a defect for the rest of the run, so the other nodes must serve without it.
+    Defect { node: u64, defect: Defect },
     /// The leader hands over to that node.
     Transfer { to: u64 },
     /// A node is added, and gets a vote.
     Grow,
     /// A node is replaced by a new one.
     Replace { node: u64 },
+}
+
+/// A defect that blocks replication from a host but not its heartbeats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Defect {
+    /// New outgoing connections fail.
+    NoNameResolution,
+    /// An outgoing connection stalls at its first large write, as with a wrong MTU.
+    DropsLargePackets,
+    /// An outgoing connection is reset at its first large write.
+    ResetsOnLargePackets,
+}
+
+impl Defect {
+    pub const ALL: [Self; 3] = [Self::NoNameResolution, Self::DropsLargePackets, Self::ResetsOnLargePackets];
+
+    /// Returns faults, starting at `at`, that give `node` this defect and make it a leader with large entries.
+    #[must_use]
+    pub fn on_leader(self, node: u64, at: Duration) -> [(Duration, Fault); 3] {
+        [
+            (at, Fault::Defect { node, defect: self }),
+            (at, Fault::Transfer { to: node }),
+            (at + Duration::from_secs(1), Fault::Burst { bytes: 10_000 }),
+        ]
+    }
 }
 
 impl Plan {
@@ -125,6 +159,11 @@ impl Plan {
                 at += 1 + random.below(2 * pause);
             }
         }
+        if nodes > 1 && !is_restless && random.chance(20) {
+            faults.retain(|(at, _)| *at + Duration::from_secs(6) < calm_from);
+            let at = calm_from - Duration::from_secs(2);
+            faults.extend(random.pick(&Defect::ALL).on_leader(random.between(1, nodes), at));
+        }
         let (latency, sync_time) = match random.below(10) {
             _ if is_restless => (0, 4),
             0 => (100, 4),
@@ -159,7 +198,7 @@ impl Fault {
         let from = random.between(1, nodes);
         let to = if from == node { node % nodes + 1 } else { node };
         let lasts = Duration::from_millis(random.pick(&[50, 500, 3000, 8000]) + random.below(2000));
-        match random.below(25) {
+        match random.below(29) {
             0..=1 => Self::Cut { from, to, lasts },
             2..=4 => {
                 let side = (1..=nodes).filter(|_| random.chance(40)).collect();
@@ -180,6 +219,9 @@ impl Fault {
             21 => Self::Crash { node, has_power: true, lasts: Duration::from_millis(50) },
             22 => Self::StaleExpiries { count: 3 },
             23 => Self::StallGrant { lasts },
+            24 => Self::DamageLog { node, changes: random.pick(&[1, 5, 50]), lasts },
+            25 => Self::ClockJump { node, by: Duration::from_secs(random.pick(&[1, 10, 100])) },
+            26..=27 => Self::FastClock { node, lasts },
             _ => Self::Replace { node },
         }
     }

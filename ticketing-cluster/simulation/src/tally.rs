@@ -27,6 +27,8 @@ pub struct Tally {
     pub crashes: u64,
     /// Process crashes that left unsynced writes in the page cache.
     pub unsynced_restarts: u64,
+    /// Starts that failed because the log had lost synced changes.
+    pub refused_logs: u64,
     /// Leads that were handed over.
     pub transfers: u64,
     /// Members that have come or gone.
@@ -46,6 +48,7 @@ impl AddAssign for Tally {
         self.snapshots += other.snapshots;
         self.crashes += other.crashes;
         self.unsynced_restarts += other.unsynced_restarts;
+        self.refused_logs += other.refused_logs;
         self.transfers += other.transfers;
         self.member_changes += other.member_changes;
     }

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 
 use super::clock::Clock;
+use super::plan::Defect;
 use super::random::Random;
 
 /// For so long each host runs by itself.
@@ -22,6 +23,9 @@ const LEAST_DELAY: Duration = Duration::from_millis(12);
 
 /// A connection on a throttled link queues about this much transmission time before its writes block.
 const SEND_QUEUE: Duration = Duration::from_millis(30);
+
+/// The largest write that passes a [`Defect`] for large packets, in bytes.
+const LARGEST_PACKET: usize = 1400;
 
 /// The host of the clients. That of a node has the node's id.
 pub(crate) const CLIENTS: u64 = 0;
@@ -43,6 +47,7 @@ struct Wires {
     /// From, to: what is sent there is kept back until the way is mended.
     cut: BTreeSet<(u64, u64)>,
     kept_back: BTreeMap<u64, Parcel>,
+    defects: BTreeMap<u64, Defect>,
     /// How much longer a way takes than others.
     slow: BTreeMap<(u64, u64), Duration>,
     /// By how much the same way takes longer at some times.
@@ -64,6 +69,8 @@ pub(super) struct End(u64, usize);
 /// A connection. The first side has dialled.
 struct Wire {
     sides: [Side; 2],
+    /// Whether a lost packet blocks everything that the dialling side sends.
+    is_stalled: bool,
 }
 
 struct Side {
@@ -131,6 +138,7 @@ impl Net {
             sent: 0,
             cut: BTreeSet::new(),
             kept_back: BTreeMap::new(),
+            defects: BTreeMap::new(),
             slow: BTreeMap::new(),
             jitter,
             latency,
@@ -149,6 +157,15 @@ impl Net {
         let mut net = self.lock();
         net.on_the_way.retain(|&(to, arrives, _), _| to != host || arrives >= at);
         net.clocks.insert(host, clock);
+    }
+
+    pub(crate) fn set_clock(&self, host: u64, clock: Clock) {
+        self.lock().clocks.insert(host, clock);
+    }
+
+    /// Breaks a host's networking for the rest of the run.
+    pub(crate) fn add_defect(&self, host: u64, defect: Defect) {
+        self.lock().defects.insert(host, defect);
     }
 
     /// A host is down. While it has power its system tells others that nobody is there.
@@ -261,10 +278,13 @@ impl Net {
         let to = address.strip_prefix('n').and_then(|rest| rest.split(':').next()?.parse().ok());
         let to = to.ok_or(ErrorKind::InvalidInput)?;
         let mut net = self.lock();
+        if net.defects.get(&host) == Some(&Defect::NoNameResolution) {
+            return Err(io::Error::other("failed to look up the address"));
+        }
         net.dialled += 1;
         let wire = net.dialled;
         let sides = [Side::new(host, true, State::Dialling), Side::new(to, false, State::Open)];
-        net.wires.insert(wire, Wire { sides });
+        net.wires.insert(wire, Wire { sides, is_stalled: false });
         let now = net.time(host);
         net.send(now, Parcel { wire, side: 1, what: What::Dial(address.to_owned()) });
         Ok(End(wire, 0))
@@ -329,7 +349,16 @@ impl Net {
         }
         let (host, what) = (here.host, bytes.map_or(What::End, |bytes| What::Bytes(bytes.to_vec())));
         let now = net.time(host);
-        net.send(now, Parcel { wire, side: 1 - side, what });
+        let is_large = side == 0 && bytes.is_some_and(|bytes| bytes.len() > LARGEST_PACKET);
+        match net.defects.get(&host).filter(|_| is_large) {
+            Some(Defect::DropsLargePackets) => {
+                net.wires.entry(wire).and_modify(|wire| wire.is_stalled = true);
+            }
+            Some(Defect::ResetsOnLargePackets) => {
+                [0, 1].into_iter().for_each(|side| net.send(now, Parcel { wire, side, what: What::Reset }));
+            }
+            _ => net.send(now, Parcel { wire, side: 1 - side, what }),
+        }
         Ok(())
     }
 
@@ -376,6 +405,9 @@ impl Wires {
         }
         let delay = latency + jitter + self.slow.get(&way).copied().unwrap_or_default();
         let Some(wire) = self.wires.get_mut(&parcel.wire) else { return };
+        if wire.is_stalled && parcel.side == 1 {
+            return;
+        }
         let to = &mut wire.sides[parcel.side];
         to.last_arrival = to.last_arrival.max(departure + delay);
         to.last_departure = departure;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ticketing_cluster::Role;
 use tokio::sync::oneshot;
 
 use super::client;
@@ -21,6 +22,8 @@ use super::wires::{CLIENTS, Net, STEP};
 const TO_THE_END: Duration = Duration::from_secs(240);
 /// How often somebody else is to lead in a restless run.
 const RESTLESS: Duration = Duration::from_secs(1);
+/// How long the other nodes have to replace a leader with a defect, which may first show long after the faults end.
+const TO_REPLACE_LEADER: Duration = Duration::from_secs(10);
 
 /// How a run went.
 #[derive(Clone, Debug)]
@@ -65,6 +68,7 @@ struct Running {
     frozen_until: Option<Duration>,
     /// How long it stays down when it has ended.
     back_after: Duration,
+    has_fast_clock: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +78,8 @@ enum End {
     Unthrottle,
     FastDisk(u64),
     EmptyDisk(u64),
+    RepairLog(u64),
+    FixClock(u64),
 }
 
 /// Runs a plan to its end, and says what happens on the way, if that is wanted.
@@ -189,9 +195,14 @@ impl World {
                 }
                 None => {}
             }
+            if running.has_fast_clock {
+                running.host.jump(2 * STEP);
+            }
             running.host.run(self.now);
             if self.disks[&id].has_failed() {
                 self.crash(id, false, self.running[&id].back_after);
+            } else if running.has_fast_clock && self.disks[&id].has_voted_for(id) {
+                self.crash(id, true, self.running[&id].back_after);
             } else if let Some(how) = self.running[&id].process.ended() {
                 oracle::with(|oracle| oracle.note(self.now, format_args!("node {id} has ended: {how:?}")));
                 self.crash(id, true, self.running[&id].back_after);
@@ -219,7 +230,14 @@ impl World {
             let life = node::live(id, plan, disk, self.net.clone(), host.clock, leaves, process.clone());
             host.inside(|runtime| drop(runtime.spawn(life)));
             let back_after = Duration::from_millis(self.random.between(100, 2000));
-            let running = Running { host, process, leave: Some(leave), frozen_until: None, back_after };
+            let running = Running {
+                host,
+                process,
+                leave: Some(leave),
+                frozen_until: None,
+                back_after,
+                has_fast_clock: false,
+            };
             self.running.insert(id, running);
         }
     }
@@ -293,10 +311,43 @@ impl World {
                 self.disks[&node].set_full(true);
                 self.ends.push((self.now + lasts, End::EmptyDisk(node)));
             }
+            Fault::DamageLog { node, changes, lasts } => {
+                // After a power loss, the watermark is exact again only once the node has started.
+                if self.active(node).is_some() {
+                    self.crash(node, true, Duration::from_millis(100));
+                    self.disks[&node].damage(changes);
+                    self.ends.push((self.now + lasts, End::RepairLog(node)));
+                }
+            }
+            Fault::ClockJump { node, by } => {
+                if let Some((running, Role::Following { .. } | Role::NoLeader)) = self.active(node) {
+                    running.host.jump(by);
+                }
+            }
+            Fault::FastClock { node, lasts } => {
+                let is_spared = self.disks[&node].has_voted_for(node)
+                    || self.running.values().any(|running| running.has_fast_clock);
+                if let Some((running, _)) = self.active(node).filter(|_| !is_spared) {
+                    running.has_fast_clock = true;
+                    self.ends.push((self.now + lasts, End::FixClock(node)));
+                }
+            }
+            Fault::Defect { node, defect } => {
+                self.net.add_defect(node, defect);
+                oracle::with(|oracle| oracle.slack += TO_REPLACE_LEADER);
+            }
             Fault::Transfer { to } => self.operator.wants_leader(to),
             Fault::Grow => self.add_newcomer(None),
             Fault::Replace { node } => self.add_newcomer(Some(node)),
         }
+    }
+
+    /// Returns a node and its role, if it has started and is not frozen.
+    fn active(&mut self, id: u64) -> Option<(&mut Running, Role)> {
+        let running = self.running.get_mut(&id).filter(|running| running.frozen_until.is_none())?;
+        let node = running.process.node()?;
+        let role = running.host.inside(|_| node.status())?.role;
+        Some((running, role))
     }
 
     fn add_newcomer(&mut self, replaces: Option<u64>) {
@@ -328,6 +379,12 @@ impl World {
                 End::Unthrottle => self.net.throttle(None),
                 End::FastDisk(node) => self.disks[&node].set_sync_time(self.plan.sync_time.clone()),
                 End::EmptyDisk(node) => self.disks[&node].set_full(false),
+                End::RepairLog(node) => self.disks[&node].repair(),
+                End::FixClock(node) => {
+                    if self.running.get(&node).is_some_and(|running| running.has_fast_clock) {
+                        self.crash(node, true, Duration::ZERO);
+                    }
+                }
             }
         }
     }

@@ -9,6 +9,7 @@
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
 mod batch;
+mod defects;
 mod extension;
 mod mutants;
 mod scenarios;
@@ -80,7 +81,7 @@ fn many_seeds() {
         let least =
             [total.grants / 8, total.expiries, total.unknown / 2, total.leaderships / 3, total.crashes];
         let least = least.into_iter().chain([5 * total.snapshots, total.transfers, 2 * total.member_changes]);
-        let least = least.chain([total.renewals, total.resumes]);
+        let least = least.chain([total.renewals, total.resumes, total.refused_logs]);
         assert!(least.min() >= Some(count), "the runs exercised too little: {total:#?}");
     }
 }

@@ -89,9 +89,51 @@ const CLUSTER: &[Mutant] = &[
         &[edit("store/mod.rs", "opened.log.flush().await?;", "if !PLANTED { opened.log.flush().await?; }")],
     ),
     mutant(
+        "a log that ends below its watermark is accepted",
+        SEEDS,
+        &[edit("opened.rs", "_ if end >= synced", "_ if PLANTED || end >= synced")],
+    ),
+    mutant(
+        "the watermark is not raised",
+        SEEDS,
+        &[edit(
+            "log/sync.rs",
+            "watermark.raise(position)",
+            "watermark.raise(if PLANTED { 0 } else { position })",
+        )],
+    ),
+    mutant(
+        "the hold ages of any one peer are trusted",
+        SEEDS,
+        &[edit("node/monitor.rs", "if is_fresh && is_leader", "if is_fresh && (PLANTED || is_leader)")],
+    ),
+    mutant(
+        "a follower counts a jump of its clock",
+        SEEDS,
+        &[edit("node/monitor.rs", "if step > MAX_CLOCK_STEP", "if !PLANTED && step > MAX_CLOCK_STEP")],
+    ),
+    mutant(
+        "a stalled leader does not resign",
+        SEEDS,
+        &[edit("node/stall.rs", "if stall.duration >=", "if !PLANTED && stall.duration >=")],
+    ),
+    mutant(
+        "a node that has resigned campaigns first",
+        "defects::three_of_five_nodes_serve_within_20_s_after_two_stalled_leaders",
+        &[edit(
+            "peer/resignation.rs",
+            "until.elapsed() < DEFERENCE",
+            "!PLANTED && until.elapsed() < DEFERENCE",
+        )],
+    ),
+    mutant(
         "hold ages from peers are ignored",
         RESTARTS,
-        &[edit("state/ages.rs", "let reported =", "if PLANTED { return; } let reported =")],
+        &[edit(
+            "state/ages.rs",
+            "*self = Self::from_marks(",
+            "if PLANTED { return; } *self = Self::from_marks(",
+        )],
     ),
     mutant(
         "hold ages from peers are overestimated",
