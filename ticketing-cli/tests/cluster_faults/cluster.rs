@@ -125,9 +125,8 @@ impl Cluster {
     }
 
     pub(crate) fn stop(&mut self, id: usize, how: Signal) {
-        let process = self.process(id);
-        signal(process, how);
-        wait_until("the node exits", || process.0.try_wait().unwrap().is_some());
+        signal(self.process(id), how);
+        self.exit_code(id);
     }
 
     pub(crate) fn set_round_trip(&self, millis: u64) {
@@ -160,6 +159,18 @@ impl Cluster {
     /// Delays each sync of the node's files whose path contains `text`.
     pub(crate) fn delay_fsync(&self, id: usize, millis: u32, text: &str) {
         fs::write(self.path(&format!("{id}.fsync")), format!("{millis} {text}")).unwrap();
+    }
+
+    /// Fails each sync of the node's files whose path contains `text`.
+    pub(crate) fn fail_fsync(&self, id: usize, text: &str) {
+        fs::write(self.path(&format!("{id}.fsync")), format!("-1 {text}")).unwrap();
+    }
+
+    /// Waits for the node to exit, and returns its exit code.
+    pub(crate) fn exit_code(&mut self, id: usize) -> Option<i32> {
+        let process = self.process(id);
+        wait_until("the node exits", || process.0.try_wait().unwrap().is_some());
+        process.0.wait().unwrap().code()
     }
 
     pub(crate) fn log(&self, id: usize) -> String {

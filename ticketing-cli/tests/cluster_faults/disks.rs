@@ -1,4 +1,6 @@
-//! Slow and stalled disks (`CL-14`).
+//! Slow, stalled and damaged disks (`CL-14`).
+
+use std::fs;
 
 use nix::sys::signal::Signal;
 use ticketing_testkit::peer::{Reply, Said};
@@ -59,5 +61,55 @@ fn cluster_status_fails_while_the_disk_of_a_follower_is_stalled() {
     for id in [leader].into_iter().chain(others(leader)) {
         let status = cluster.admin(id, "cluster status");
         assert_eq!(status.status.code(), Some(75), "{status:?}");
+    }
+}
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
+fn a_follower_whose_synced_tail_was_zeroed_does_not_help_to_grant_a_lock_twice() {
+    let mut cluster = Cluster::running("election-timeout = 2");
+    let leader = cluster.leader();
+    let [damaged, outdated] = others(leader);
+    cluster.stop(outdated, Signal::SIGKILL);
+    let mut client = cluster.connect(leader);
+    for owner in 1..=200 {
+        client.take(0, 250, owner, &format!("{owner:0120}"));
+    }
+    let token = cluster.acquire("k", 250);
+    for id in [leader, damaged] {
+        cluster.stop(id, Signal::SIGKILL);
+    }
+    let segment = cluster.path(&format!("{damaged}/log/r-00_000_000_000_000_000_000.wal"));
+    let mut bytes = fs::read(&segment).unwrap();
+    let intact = (bytes.len() - 30_000).next_multiple_of(512);
+    bytes[intact..].fill(0);
+    fs::write(&segment, &bytes).unwrap();
+
+    for id in [damaged, outdated] {
+        cluster.start(id, &current());
+    }
+    assert_eq!(cluster.exit_code(damaged), Some(71));
+    assert!(cluster.log(damaged).contains("the Raft log has lost entries or a vote"));
+    assert!(fs::read(&segment).unwrap() == bytes, "the log was changed");
+    cluster.start(leader, &current());
+    assert!(cluster.acquire("next", 60) > token);
+    assert_eq!(cluster.client("acquire --no-wait k").status().unwrap().code(), Some(75));
+}
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
+fn a_storage_error_stops_the_node_and_names_the_path() {
+    let mut cluster = Cluster::running("election-timeout = 5");
+    for (id, (file, path)) in
+        others(cluster.leader()).into_iter().zip([(".wal", "log"), ("synced", "synced")])
+    {
+        cluster.fail_fsync(id, file);
+        assert_eq!(cluster.exit_code(id), Some(71));
+        let log = cluster.log(id);
+        let last = log.lines().next_back().unwrap();
+        assert!(last.contains(&format!("{id}/{path}: Input/output error")), "{last}");
+        cluster.delay_fsync(id, 0, file);
+        cluster.start(id, &current());
+        cluster.wait_until_healthy();
     }
 }

@@ -74,3 +74,21 @@ fn a_base_waiter_does_not_stay_on_a_frozen_leader() {
     assert_eq!(waiter.0.wait().unwrap().code(), Some(76));
     cluster.acquire("free", 60);
 }
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
+fn a_leader_that_cannot_open_connections_is_replaced() {
+    let cluster = Cluster::running("");
+    let leader = cluster.leader();
+    let [broken, _] = others(leader);
+    for id in IDS {
+        cluster.node(id).relay.link().refused = Some(broken);
+    }
+    let transfer = cluster.admin(leader, &format!("cluster transfer {broken} --yes"));
+    assert!(transfer.status.success(), "{transfer:?}");
+    cluster.acquire("served", 60);
+    assert_ne!(cluster.leader(), broken);
+    for cause in ["failed to open a replication connection", "resigning as the leader"] {
+        assert!(cluster.log(broken).contains(cause), "{cause}");
+    }
+}

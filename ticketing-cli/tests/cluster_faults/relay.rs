@@ -24,6 +24,8 @@ pub(crate) struct Link {
     pub(crate) carried: usize,
     /// Connections opened by these nodes stall in both directions.
     pub(crate) blocked: Vec<usize>,
+    /// New connections from this node are closed, while its existing ones keep working.
+    pub(crate) refused: Option<usize>,
     busy_until: Option<Instant>,
 }
 
@@ -73,6 +75,9 @@ async fn relay(mut near: TcpStream, target: SocketAddr, link: Arc<Mutex<Link>>) 
     let mut hello = [0; NODE_ID_AT + 1];
     near.peek(&mut hello).await?;
     let node = hello[NODE_ID_AT].into();
+    if link.lock().unwrap().refused == Some(node) {
+        return Ok(());
+    }
     let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.split());
     tokio::try_join!(copy(from_near, to_far, node, &link), copy(from_far, to_near, node, &link)).map(drop)
 }

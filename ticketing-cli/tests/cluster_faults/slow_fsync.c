@@ -1,8 +1,10 @@
-/* LD_PRELOAD library that delays fsync and fdatasync.
+/* LD_PRELOAD library that delays or fails fsync and fdatasync.
  *
  * SLOW_FSYNC names a control file containing "MILLISECONDS TEXT". A sync of a file whose path contains TEXT takes that
- * long. The control file is read again while a sync waits, so a test can end the delay. */
+ * long. The control file is read again while a sync waits, so a test can end the delay. A negative delay
+ * makes the sync fail. */
 #define _GNU_SOURCE
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,6 +32,10 @@ static int delayed(long call, int fd) {
     char link[64], path[4096] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) abort();
+    if (delay_ms(path) < 0) {
+        errno = EIO;
+        return -1;
+    }
     for (long start = now_ms(); now_ms() - start < delay_ms(path);) usleep(5000);
     return syscall(call, fd);
 }

@@ -66,8 +66,7 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
     cluster.wait_until_healthy();
     cluster.stop(1, Signal::SIGTERM);
     cluster.start(1, &released);
-    wait_until("the old binary exits", || cluster.process(1).0.try_wait().unwrap().is_some());
-    assert!(!cluster.process(1).0.wait().unwrap().success());
+    assert_ne!(cluster.exit_code(1), Some(0));
     cluster.start(1, &current());
     cluster.wait_until_healthy();
     assert!(cluster.acquire("held", 60) > token);
