@@ -114,7 +114,7 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
         match asking.ask(&client, &mut signals, &mut Facts::default(), |_| ()).await {
             Ok(held) => hand_over(args, request.key(), held).await,
             Err(Without::Code(code)) => Ok(code),
-            Err(Without::Signal(signal)) => Ok(exit::by_signal(signal as i32)),
+            Err(Without::Signal(signal)) => Ok(exit::by_signal(signal.number())),
         }
     })
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use ticketing_program::Escaped;
 
+use super::slips::{self, FORM};
 use super::start::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
@@ -68,26 +69,25 @@ impl LockArgs {
 ///
 /// Acquires the lock KEY, runs COMMAND, releases the lock, and exits with the command's code.
 ///
-/// WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S, or after --lease. Its process group receives SIGTERM
-/// shortly before the lease expires (--grace) and SIGKILL at expiry. The lock is then released.
+/// WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S, or after --lease. It and all its descendants receive
+/// SIGTERM shortly before the lease expires (--grace) and SIGKILL at expiry. The lock is then released.
 ///
 /// With --renew, the lease is renewed after each third of its length, and the token stays the same. If no
 /// renewal is confirmed in time, the command is stopped in the same way. If the server reports that the lock
 /// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
-/// The command runs without a shell, in its own process group. TERM, INT, HUP, QUIT, USR1 and USR2 are
-/// forwarded to that group. On a terminal, the command runs in the foreground. If stdin or stdout is a pipe,
-/// it moves to the foreground only when it accesses the terminal. Processes of another user cannot be
-/// stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
+/// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
+/// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If stdin
+/// or stdout is a pipe, it moves to the foreground only when it accesses the terminal. Processes of another
+/// user cannot be stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
 ///
 /// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
-/// killed, the guard sends SIGTERM to the group immediately, sends SIGKILL after the grace period, and
-/// releases the lock. If both processes are killed together, nothing stops the command, and the lock expires
-/// with its lease.
+/// killed, the guard sends SIGTERM immediately, sends SIGKILL after the grace period, and releases the lock.
+/// If both processes are killed, nothing stops the command, and the lock expires with its lease.
 ///
-/// When the command exits, the rest of its process group is terminated in the same way before the lock is
-/// released. The command itself is stopped even if it leaves the group. Descendants that leave the group
-/// (setsid, daemons, jobs of an interactive shell) are not stopped, so do not start them under a lock.
+/// When the command exits, its remaining descendants are terminated in the same way before the lock is
+/// released. Only if it succeeds without having been asked to exit do descendants that leave its process
+/// group, such as daemons, keep running.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
 pub(crate) struct RunArgs {
@@ -128,7 +128,8 @@ pub(crate) struct RunArgs {
     ///
     /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
     /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
-    /// early.
+    /// early. With --renew, the lease is extended to cover the remaining time, up to 250 s ahead, so that an
+    /// outage does not end the hold. If the lock is lost anyway, a successful command results in exit code 80.
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold_at_least: Duration,
 
@@ -149,9 +150,10 @@ pub(crate) struct RunArgs {
     /// Write the outcome as JSON to FILE (- for stdout)
     ///
     /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
-    /// grant), `lost`, `lease_over`, `command_code` (126 or 127 if the command could not be executed),
-    /// `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable values are
-    /// null. The file is truncated before the lock is requested and filled with a single write on exit.
+    /// grant), `lost` (while the command ran), `lease_over`, `min_hold_kept` (only with --hold-at-least),
+    /// `command_code` (126 or 127 if the command could not be executed), `command_signal` and `code` (the exit
+    /// code). Times are in seconds. Unknown or inapplicable values are null. The file is truncated before the
+    /// lock is requested and filled with a single write on exit.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) report: Option<PathBuf>,
 
@@ -201,7 +203,8 @@ Exit codes:
        user running. A command that exited on its own keeps its code, even if
        the exit was noticed after expiry (-v reports this)
   80   the command succeeded, but the server lost the lock or an operator broke
-       it, so another client may have held it. A failed command keeps its code
+       it, or it expired before --hold-at-least had passed, so another client
+       may have held it. A failed command keeps its code
   126  the command cannot be executed
   127  the command was not found";
 
@@ -229,9 +232,12 @@ impl RunArgs {
                 return Err(Failure::usage(format_args!("missing KEY before `-- {key}`; {FORM}")));
             }
             warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
+        } else if !follows_separator
+            && env::args_os().rev().nth(self.command.len()).is_some_and(|word| word != "--")
+            && let Some(warning) = slips::warning(&self.key, &self.command, !self.lock.keys.is_empty())
+        {
+            warn(format_args!("warning: {warning}"));
         }
         Ok((Some(&self.key), self.command.clone()))
     }
 }
-
-const FORM: &str = "use `ticketing run KEY -- COMMAND`";

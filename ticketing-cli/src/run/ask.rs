@@ -3,7 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use ticketing_program::Escaped;
 use ticketing_tokio::{AcquireError, now};
 use tokio::time::timeout;
@@ -13,7 +12,7 @@ use super::progress::{Progress, Wanted};
 use super::report::Facts;
 use super::request::Request;
 use super::rules::{Plan, seconds};
-use super::signals::Signals;
+use super::signals::{Signal, Signals};
 use crate::exit::{self, say};
 
 /// How long the servers are taken leave of after a wait that was broken off: a grant that was on its way is released.

@@ -6,8 +6,8 @@
 //! standard library.
 
 use std::convert::Infallible;
+use std::env;
 use std::ffi::{CString, OsString};
-use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, kill, sigaction, signal};
 use nix::unistd::{Pid, execvp};
+
+use super::linux;
 
 /// The signals that were ignored when the program started, one bit each.
 static IGNORED: AtomicU64 = AtomicU64::new(0);
@@ -28,15 +30,12 @@ static NOTE: extern "C" fn() = note;
 
 /// Where the system does not say, none is ignored.
 extern "C" fn note() {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    IGNORED.store(mask.unwrap_or(0), Ordering::Relaxed);
+    IGNORED.store(linux::ignored_signals().unwrap_or(0), Ordering::Relaxed);
 }
 
 /// Whether a signal was ignored when the program started.
-pub(crate) fn was_ignored(name: Signal) -> bool {
-    IGNORED.load(Ordering::Relaxed) & (1 << (name as i32 - 1)) != 0
+pub(crate) fn was_ignored(signal: i32) -> bool {
+    (1..=64).contains(&signal) && IGNORED.load(Ordering::Relaxed) & (1 << (signal - 1)) != 0
 }
 
 /// Has a signal do again what it does to a program that does not take it, and gives what it did before.
@@ -47,33 +46,40 @@ pub(crate) fn reset(name: Signal) -> nix::Result<SigAction> {
     unsafe { sigaction(name, &default) }
 }
 
-/// Stops all of the caller's process group, as the terminal would, until somebody lets it go on. Where nobody could (an
-/// orphaned group) the system ignores it, and where the caller was started so, it does too.
+/// Stops `processes`, which include the caller, with SIGTSTP and returns once the caller is resumed. The signal has no
+/// effect in an orphaned process group, or if it was ignored at startup.
 #[expect(unsafe_code, reason = "what takes the signal is in the way, and is to be there again afterwards")]
-pub(crate) fn stop_job() -> nix::Result<()> {
-    if was_ignored(Signal::SIGTSTP) {
+pub(crate) fn suspend(processes: Pid) -> nix::Result<()> {
+    if was_ignored(Signal::SIGTSTP as i32) {
         return Ok(());
     }
     let before = reset(Signal::SIGTSTP)?;
     // It returns when the caller goes on.
-    let stopped = kill(Pid::from_raw(0), Signal::SIGTSTP);
+    let stopped = kill(processes, Signal::SIGTSTP);
     // SAFETY: the handler is the one that was there.
     unsafe { sigaction(Signal::SIGTSTP, &before) }?;
     stopped
 }
 
-/// Has a child start with the signals blocked that are blocked now, and has it forked.
+/// Sets the signal mask of a child. This also makes the standard library use `fork` instead of `posix_spawn`.
 #[expect(unsafe_code, reason = "the standard library has no other way to keep them")]
-pub(crate) fn keep_mask(command: &mut Command) -> io::Result<()> {
-    let mask = SigSet::thread_get_mask()?;
+pub(crate) fn set_mask(command: &mut Command, mask: SigSet) {
     // SAFETY: between fork and exec it does nothing but set the mask, which is async-signal-safe.
     unsafe { command.pre_exec(move || Ok(mask.thread_set_mask()?)) };
-    Ok(())
 }
 
-/// Becomes a command, with SIGPIPE ignored or not and the other signals as they are.
+/// Executes a command with additional `variables`, and sets whether it ignores SIGPIPE. The caller must be
+/// single-threaded.
 #[expect(unsafe_code, reason = "the standard library would set what it thinks right")]
-pub(crate) fn become_command(command: Vec<OsString>, is_pipe_ignored: bool) -> io::Result<Infallible> {
+pub(crate) fn become_command(
+    command: Vec<OsString>,
+    variables: impl Iterator<Item = (&'static str, OsString)>,
+    is_pipe_ignored: bool,
+) -> io::Result<Infallible> {
+    for (name, value) in variables {
+        // SAFETY: no other thread exists that could read the environment.
+        unsafe { env::set_var(name, value) };
+    }
     let handler = if is_pipe_ignored { SigHandler::SigIgn } else { SigHandler::SigDfl };
     // SAFETY: it installs no handler, and nobody relies on the one that was there.
     unsafe { signal(Signal::SIGPIPE, handler) }?;

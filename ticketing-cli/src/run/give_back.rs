@@ -2,7 +2,6 @@
 //!
 //! It comes through the guard's pipe: an argument or a variable could be read by others.
 
-use std::env;
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -18,9 +17,6 @@ use crate::tls;
 
 /// The greatest length: addresses, paths and a secret are far from it.
 const MAX_LEN: usize = 1 << 24;
-
-/// The variables that say whom the system trusts. They are no secret, and the guard has them in its environment.
-const TRUST: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
 
 /// A lock that is to be given back, and where.
 pub(crate) struct GiveBack {
@@ -42,11 +38,6 @@ impl GiveBack {
         let tls_ca = client.tls.tls_ca.as_ref().map(|file| absolute(file).unwrap_or_else(|_| file.clone()));
         let tls = TlsArgs { tls_ca, tls_name: client.tls.tls_name.clone(), ..client.tls };
         Self { key: key.to_owned(), token, until, addresses: client.addresses(), secret, tls, base_protocol }
-    }
-
-    /// The part of the environment that it takes.
-    pub(crate) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
-        TRUST.into_iter().filter_map(|name| Some((name, env::var_os(name)?)))
     }
 
     /// Releases the lock, blocking until that is confirmed or the client gives up.

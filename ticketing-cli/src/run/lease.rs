@@ -4,7 +4,16 @@ use std::time::Duration;
 
 use ticketing_tokio::Instant;
 
-use crate::clock::before;
+use crate::clock::{before, nap};
+
+/// How often to check on processes that were asked to exit.
+const TERM_NAP: Duration = Duration::from_millis(10);
+/// How often SIGKILL is repeated, to catch processes that forked meanwhile.
+const KILL_NAP: Duration = Duration::from_millis(1);
+/// The minimum time that killed processes get to exit, even after the lease has expired.
+const EXIT_TIME: Duration = Duration::from_secs(1);
+/// How often SIGKILL is repeated after that time.
+const OVERDUE_NAP: Duration = Duration::from_millis(200);
 
 /// How long before the lease's end KILL is sent: a busy host takes a moment to wake the guard, and a signal to act.
 pub(super) fn kill_ahead(lease: Duration) -> Duration {
@@ -39,17 +48,18 @@ pub(crate) enum Act {
     Kill,
 }
 
-/// Decides when to stop the group. Asked again and again, it gives each act once.
+/// Decides when to stop the work. It returns `Term` once, and `Kill` on every call after the deadline.
 #[derive(Debug)]
 pub(crate) struct Watch {
     ends: Ends,
     term_due: Option<Instant>,
     is_stopping: bool,
+    first_kill: Option<Instant>,
 }
 
 impl Watch {
     pub(crate) fn new(ends: Ends) -> Self {
-        Self { ends, term_due: Some(ends.term_at), is_stopping: false }
+        Self { ends, term_due: Some(ends.term_at), is_stopping: false, first_kill: None }
     }
 
     /// The group is to end now: TERM at once, KILL after the grace or at the lease's end.
@@ -72,13 +82,34 @@ impl Watch {
     pub(crate) fn act(&mut self, now: Instant) -> Option<Act> {
         self.is_stopping |= now >= self.next();
         if now >= self.ends.kill_at {
+            self.first_kill.get_or_insert(now);
             return Some(Act::Kill);
         }
         self.term_due.take_if(|due| now >= *due).map(|_| Act::Term)
     }
 
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// Returns whether killed processes have had enough time to exit.
+    pub(crate) fn is_kill_overdue(&self, now: Instant) -> bool {
+        self.first_kill.is_some_and(|first| now >= first + EXIT_TIME)
+    }
+
+    /// Returns how long to sleep before the next call of [`act`](Self::act).
+    pub(crate) fn nap(&self, now: Instant) -> Duration {
+        if self.is_kill_overdue(now) {
+            OVERDUE_NAP
+        } else if self.is_stopping {
+            nap(now, self.next()).clamp(KILL_NAP, TERM_NAP)
+        } else {
+            nap(now, self.next())
+        }
+    }
+
     /// When something is due next.
-    pub(crate) fn next(&self) -> Instant {
+    fn next(&self) -> Instant {
         self.term_due.map_or(self.ends.kill_at, |due| due.min(self.ends.kill_at))
     }
 }

@@ -13,8 +13,9 @@ use ticketing_tokio::{
 };
 use tokio::time::sleep;
 
+use super::lease::kill_ahead;
 use super::request::Request;
-use super::rules::seconds;
+use super::rules::{Plan, seconds};
 use super::unusable::{Unusable, is_nobody_to_be_trusted};
 use crate::exit::{self, Failure};
 
@@ -328,6 +329,17 @@ impl Held {
         self.ticket.loss() == Some(Loss::NotHeld)
     }
 
+    /// Returns whether the lease has reached `--max-hold` and cannot be extended.
+    pub(crate) fn is_at_max_hold(&self, plan: Plan) -> bool {
+        let hold_time = self.valid_until().saturating_since(self.since) + kill_ahead(plan.lease);
+        plan.max_hold.is_some_and(|max_hold| hold_time >= max_hold)
+    }
+
+    /// Extends the hold to at least `lease` from now.
+    pub(crate) async fn renew_for(&self, lease: Duration) -> Result<Instant, CallError> {
+        self.ticket.renew_for(lease).await
+    }
+
     /// Stops renewing, and leaves the lock held.
     pub(crate) fn keep(self) {
         self.ticket.detach();
@@ -366,6 +378,9 @@ impl fmt::Display for Outcome {
             }
             Self::Late => f.write_str("the lease expired before the release"),
             Self::Over => f.write_str("released, probably by an earlier attempt whose response was lost"),
+            Self::Unconfirmed { left } if left.is_zero() => {
+                f.write_str("release not confirmed; the lease has expired")
+            }
             Self::Unconfirmed { left } => {
                 let left = seconds(*left);
                 write!(f, "release not confirmed; the lock may stay held until its lease expires in {left}")

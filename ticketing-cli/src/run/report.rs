@@ -22,10 +22,14 @@ pub(crate) struct Facts {
     pub(crate) token: Option<u64>,
     /// Of the lease, when the lock was acquired.
     pub(crate) lease_left: Option<Duration>,
+    /// `--hold-at-least` was given.
+    pub(crate) has_min_hold: bool,
     /// The lock was lost while the command ran.
     pub(crate) lost: Option<bool>,
     /// The command was stopped because the lease ran out.
     pub(crate) lease_over: Option<bool>,
+    /// The lock was held for `--hold-at-least`.
+    pub(crate) min_hold_kept: Option<bool>,
     /// How the command ended.
     pub(crate) status: Option<ExitStatus>,
 }
@@ -58,9 +62,10 @@ impl Report {
 
 fn line(key: &str, facts: &Facts, code: u8) -> String {
     let seconds = |span: Option<Duration>| span.map(|span| format!("{:.3}", span.as_secs_f64()));
+    let min_hold = facts.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(facts.min_hold_kept)));
     format!(
         "{{\"key\":{},\"acquired\":{},\"waited\":{},\"token\":{},\"lease_left\":{},\"lost\":{},\"lease_over\":{},\
-         \"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
+         {}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
         Json(key),
         OrNull(facts.acquired),
         OrNull(seconds(facts.waited)),
@@ -68,6 +73,7 @@ fn line(key: &str, facts: &Facts, code: u8) -> String {
         OrNull(seconds(facts.lease_left)),
         OrNull(facts.lost),
         OrNull(facts.lease_over),
+        min_hold.unwrap_or_default(),
         OrNull(facts.status.and_then(|status| status.code())),
         OrNull(facts.status.and_then(|status| status.signal())),
     )

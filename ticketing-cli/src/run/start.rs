@@ -1,35 +1,39 @@
-//! How the command starts: in the guard's process group, through `ticketing` once more, which looks at the clock and
-//! at its parent a last time and then becomes the command.
+//! Starts the command.
 //!
-//! So there is no moment at which the command could run outside of the group or before the terminal is its own, and
-//! none between that last look and its first instruction but the exec itself.
+//! The guard creates the command's process as another instance of this binary, which waits on a pipe. `run` sends
+//! the command only when both supervisors know the pid. The process then takes the terminal, checks the clock and
+//! that `run` is alive, and calls `exec`.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::unix::ffi::OsStrExt as _;
+use std::io::{self, PipeWriter, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getpid, getppid};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal};
+use ticketing_program::Escaped;
 
-use super::dispositions::{become_command, keep_mask, was_ignored};
+use super::dispositions::{become_command, set_mask, was_ignored};
+use super::give_back::{put, take};
 use super::lease::Ends;
-use super::program;
 use super::terminal::Terminal;
+use super::{linux, pipe};
 use crate::clock::{from_argument, to_argument};
 use crate::exit::{INTERNAL, LEASE_OVER, NOT_EXECUTABLE, NOT_FOUND, say};
-use ticketing_program::Escaped;
-use ticketing_program::SECRET_VARIABLES;
 
 /// The first argument that makes the program start a command.
 pub(crate) const START: &str = "__start";
 
 /// As much of a script's first line as the system looks at.
 const LONGEST_FIRST_LINE: u64 = 256;
+
+/// The variables that describe the lock, in the order in which [`launch`] sends their values.
+const VARIABLES: [&str; 4] = ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_VALID_UNTIL"];
 
 /// What the command learns about its lock.
 #[derive(Debug)]
@@ -40,60 +44,67 @@ pub(crate) struct LockInfo<'a> {
     pub(crate) valid_until: u64,
 }
 
-/// Starts a command in `group`; with `foreground`, the terminal is given to the group before the command runs.
-pub(crate) fn start(
-    command: &[OsString],
-    info: &LockInfo<'_>,
-    group: Pid,
-    ends: Ends,
-    foreground: bool,
-) -> io::Result<Child> {
-    let switches = [foreground, was_ignored(Signal::SIGPIPE)].map(|switch| u8::from(switch).to_string());
-    let mut starting = Command::new(program());
-    for variable in SECRET_VARIABLES {
-        starting.env_remove(variable);
-    }
-    keep_mask(&mut starting)?;
-    starting
-        .arg0("ticketing")
-        .arg(START)
-        .args([to_argument(ends.term_at), getpid().to_string()])
-        .args(switches)
-        .args(command)
-        .env("TICKETING_KEY", info.key)
-        .env("TICKETING_KEYS", info.keys.join(" "))
-        .env("TICKETING_FENCE", info.fence.to_string())
-        .env("TICKETING_VALID_UNTIL", info.valid_until.to_string())
-        .process_group(group.as_raw())
-        .spawn()
+/// Creates the process that becomes the command, in the caller's process group and with `mask` blocked.
+pub(super) fn spawn(launch: File, mask: SigSet) -> io::Result<Child> {
+    let mut process = Command::new(linux::program());
+    process.arg0("ticketing").arg(START);
+    pipe::pass(&mut process, launch);
+    set_mask(&mut process, mask);
+    process.spawn()
 }
 
-/// What the program does to become a command. Returns, with an exit code, only when it can't.
+/// Tells that process to execute `command`. With `foreground`, it takes the terminal first.
+pub(super) fn launch(
+    mut pipe: &PipeWriter,
+    command: &[OsString],
+    info: &LockInfo<'_>,
+    ends: Ends,
+    foreground: bool,
+) -> io::Result<()> {
+    let mut fields = Vec::new();
+    put(&mut fields, to_argument(ends.term_at).as_bytes());
+    put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
+    for value in [info.key, &info.keys.join(" "), &info.fence.to_string(), &info.valid_until.to_string()] {
+        put(&mut fields, value.as_bytes());
+    }
+    for word in command {
+        put(&mut fields, word.as_bytes());
+    }
+    // The outer length ensures that a truncated command is never executed.
+    let mut message = Vec::new();
+    put(&mut message, &fields);
+    pipe.write_all(&message)
+}
+
+/// Becomes the command. Returns an exit code if that fails.
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
-    let mut number = || arguments.next()?.into_string().ok();
-    let parsed = (|| {
-        let term_at = from_argument(&number()?)?;
-        let parent = Pid::from_raw(number()?.parse().ok()?);
-        Some((term_at, parent, number()? == "1", number()? == "1"))
-    })();
-    let command: Vec<OsString> = arguments.collect();
-    let (Some((term_at, parent, foreground, is_pipe_ignored)), Some(name)) =
-        (parsed, command.first().cloned())
+    let Some(mut pipe) = arguments.next().and_then(|fd| pipe::receive(&fd)) else { return INTERNAL };
+    let message = take(&mut pipe).unwrap_or_default();
+    let mut rest = message.as_slice();
+    let mut fields = std::iter::from_fn(|| take(&mut rest).map(OsString::from_vec));
+    let term_at = fields.next().and_then(|field| from_argument(field.to_str()?));
+    let switches = fields.next().unwrap_or_default();
+    let values: Vec<OsString> = fields.by_ref().take(VARIABLES.len()).collect();
+    let command: Vec<OsString> = fields.collect();
+    let (Some(term_at), &[foreground, is_pipe_ignored], Some(name)) =
+        (term_at, switches.as_bytes(), command.first().cloned())
     else {
         return INTERNAL;
     };
-    if foreground && let Some(terminal) = Terminal::open() {
+    if foreground == 1
+        && let Some(terminal) = Terminal::open()
+    {
         terminal.take();
     }
-    // Without its parent nobody keeps the lock or takes the exit code.
-    if getppid() != parent {
+    // `run` keeps the pipe open for as long as it lives.
+    if poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1) {
         return LEASE_OVER;
     }
     if ticketing_tokio::now() >= term_at {
         say(format_args!("the lease expired before the command started"));
         return LEASE_OVER;
     }
-    match become_command(command, is_pipe_ignored) {
+    match become_command(command, VARIABLES.into_iter().zip(values), is_pipe_ignored == 1) {
         Ok(never) => match never {},
         Err(error) => report(&name, &error),
     }

@@ -1,162 +1,172 @@
-//! Whom `run` and its guard send signals to.
+//! The processes that `run` and its guard signal.
 
-use std::fs;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgid};
-use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
+use nix::sys::signal::{kill, killpg};
+use nix::unistd::{Pid, getpgid, getpid};
+use rustix::process::{Signal, kill_process_group};
 
-/// The process group of the command, and the command itself, which may leave the group (an interactive shell does).
-#[derive(Debug)]
-pub(crate) struct Target {
-    group: Pid,
-    command: Command,
+use super::lease::Act;
+use super::linux::{Handle, Process, ProcessTable};
+
+/// Which processes must exit before the lock is released.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Scope {
+    /// The command's process group and every descendant.
+    All,
+    /// Only the process group. A command that succeeds may leave daemons behind.
+    Group,
 }
 
-/// The command.
+impl Scope {
+    /// Returns the scope once the command has exited. One that was asked to exit has not succeeded.
+    pub(super) fn after(status: ExitStatus, was_interrupted: bool) -> Self {
+        if status.success() && !was_interrupted { Self::Group } else { Self::All }
+    }
+}
+
+/// The command, its process group and its descendants.
 #[derive(Debug)]
-enum Command {
-    /// It is not known yet, or the system has no handles of processes.
-    Unseen,
-    /// By a handle that never comes to mean another process.
-    Seen { pid: Pid, handle: OwnedFd },
-    /// It had ended and was reaped before it could be seen.
-    Reaped,
+pub(super) struct Target {
+    /// The guard's pid, which stays reserved because `run` reaps the guard last.
+    group: Pid,
+    command: Pid,
+    /// The command may leave the group, as an interactive shell does. `None` without pidfds.
+    handle: Option<Handle>,
+    /// The subreaper above the command: the guard or, after its death, `run`.
+    root: Pid,
+    /// The pids and process groups of children of `root` that the command did not start.
+    unrelated: Vec<Pid>,
+    pub(super) scope: Scope,
 }
 
 impl Target {
-    /// The group. Its number must stay taken as long as this is used.
-    pub(crate) const fn new(group: Pid) -> Self {
-        Self { group, command: Command::Unseen }
+    /// `command` must be a child of `guard` that has not yet been told to start.
+    pub(super) fn new(guard: Pid, command: Pid) -> Self {
+        let handle = Handle::open(command).ok();
+        Self { group: guard, command, handle, root: guard, unrelated: Vec::new(), scope: Scope::All }
     }
 
-    /// From now on the command is meant too. It may have been reaped just now, but not so long ago that its number
-    /// could be another's. Where the system has no such handles, the group is all there is.
-    pub(crate) fn watch(&mut self, command: Pid) {
-        let Some(raw) = rustix::process::Pid::from_raw(command.as_raw()) else { return };
-        self.command = match pidfd_open(raw, PidfdFlags::empty()) {
-            Ok(handle) => Command::Seen { pid: command, handle },
-            Err(rustix::io::Errno::SRCH) => Command::Reaped,
-            Err(_) => Command::Unseen,
-        };
-    }
-
-    pub(crate) const fn group(&self) -> Pid {
+    pub(super) const fn group(&self) -> Pid {
         self.group
     }
 
-    /// Sends a signal to all. That nobody is left to get it is no error.
-    pub(crate) fn send(&self, signal: Signal) {
-        if let Command::Seen { pid, handle } = &self.command
-            && getpgid(Some(*pid)) != Ok(self.group)
-            && let Some(signal) = rustix::process::Signal::from_named_raw(signal as i32)
+    pub(super) const fn command(&self) -> Pid {
+        self.command
+    }
+
+    /// Records that the caller has inherited the guard's children, in addition to its `unrelated` ones.
+    pub(super) fn adopt(&mut self, unrelated: Vec<Pid>) {
+        (self.root, self.unrelated) = (getpid(), unrelated);
+    }
+
+    /// Returns whether the command is known to have exited.
+    pub(super) fn has_command_exited(&self) -> bool {
+        self.handle.as_ref().is_some_and(Handle::has_exited)
+    }
+
+    /// Signals the command and its process group.
+    pub(super) fn send(&self, signal: Signal) {
+        if let Some(handle) = &self.handle
+            && getpgid(Some(self.command)) != Ok(self.group)
         {
-            match pidfd_send_signal(handle, signal) {
-                Ok(()) | Err(_) => {}
-            }
+            handle.send(signal);
         }
-        match killpg(self.group, signal) {
-            Ok(()) | Err(_) => {}
-        }
+        let group = rustix::process::Pid::from_raw(self.group.as_raw()).expect("a pid is positive");
+        _ = kill_process_group(group, signal);
     }
 
-    /// Whether the command has ended, reaped or not; where that cannot be seen, it is taken to be alive.
-    pub(crate) fn has_command_ended(&self) -> bool {
-        match &self.command {
-            Command::Unseen => false,
-            // A handle of a process is readable once that has ended.
-            Command::Seen { handle, .. } => {
-                poll(&mut [PollFd::new(handle.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
-            }
-            Command::Reaped => true,
+    pub(super) fn apply(&self, act: Act) {
+        match act {
+            Act::Term => self.term(),
+            Act::Kill => self.kill(),
         }
     }
 
-    /// Whether nobody is alive, of the group and of the command, as far as that can be seen.
-    pub(crate) fn is_nobody_alive(&self) -> bool {
-        let is_command_alive = matches!(self.command, Command::Seen { .. }) && !self.has_command_ended();
-        !is_command_alive && self.is_group_empty()
+    /// Sends SIGTERM once to every process in scope, and resumes stopped ones so that they can handle it.
+    fn term(&self) {
+        // Collect first, so that the processes which signal handlers start for cleanup are not hit.
+        let mut others = self.descendants();
+        others.retain(|other| {
+            other.group != self.group && (other.pid != self.command || self.handle.is_none())
+        });
+        for signal in [Signal::TERM, Signal::CONT] {
+            self.send(signal);
+            others.iter().for_each(|other| other.send(signal));
+        }
     }
 
-    /// Asks all to end. What is stopped goes on, or it could not.
-    pub(crate) fn term(&self) {
-        self.send(Signal::SIGTERM);
-        self.send(Signal::SIGCONT);
+    /// Sends SIGKILL to every process in scope. One that forks meanwhile can be missed, so callers repeat this.
+    pub(super) fn kill(&self) {
+        self.send(Signal::KILL);
+        self.visit_descendants(|process| process.send(Signal::KILL));
     }
 
-    /// Ends all, the caller last if it is of the group.
-    pub(crate) fn kill(&self) {
-        self.send(Signal::SIGKILL);
-    }
-
-    /// Whether nobody of the group is alive.
-    pub(crate) fn is_group_empty(&self) -> bool {
-        killpg(self.group, None) == Err(Errno::ESRCH)
-            || living(self.group).is_some_and(|living| living.is_empty())
-    }
-
-    /// Whether somebody of the group is alive who runs as another user, as by `sudo`, and gets no signals from this one.
-    pub(crate) fn has_others_out_of_reach(&self) -> bool {
-        let is_out_of_reach = |process: &Pid| kill(*process, None) == Err(Errno::EPERM);
-        living(self.group).is_some_and(|living| living.iter().any(is_out_of_reach))
-    }
-}
-
-/// Who of a group is alive, without those that are dead and only wait to be reaped, which an init may take its time for;
-/// `None` where the system does not tell.
-fn living(group: Pid) -> Option<Vec<Pid>> {
-    let group = group.to_string();
-    let (mut seen, mut living) = (false, Vec::new());
-    for entry in fs::read_dir("/proc").ok()? {
-        // A process that is gone meanwhile cannot be read.
-        let Ok(stat) = entry.and_then(|entry| fs::read_to_string(entry.path().join("stat"))) else {
-            continue;
+    /// Returns whether the process group has no live member.
+    pub(super) fn is_group_empty(&self) -> bool {
+        let has_only_zombies = || {
+            let members = self.members();
+            !members.is_empty() && members.iter().all(|member| !member.is_alive)
         };
-        // pid (name) state parent group …; the name may hold anything.
-        let mut fields = stat.rsplit(')').next()?.split_ascii_whitespace();
-        let (state, of, threads) = (fields.next()?, fields.nth(1)?, fields.nth(14)?);
-        if of == group {
-            seen = true;
-            // One whose first thread has ended looks dead while others work on.
-            if !matches!((state, threads), ("Z" | "X", "0" | "1")) {
-                living.push(Pid::from_raw(stat.split(' ').next()?.parse().ok()?));
+        is_gone(self.group) || has_only_zombies() || is_gone(self.group)
+    }
+
+    /// Returns whether the caller has a child, even a zombie, that it [adopted](Self::adopt) from the command.
+    ///
+    /// Unlike a walk of the tree, this cannot miss a descendant: each has an ancestor among the caller's
+    /// children, which stays there until the caller reaps it.
+    pub(super) fn has_adopted_children(&self) -> bool {
+        let children = ProcessTable::open().map(|table| table.children(self.root)).unwrap_or_default();
+        children.into_iter().any(|child| self.is_related(child))
+    }
+
+    /// Returns whether a process in scope belongs to another user, as after `sudo`, and cannot be signalled.
+    pub(super) fn has_others_out_of_reach(&self) -> bool {
+        let mut processes = self.members().into_iter().chain(self.descendants());
+        processes.any(|process| process.is_alive && kill(process.pid, None) == Err(Errno::EPERM))
+    }
+
+    /// Returns the live descendants in scope.
+    pub(super) fn descendants(&self) -> Vec<Process> {
+        let mut found = Vec::new();
+        self.visit_descendants(|process| found.push(*process));
+        found
+    }
+
+    /// Visits parents before their children, so that a script cannot react to the death of its child.
+    fn visit_descendants(&self, mut visit: impl FnMut(&Process)) {
+        if self.scope == Scope::Group {
+            return;
+        }
+        let Some(table) = ProcessTable::open() else { return };
+        let children = table.children(self.root).into_iter().filter(|&child| self.is_related(child));
+        let mut pending: Vec<(Pid, Option<Process>)> = children.map(|child| (child, None)).collect();
+        while let Some((pid, parent)) = pending.pop() {
+            let Some(process) = Process::read(pid).filter(|process| process.is_alive) else { continue };
+            // Either pid may have been reused since it was listed.
+            if process.parent == self.root
+                || parent.is_some_and(|parent| process.parent == parent.pid && parent.exists())
+            {
+                visit(&process);
+                pending.extend(table.children(pid).into_iter().map(|child| (child, Some(process))));
             }
         }
     }
-    seen.then_some(living)
+
+    /// Returns whether a child of the root is the command or one of its descendants.
+    fn is_related(&self, child: Pid) -> bool {
+        let is_guard = child == self.group;
+        let is_unrelated = |id: &Pid| *id == child || getpgid(Some(child)) == Ok(*id);
+        !is_guard && !self.unrelated.iter().any(is_unrelated)
+    }
+
+    fn members(&self) -> Vec<Process> {
+        ProcessTable::open().map(|table| table.members(self.group)).unwrap_or_default()
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::os::unix::process::CommandExt as _;
-    use std::process::Stdio;
-
-    use super::*;
-    use crate::run::guard::pid;
-
-    #[test]
-    fn a_command_that_was_reaped_before_it_was_seen_has_ended() {
-        let mut command = std::process::Command::new("true").process_group(0).spawn().expect("a command");
-        command.wait().expect("its end");
-        let mut target = Target::new(pid(&command));
-        target.watch(pid(&command));
-        assert!(target.has_command_ended());
-        assert!(target.is_nobody_alive());
-    }
-
-    #[test]
-    fn a_command_that_cannot_be_seen_is_alive_as_long_as_its_group() {
-        let mut command = std::process::Command::new("cat");
-        let mut command = command.process_group(0).stdin(Stdio::piped()).spawn().expect("a command");
-        let mut target = Target::new(pid(&command));
-        // As where there are no handles: no process has this number.
-        target.watch(Pid::from_raw(0));
-        assert!(!target.is_nobody_alive());
-        command.wait().expect("its end");
-        assert!(!target.has_command_ended(), "nobody knows");
-        assert!(target.is_nobody_alive());
-    }
+/// Returns whether a process group has no members, not even zombies.
+pub(super) fn is_gone(group: Pid) -> bool {
+    killpg(group, None) == Err(Errno::ESRCH)
 }

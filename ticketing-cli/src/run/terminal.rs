@@ -83,5 +83,5 @@ pub(crate) fn is_for_command() -> bool {
         kind.is_fifo() || kind.is_socket()
     });
     // Scripts have INT ignored in the background.
-    io::stdin().is_terminal() && !is_piped && !was_ignored(Signal::SIGINT)
+    io::stdin().is_terminal() && !is_piped && !was_ignored(Signal::SIGINT as i32)
 }

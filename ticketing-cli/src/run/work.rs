@@ -3,38 +3,30 @@
 use std::io;
 use std::mem;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Child, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-use nix::unistd::{Pid, getpgrp};
+use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_tokio::{Instant, now};
 use tokio::time::sleep;
 
-use super::dispositions::stop_job;
-use super::guard::{self, Guard};
-use super::lease::{Act, Ends, Watch};
+use super::dispositions::suspend;
+use super::guard::{Guard, State};
+use super::lease::{Act, Watch};
 use super::lock::Held;
-use super::signals::{Came, Signals};
-use super::target::Target;
+use super::reaper::Reaper;
+use super::signals::{self, Came, Signals};
+use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
-use crate::clock::nap;
 
 /// Between two times that a command is let go on which stops, where its job can't be stopped.
 const UNSTOPPED: Duration = Duration::from_millis(50);
-/// How much longer than it should need `run` waits for a guard that sweeps.
-const SWEEP_GRACE: Duration = Duration::from_millis(100);
 
-/// How often `run` looks at what was killed, and goes on.
-const KILLED_NAP: Duration = Duration::from_millis(200);
-
-/// How often `run` looks whether a group that is to end is gone.
-const GROUP_NAP: Duration = Duration::from_millis(2);
-
-/// The minimum time that `run` gives killed processes to exit, even after the lease has expired.
-const EXIT_TIME: Duration = Duration::from_secs(1);
+/// The argument of `kill` for the caller's process group.
+const OWN_JOB: Pid = Pid::from_raw(0);
 
 /// How the command ended.
 #[derive(Debug)]
@@ -52,7 +44,7 @@ pub(crate) struct End {
     pub(crate) out_of_reach: bool,
 }
 
-/// What became of those of its group that the command has left behind.
+/// What became of the processes that had to exit with the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Others {
     /// There was nobody.
@@ -77,11 +69,13 @@ pub(crate) enum Interrupt {
 /// A command that runs.
 #[derive(Debug)]
 pub(crate) struct Work<'a> {
-    command: Child,
     guard: &'a mut Guard,
+    reaper: &'a Reaper,
     held: &'a Held,
     target: Target,
-    ends: Ends,
+    watch: Watch,
+    /// The last result of [`Reaper::unrelated`] from before the guard's death.
+    unrelated: Vec<Pid>,
     /// The lease's end.
     valid_until: Instant,
     terminal: Option<Terminal>,
@@ -91,7 +85,9 @@ pub(crate) struct Work<'a> {
     out_of_reach: bool,
     /// It was told to stop because `run`'s job is to.
     is_stop_passed_on: bool,
-    /// Nothing of the group is left.
+    /// The command was asked to exit.
+    was_interrupted: bool,
+    /// No work is left.
     finished: bool,
 }
 
@@ -107,49 +103,46 @@ enum Origin {
 impl Drop for Work<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            self.kill();
+            self.target.kill();
         }
     }
 }
 
 impl<'a> Work<'a> {
-    pub(crate) fn new(
-        command: Child,
+    /// Takes charge of `command`, which has not started yet. `watch` has the deadlines for `valid_until`.
+    pub(super) fn new(
+        command: Pid,
         guard: &'a mut Guard,
-        ends: Ends,
+        reaper: &'a Reaper,
+        watch: Watch,
         valid_until: Instant,
         held: &'a Held,
         terminal: Option<Terminal>,
     ) -> Self {
-        let mut target = Target::new(guard.group());
-        let pid = guard::pid(&command);
-        target.watch(pid);
-        // A guard that is not there to hear it is missed soon.
-        match guard.watch(pid) {
-            Ok(()) | Err(_) => {}
-        }
+        reaper.watch(command);
         Self {
-            command,
+            target: Target::new(guard.pid(), command),
             guard,
+            reaper,
             held,
-            target,
-            ends,
+            watch,
+            unrelated: vec![getpgrp()],
             valid_until,
             terminal,
             int: None,
             out_of_reach: false,
             is_stop_passed_on: false,
+            was_interrupted: false,
             finished: false,
         }
     }
 
-    /// Waits until the command and all of its group have ended.
+    /// Waits until the command and the processes that must exit with it have exited.
     pub(crate) async fn finish(mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> io::Result<End> {
         let (status, lease_over) = match self.wait(signals, warn).await {
             Ok(end) => end,
             Err(error) => {
-                self.kill();
-                self.end_group(signals, warn).await;
+                self.sweep(signals, warn).await;
                 return Err(error);
             }
         };
@@ -157,25 +150,39 @@ impl<'a> Work<'a> {
         // Whatever came until now was for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
-        self.take_terminal_back(status);
+        self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
+        let foreground = self.terminal.as_ref().and_then(Terminal::holder);
+        self.take_terminal_back(foreground, status);
         signals.leave_stops();
         let others = self.sweep(signals, warn).await;
+        if self.target.scope == Scope::All {
+            // A descendant's job may have had the terminal.
+            self.take_terminal_back(foreground, status);
+        }
         let lease_over = lease_over || others == Others::GoOn;
         self.finished = true;
         Ok(End { status, lease_over, interrupted, seen_at, others, out_of_reach: self.out_of_reach })
     }
 
+    /// Waits for the command. Returns its status, and whether it was signalled because of the lease.
     async fn wait(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> io::Result<(ExitStatus, bool)> {
-        let mut watch = Watch::new(self.ends);
         let mut missed_guard = false;
         let mut is_lost = false;
         let mut was_signalled = false;
-        let mut least_nap = Duration::from_millis(1);
         loop {
-            if let Some(status) = self.command.try_wait()? {
-                return Ok((status, was_signalled || self.guard.has_stopped_command()));
+            let state = self.observe(signals);
+            was_signalled |= self.guard.observed.was_terminated;
+            if let Some(status) = self.guard.observed.status {
+                return Ok((status, was_signalled));
             }
-            if !self.out_of_reach && kill(guard::pid(&self.command), None) == Err(Errno::EPERM) {
+            if state == State::Dead {
+                self.observe_stop()?;
+            }
+            if let Some(signal) = self.guard.observed.suspended.take() {
+                self.follow_stop(signal).await;
+                continue;
+            }
+            if !self.out_of_reach && kill(self.target.command(), None) == Err(Errno::EPERM) {
                 self.out_of_reach = true;
                 // What the keyboard says can't be passed on.
                 if let Some(terminal) =
@@ -188,68 +195,127 @@ impl<'a> Work<'a> {
                      start `ticketing run` as that user",
                 );
             }
-            let guarded = self.guard.is_well();
-            // Of a command that can't be ended only the guard ends.
-            if !(guarded || missed_guard || self.out_of_reach) {
-                missed_guard = true;
+            let guarded = state == State::Running;
+            if !guarded && !mem::replace(&mut missed_guard, true) {
                 warn("the guard process was killed or stopped; enforcing the lease without it");
             }
-            self.follow_renewal(&mut watch);
+            self.follow_renewal();
             let now = now();
             if self.held.is_lost() && !mem::replace(&mut is_lost, true) {
-                watch.end_now(now);
+                self.watch.end_now(now);
                 self.guard.stop();
             }
-            match watch.act(now) {
+            let act = self.watch.act(now);
+            let has_exited = self.target.has_command_exited();
+            match act {
                 Some(Act::Term) if guarded => {}
+                // The command exited by itself, and its status decides what else must exit.
+                Some(_) if has_exited && !was_signalled => {}
                 Some(act) => {
-                    // `run` may have been stopped since it looked: what matters is how it is now.
-                    was_signalled |= !self.target.has_command_ended();
-                    match act {
-                        Act::Term => self.target.term(),
-                        Act::Kill => {
-                            self.kill();
-                            // One that can't be ended is only waited for.
-                            least_nap = KILLED_NAP;
-                        }
-                    }
+                    was_signalled = true;
+                    self.note_interrupt();
+                    self.target.apply(act);
                 }
                 None => {}
             }
-            tokio::select! {
-                came = signals.next() => match came {
-                    Came::PassOn(signal) => {
-                        if signal == Signal::SIGINT {
-                            self.int = Some(self.origin());
-                        }
-                        self.target.send(signal);
-                    }
-                    Came::Stop(signal) => self.pass_stop_on(signal),
-                    Came::Child => self.follow_stop().await,
-                },
-                () = sleep(nap(now, watch.next()).max(least_nap)) => {}
+            // Only the guard can collect the command's status.
+            if state == State::Stopped && (has_exited || act == Some(Act::Kill)) {
+                self.guard.resume();
+            }
+            match self.next_signal(signals, now).await {
+                Some(Came::PassOn(signal)) => self.pass_on(signal),
+                Some(Came::JobControl(signal)) => self.pass_stop_on(signal),
+                Some(Came::Child) | None => {}
             }
         }
     }
 
+    /// Reads the guard's events and, if the guard is dead, takes over as the command's parent.
+    fn observe(&mut self, signals: &Signals) -> State {
+        // The list is valid only if the guard is still alive afterwards.
+        let unrelated = self.reaper.unrelated();
+        let state = self.guard.state();
+        self.guard.read_events().into_iter().for_each(|signal| signals.raise(signal));
+        if state == State::Dead {
+            self.target.adopt(self.unrelated.clone());
+            self.guard.observed.status = self.guard.observed.status.or(self.reaper.reap_all());
+            self.guard.observed.is_childless = !self.target.has_adopted_children();
+        } else {
+            self.unrelated = unrelated;
+        }
+        state
+    }
+
+    /// Checks whether the command has stopped, in place of a dead guard. Fails if it is not a child of `run`.
+    fn observe_stop(&mut self) -> nix::Result<()> {
+        let command = || Id::Pid(self.target.command());
+        if waitid(command(), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
+            == Err(Errno::ECHILD)
+        {
+            return Err(Errno::ECHILD);
+        }
+        if let Ok(WaitStatus::Stopped(_, signal)) =
+            waitid(command(), WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG)
+        {
+            self.guard.observed.suspended = Some(signal);
+        }
+        Ok(())
+    }
+
+    /// Waits for a signal. Returns `None` on an event from the guard, or when the deadlines need another check.
+    async fn next_signal(&self, signals: &mut Signals, now: Instant) -> Option<Came> {
+        tokio::select! {
+            came = signals.next() => Some(came),
+            () = self.guard.changed() => None,
+            () = sleep(self.watch.nap(now)) => None,
+        }
+    }
+
+    fn note_interrupt(&mut self) {
+        if !mem::replace(&mut self.was_interrupted, true) {
+            self.guard.note_interrupt();
+        }
+    }
+
+    fn pass_on(&mut self, signal: signals::Signal) {
+        if signal == signals::Signal::INT {
+            self.int = Some(self.origin());
+        }
+        if signal.is_exit_request() {
+            self.note_interrupt();
+        }
+        self.send(signal);
+    }
+
+    fn send(&self, signal: impl Into<signals::Signal>) {
+        self.target.send(signal.into().into());
+    }
+
     /// Moves the deadlines of both supervisors to the last confirmed lease.
-    fn follow_renewal(&mut self, watch: &mut Watch) {
+    pub(super) fn follow_renewal(&mut self) {
         let by = self.held.valid_until().saturating_since(self.valid_until);
-        if !by.is_zero() && watch.extend(by) {
+        if !by.is_zero() && self.watch.extend(by) {
             self.valid_until = self.valid_until + by;
-            self.ends.kill_at = self.ends.kill_at + by;
             self.guard.extend(self.valid_until);
         }
     }
 
-    /// Job control, when the terminal stops `run`'s own job.
+    /// Handles a job control signal that `run` received.
     fn pass_stop_on(&mut self, signal: Signal) {
-        let Some(terminal) = &self.terminal else { return };
+        let Some(terminal) = &self.terminal else {
+            // Without a terminal, these signals come from `kill`. Some servers use them as commands.
+            self.is_stop_passed_on = signal != Signal::SIGCONT;
+            return self.send(signal);
+        };
+        // `follow_stop` resumes the command, after it has handed over the terminal.
+        if signal == Signal::SIGCONT {
+            return;
+        }
         let has_command_terminal = terminal.is_held_by(self.target.group());
         if signal == Signal::SIGTSTP || !(has_command_terminal || terminal.is_held_by(getpgrp())) {
             // When the command has stopped, `run` does.
             self.is_stop_passed_on = true;
-            self.target.send(Signal::SIGTSTP);
+            self.send(Signal::SIGTSTP);
             return;
         }
         // Others of the job want the terminal, and have been stopped until they have it.
@@ -261,9 +327,14 @@ impl<'a> Work<'a> {
 
     /// Job control: when the terminal stops the command, `run` stops with its own job, so that the shell notices;
     /// when the shell lets that go on, so does the command.
-    async fn follow_stop(&mut self) {
-        let Some(terminal) = &self.terminal else { return };
-        let Some(signal) = stop_signal(guard::pid(&self.command)) else { return };
+    async fn follow_stop(&mut self, signal: Signal) {
+        let Some(terminal) = &self.terminal else {
+            if mem::take(&mut self.is_stop_passed_on) {
+                // The SIGCONT that resumes `run` is forwarded too.
+                _ = suspend(getpid());
+            }
+            return;
+        };
         let had_terminal = terminal.is_held_by(self.target.group());
         let wants_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
         let is_told = mem::take(&mut self.is_stop_passed_on) || had_terminal;
@@ -275,21 +346,14 @@ impl<'a> Work<'a> {
             if had_terminal {
                 terminal.take();
             }
-            match stop_job() {
+            match suspend(OWN_JOB) {
                 Ok(()) | Err(_) => sleep(UNSTOPPED).await,
             }
         }
         if (had_terminal || wants_terminal) && terminal.is_held_by(getpgrp()) {
             terminal.give(self.target.group());
         }
-        self.target.send(Signal::SIGCONT);
-    }
-
-    fn kill(&mut self) {
-        // By its own handle as well: where the system has none that the target could use, the command still ends.
-        match self.command.kill() {
-            Ok(()) | Err(_) => self.target.kill(),
-        }
+        self.send(Signal::SIGCONT);
     }
 
     /// Where an INT came from that `run` gets now.
@@ -312,10 +376,11 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Takes the terminal back from the command's group, or from one that is gone, as a killed shell's.
-    fn take_terminal_back(&self, status: ExitStatus) {
-        if let Some(terminal) = &self.terminal
-            && terminal.holder().is_some_and(|group| group == self.target.group() || is_gone(group))
+    /// Takes the terminal back if `foreground` still has it and is the command's group, or one that is gone.
+    fn take_terminal_back(&self, foreground: Option<Pid>, status: ExitStatus) {
+        if let Some((terminal, group)) = self.terminal.as_ref().zip(foreground)
+            && terminal.is_held_by(group)
+            && ([self.target.group(), self.target.command()].contains(&group) || is_gone(group))
         {
             terminal.take();
             if status.signal().is_some() {
@@ -325,73 +390,44 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Ends what is left of the group, and waits until nobody of it is alive, or the lease is over.
+    /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired, because
+    /// a killed process can take time to die.
     async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Others {
-        let mut others = Others::None;
-        if self.guard.is_well() && self.guard.sweep().is_ok() {
-            let give_up = self.ends.kill_at.min(now() + self.ends.grace + SWEEP_GRACE);
-            others = loop {
-                match self.guard.has_swept() {
-                    Some(false) => break Others::None,
-                    Some(true) => break Others::Ended,
-                    None if now() >= give_up || !self.guard.is_well() => break Others::Ended,
-                    None => pause(signals, now() + GROUP_NAP).await,
+        let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
+        let mut has_warned = false;
+        self.watch.end_now(now());
+        loop {
+            if self.observe(signals) == State::Stopped {
+                self.guard.resume();
+            }
+            if (self.guard.observed.is_childless || self.target.scope == Scope::Group)
+                && self.target.is_group_empty()
+            {
+                // The check of the group can miss a member that forks.
+                self.send(Signal::SIGKILL);
+                return if has_others { Others::Ended } else { Others::None };
+            }
+            let now = now();
+            self.watch.act(now).into_iter().for_each(|act| self.target.apply(act));
+            if self.watch.is_kill_overdue(now) {
+                let goes_on = self.target.has_others_out_of_reach();
+                if goes_on && !mem::replace(&mut has_warned, true) {
+                    warn(
+                        "cannot stop leftover processes owned by another user; holding the lock until \
+                         they exit or the lease expires",
+                    );
                 }
-            };
-        }
-        // A guard that gave up has left that to do.
-        self.end_group(signals, warn).await.unwrap_or(others)
-    }
-
-    /// Sends KILL to the group and waits until nobody of it is alive, at most until the lease's end: a process may
-    /// take its time to die, and until then what it does must be covered by the lock. Returns what is left of the
-    /// group, if anything.
-    async fn end_group(&self, signals: &mut Signals, warn: &impl Fn(&str)) -> Option<Others> {
-        self.target.kill();
-        let exit_by = now() + EXIT_TIME;
-        let mut is_told = false;
-        while !self.target.is_group_empty() {
-            let goes_on = self.target.has_others_out_of_reach();
-            if now() >= self.valid_until && (goes_on || now() >= exit_by) {
-                return Some(if goes_on { Others::GoOn } else { Others::Dying });
+                if now >= self.valid_until {
+                    return if goes_on { Others::GoOn } else { Others::Dying };
+                }
             }
-            if goes_on && !is_told {
-                is_told = true;
-                warn(
-                    "cannot stop leftover processes owned by another user; holding the lock until \
-                     they exit or the lease expires",
-                );
-            }
-            pause(signals, now() + if is_told { KILLED_NAP } else { GROUP_NAP }).await;
+            // No command is left to forward signals to, so they are only recorded.
+            self.next_signal(signals, now).await;
         }
-        None
-    }
-}
-
-/// Sleeps towards a point, or less. Signals have nobody left to go to, and are noted.
-async fn pause(signals: &mut Signals, towards: Instant) {
-    tokio::select! {
-        _ = signals.next() => {}
-        () = sleep(nap(now(), towards).max(Duration::from_millis(1))) => {}
     }
 }
 
 /// Has those of `run`'s own job go on that were stopped when they wanted the terminal.
 fn let_job_go_on() {
-    match kill(Pid::from_raw(0), Signal::SIGCONT) {
-        Ok(()) | Err(_) => {}
-    }
-}
-
-/// Whether nobody is in a group.
-fn is_gone(group: Pid) -> bool {
-    killpg(group, None) == Err(Errno::ESRCH)
-}
-
-/// By which signal a child was stopped, if it was since the last look.
-fn stop_signal(child: Pid) -> Option<Signal> {
-    match waitid(Id::Pid(child), WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG) {
-        Ok(WaitStatus::Stopped(_, signal)) => Some(signal),
-        _ => None,
-    }
+    _ = kill(OWN_JOB, Signal::SIGCONT);
 }

@@ -117,8 +117,7 @@ fn kill_9_of_run_frees_the_key_as_soon_as_nobody_of_the_group_is_alive() {
         run.wait();
         // Its lease is far longer than patience.
         let granted = wait_for_the_lock(&server, &evidence);
-        // Outside of the group only the command itself is killed, and not the `date` that it has started.
-        assert!(leave == "setsid" || last_beat(&evidence) < granted);
+        assert!(last_beat(&evidence) < granted);
         eventually("the guard's end", || !alive("__guard").iter().any(|(pid, _)| *pid == guard));
     };
     free("env");

@@ -135,6 +135,41 @@ fn a_forgotten_key_is_not_replaced_by_the_command_name() {
 }
 
 #[test]
+fn a_key_that_looks_like_part_of_the_command_is_locked_with_a_warning() {
+    let server = Server::start();
+    for (line, keys, warning) in [
+        ("--key a nice", "nice a", "`nice` is used as a key"),
+        ("-k a -k b cat", "cat a b", "`cat` is used as a key"),
+        ("--key a /bin/sh", "/bin/sh a", "`/bin/sh` is used as a key"),
+        ("--key a nice -n", "nice a", "`nice` is used as a key"),
+        ("--key a LANG=C", "LANG=C a", "not as a variable"),
+        ("nice", "nice", "`nice` is used as the key"),
+        ("--key a nice --", "nice a", ""),
+        ("--key a -- nice", "a", ""),
+        ("--key a db/users", "db/users a", ""),
+        ("--key a /etc/passwd", "/etc/passwd a", ""),
+        ("--key a printenv", "printenv a", ""),
+        ("--quiet --key a nice", "nice a", ""),
+        ("sync", "sync", ""),
+        ("tenant=7", "tenant=7", ""),
+    ] {
+        let output =
+            server.run_to_end(&line.split(' ').chain(["printenv", "TICKETING_KEYS"]).collect::<Vec<_>>());
+        assert_eq!((output.status.code(), stdout(&output).trim()), (Some(0), keys), "{line}");
+        let said = stderr(&output);
+        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{line}: {said}");
+    }
+    for (line, warning) in [
+        ("timeout 60 true", "`timeout` is used as the key"),
+        ("cat no-such-file", "`cat` is used as the key"),
+        ("a second-key -- true", "add keys with --key"),
+    ] {
+        let output = server.run_to_end(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.status.code() == Some(127) && stderr(&output).contains(warning), "{output:?}");
+    }
+}
+
+#[test]
 #[ignore = "needs root and setpriv, and waits for a 20 s lease to expire"]
 fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
     assert!(rustix::process::geteuid().is_root(), "only root can start a process as another user");

@@ -349,6 +349,19 @@ fn an_interactive_shell_ends_with_the_lease() {
 }
 
 #[test]
+#[ignore = "needs bash"]
+fn the_jobs_of_a_killed_shell_are_stopped_and_the_terminal_comes_back() {
+    let server = Server::start();
+    let job = r#"sleep 600 & sh -c "echo up; read line; kill -9 $$; exec sleep 600"; true"#;
+    let mut session = Session::script(&format!("run k -- bash -mc '{job}'; echo rc=$?; {WHERE}"), &server);
+    session.wait_for("up");
+    session.type_in("\n");
+    // The session ends only when no process has the terminal open.
+    let screen = session.end();
+    assert!(screen.contains("rc=137") && screen.contains("front"), "{screen:?}");
+}
+
+#[test]
 fn an_interrupt_ends_a_pipeline_and_its_script() {
     let server = Server::start();
     interrupt("run k -- sh -c 'echo up; exec sleep 60' | cat", "up", &server);

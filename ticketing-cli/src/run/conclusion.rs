@@ -1,0 +1,191 @@
+//! The steps after the command has exited: the minimum hold, the release, and the messages and exit code.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
+use nix::sys::signal::Signal;
+use ticketing_tokio::now;
+
+use super::guard::Guard;
+use super::hold::{HoldEnd, MinimumHold};
+use super::lock::{Held, Outcome};
+use super::report::Facts;
+use super::rules::seconds;
+use super::signals::Signals;
+use super::work::{self, Others};
+use super::{End, Run};
+use crate::exit;
+
+/// The consequence of a minimum hold that ended early.
+const RERUN: &str = "another host may run the job again";
+
+impl Run<'_> {
+    /// Completes the minimum hold, releases the lock and determines the exit code.
+    pub(super) async fn conclude(
+        &self,
+        held: Held,
+        end: &work::End,
+        guard: &Guard,
+        signals: &mut Signals,
+        facts: &mut Facts,
+    ) -> End {
+        (facts.status, facts.lease_over) = (Some(end.status), Some(end.lease_over));
+        if !end.lease_over && end.seen_at >= held.valid_until() && !held.is_lost() {
+            self.detail("the command exited on its own, but this was noticed after the lease expired");
+        }
+        let mut stop_message = end.lease_over.then(|| self.stop_message(&held, end));
+        if end.others == Others::Dying {
+            self.warn("some of the command's processes had not exited when the lease expired");
+        }
+        let has_failed_hold = if matches!(end.others, Others::GoOn | Others::Dying) {
+            held.keep();
+            false
+        } else {
+            // The minimum hold can be long, so do not postpone the news until after it.
+            if MinimumHold::new(&held, self.plan).is_pending() {
+                stop_message.take().inspect(|message| self.warn(message));
+            }
+            self.hold_and_release(held, end, guard, signals, facts).await
+        };
+        if end.others == Others::Ended {
+            self.voice.detail(format_args!(
+                "the command left processes in its group or below it; they have now exited"
+            ));
+        }
+        stop_message.inspect(|message| self.warn(message));
+        if end.lease_over {
+            End::Code(exit::LEASE_OVER)
+        } else if let Some(interrupt) = end.interrupted {
+            End::Interrupted(interrupt)
+        } else if (has_failed_hold || facts.lost == Some(true)) && end.status.success() {
+            End::Code(exit::LOST)
+        } else {
+            End::Code(code(end.status))
+        }
+    }
+
+    /// Returns whether the lock was lost, or expired, while it was kept for `--hold-at-least`.
+    async fn hold_and_release(
+        &self,
+        held: Held,
+        end: &work::End,
+        guard: &Guard,
+        signals: &mut Signals,
+        facts: &mut Facts,
+    ) -> bool {
+        let (hold, work_ended) = (MinimumHold::new(&held, self.plan), now());
+        let hold_end = self.hold(&held, &hold, end, guard, signals).await;
+        let was_protected = hold.was_held_at(work_ended);
+        let is_early = hold_end != Some(HoldEnd::Elapsed) && !hold.remaining().is_zero();
+        facts.lost = was_protected.then_some(false);
+        // The server may count an expired lease as longer, and a release would cut that short.
+        match hold_end {
+            Some(HoldEnd::LeftToExpire) => {
+                held.keep();
+                facts.min_hold_kept = Some(true);
+                return false;
+            }
+            Some(HoldEnd::Expired(shortfall)) => {
+                held.keep();
+                facts.min_hold_kept = Some(false);
+                let early = seconds(shortfall);
+                self.warn(&format!(
+                    "the lease was not renewed in time and expired {early} before --hold-at-least had passed; \
+                     {RERUN}"
+                ));
+                return true;
+            }
+            Some(HoldEnd::Interrupted) if is_early => self.detail("a signal ended --hold-at-least early"),
+            _ => {}
+        }
+        let outcome = self.release(held, signals).await;
+        let has_failed = hold_end.is_some() && outcome == Outcome::Lost;
+        if has_failed {
+            facts.lost = Some(!was_protected);
+            let when = if was_protected { "after the command exited," } else { "while the command ran or" };
+            self.warn(&format!("the lock was lost {when} during --hold-at-least; {RERUN}"));
+        } else {
+            facts.lost = self.report_release(outcome, end.lease_over).or(facts.lost);
+        }
+        facts.min_hold_kept = match outcome {
+            _ if is_early || has_failed => Some(false),
+            // The loss may have come before or after the minimum time.
+            Outcome::Lost => None,
+            _ => Some(true),
+        };
+        has_failed
+    }
+
+    /// Waits out the minimum hold. Returns `None` if it had passed, or the lock was lost, while the command ran.
+    async fn hold(
+        &self,
+        held: &Held,
+        hold: &MinimumHold<'_>,
+        end: &work::End,
+        guard: &Guard,
+        signals: &mut Signals,
+    ) -> Option<HoldEnd> {
+        if held.is_lost() || !hold.is_pending() {
+            return None;
+        }
+        // SIGHUP counts only if the command died of it, because many programs reload on it.
+        let hung_up = end.status.signal() == Some(Signal::SIGHUP as i32);
+        if end.interrupted.is_some() || signals.has_ending || hung_up {
+            return Some(HoldEnd::Interrupted);
+        }
+        if now() < held.valid_until() {
+            let left = seconds(hold.remaining());
+            self.detail(&format!("the command exited; holding the lock for another {left}"));
+        }
+        Some(hold.finish(guard, signals).await)
+    }
+
+    pub(super) async fn release(&self, held: Held, signals: &mut Signals) -> Outcome {
+        let outcome = held.release(signals.next_passed_on()).await;
+        signals.note_pending().await;
+        outcome
+    }
+
+    /// Prints the outcome of the release. Returns whether the lock had been lost, if that is known.
+    pub(super) fn report_release(&self, outcome: Outcome, lease_over: bool) -> Option<bool> {
+        match outcome {
+            Outcome::Lost | Outcome::Unconfirmed { .. } if !lease_over => self.warn(&outcome.to_string()),
+            _ => self.detail(&outcome.to_string()),
+        }
+        match outcome {
+            Outcome::Released => Some(false),
+            Outcome::Lost => Some(true),
+            Outcome::Late | Outcome::Over | Outcome::Unconfirmed { .. } => None,
+        }
+    }
+
+    /// Explains why the command had to stop, and what became of it.
+    fn stop_message(&self, held: &Held, end: &work::End) -> String {
+        let (cause, advice) = if held.is_lost() {
+            ("the lock was lost", "; another client may have held it")
+        } else if held.is_at_max_hold(self.plan) {
+            ("--max-hold was reached", "")
+        } else if self.plan.renews {
+            ("the lease could not be renewed in time", "")
+        } else {
+            ("the lease expired", "; use --renew for longer jobs")
+        };
+        let became = match end.others {
+            Others::GoOn => {
+                "the command's processes owned by another user are still running without the lock"
+            }
+            _ if end.out_of_reach => "the command kept running until it exited on its own",
+            _ => "the command was stopped",
+        };
+        format!("{cause} and {became} ({}){advice}", end.status)
+    }
+}
+
+/// The exit code of a command, as shells give it.
+fn code(status: ExitStatus) -> u8 {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => u8::try_from(code).unwrap_or(u8::MAX),
+        (None, Some(signal)) => exit::by_signal(signal),
+        (None, None) => exit::INTERNAL,
+    }
+}

@@ -1,0 +1,182 @@
+//! `run`'s side of the guard.
+
+use std::fs::File;
+use std::future::pending;
+use std::io::{self, PipeReader, Write as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
+use ticketing_program::SECRET_VARIABLES;
+use ticketing_tokio::{Instant, now};
+use tokio::net::unix::pipe::Receiver;
+
+use super::message::{Event, Message as _, Order};
+use super::{GUARD, pid, timeout};
+use crate::clock::to_argument;
+use crate::run::dispositions::set_mask;
+use crate::run::give_back::{GiveBack, put};
+use crate::run::lease::Ends;
+use crate::run::{linux, pipe};
+
+/// How long the guard may take to get ready once it knows of the lock.
+const START: Duration = Duration::from_secs(5);
+/// How long `run` waits for a guard that has been told to exit.
+const END: Duration = Duration::from_secs(1);
+const END_NAP: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::run) enum State {
+    Running,
+    Stopped,
+    Dead,
+}
+
+/// What the guard has reported about the command.
+#[derive(Default, Debug)]
+pub(in crate::run) struct Observed {
+    /// The guard signalled the command before it exited.
+    pub(in crate::run) was_terminated: bool,
+    /// The signal that has stopped the command.
+    pub(in crate::run) suspended: Option<Signal>,
+    pub(in crate::run) status: Option<ExitStatus>,
+    /// The command and all its descendants have exited.
+    pub(in crate::run) is_childless: bool,
+}
+
+/// `run`'s handle on its guard.
+#[derive(Debug)]
+pub(in crate::run) struct Guard {
+    /// Reaped last, to reserve the command's process group ID.
+    child: Child,
+    orders: File,
+    /// `None` after the guard has exited.
+    events: Option<Receiver>,
+    pub(in crate::run) observed: Observed,
+}
+
+impl Guard {
+    /// Starts a guard that knows of no lock yet. The command's process will read from `launch`.
+    pub(in crate::run) fn start(launch: PipeReader) -> io::Result<Self> {
+        let ((order_reader, orders), (events, event_writer)) = (io::pipe()?, io::pipe()?);
+        let (orders, events) =
+            (File::from(OwnedFd::from(orders)), Some(Receiver::from_owned_fd(events.into())?));
+        // The command inherits its environment, directory and standard streams through the guard.
+        let mut guard = Command::new(linux::program());
+        guard.arg0("ticketing").arg(GUARD).process_group(0);
+        for variable in SECRET_VARIABLES {
+            guard.env_remove(variable);
+        }
+        pipe::pass(&mut guard, order_reader);
+        pipe::pass(&mut guard, event_writer);
+        pipe::pass(&mut guard, launch);
+        set_mask(&mut guard, SigSet::thread_get_mask()?);
+        Ok(Self { child: guard.spawn()?, orders, events, observed: Observed::default() })
+    }
+
+    /// Tells the guard of the lock, which it will release if `run` dies.
+    pub(in crate::run) fn entrust(&mut self, ends: Ends, lock: &GiveBack) {
+        let Ends { term_at, kill_at, grace } = ends;
+        let mut bytes = Vec::new();
+        for at in [term_at, kill_at, Instant::from_origin(grace)] {
+            put(&mut bytes, to_argument(at).as_bytes());
+        }
+        bytes.extend(lock.encode());
+        // `wait_until_ready` detects a dead guard.
+        drop(self.orders.write_all(&bytes));
+    }
+
+    /// Waits for the guard to create the command's process, and returns its pid.
+    pub(in crate::run) fn wait_until_ready(&self) -> io::Result<Pid> {
+        pipe::set_nonblocking(&self.orders)?;
+        let events = self.events.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;
+        let until = now() + START;
+        loop {
+            let left = until.saturating_since(now());
+            match Event::read(events) {
+                Ok(Some(Event::Ready(command))) => return Ok(command),
+                Ok(None) if left.is_zero() => {
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, "startup timed out"));
+                }
+                Ok(None) => _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], timeout(left)),
+                Ok(Some(_)) | Err(_) => return Err(io::Error::other("it exited during startup")),
+            }
+        }
+    }
+
+    /// Updates [`observed`](Self::observed). Returns the signals that the command has sent to its parent.
+    pub(in crate::run) fn read_events(&mut self) -> Vec<i32> {
+        let mut signals = Vec::new();
+        while let Some(events) = &self.events {
+            match Event::read(events) {
+                Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
+                Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
+                Ok(Some(Event::Signalled(signal))) => signals.push(signal),
+                Ok(Some(Event::Exited(status))) => self.observed.status = Some(status),
+                Ok(Some(Event::Childless)) => self.observed.is_childless = true,
+                Ok(Some(Event::Ready(_)) | None) => break,
+                Err(_) => self.events = None,
+            }
+        }
+        signals
+    }
+
+    /// Waits until there may be new events. Call [`read_events`](Self::read_events) next. Cancel-safe.
+    pub(in crate::run) async fn changed(&self) {
+        let Some(events) = &self.events else { return pending().await };
+        drop(events.readable().await);
+        // `read_events` bypasses tokio, so clear the readiness here.
+        drop(events.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into())));
+    }
+
+    /// Returns the guard's pid, which is also the ID of the command's process group.
+    pub(in crate::run) fn pid(&self) -> Pid {
+        pid(&self.child)
+    }
+
+    pub(in crate::run) fn state(&self) -> State {
+        let flags =
+            WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        match waitid(Id::Pid(self.pid()), flags) {
+            Ok(WaitStatus::StillAlive) => State::Running,
+            Ok(WaitStatus::Stopped(..)) => State::Stopped,
+            _ => State::Dead,
+        }
+    }
+
+    /// Resumes a stopped guard.
+    pub(in crate::run) fn resume(&self) {
+        _ = kill(self.pid(), Signal::SIGCONT);
+    }
+
+    /// Reports a confirmed renewal. If the write fails, the guard keeps its earlier deadline, which is safe.
+    pub(in crate::run) fn extend(&self, valid_until: Instant) {
+        drop(Order::Extend(valid_until).write(&self.orders));
+    }
+
+    /// Makes the guard stop the command now. If the guard is gone, `run` sends the signals itself.
+    pub(in crate::run) fn stop(&self) {
+        drop(Order::Stop.write(&self.orders));
+    }
+
+    /// Reports that `run` is about to ask the command to exit.
+    pub(in crate::run) fn note_interrupt(&self) {
+        drop(Order::Interrupted.write(&self.orders));
+    }
+
+    /// Tells the guard to exit, and reaps it.
+    pub(in crate::run) fn end(mut self) {
+        let until = now() + END;
+        let is_told = Order::Exit.write(&self.orders).is_ok();
+        // A guard that knows of no lock exits at end of file.
+        drop(self.orders);
+        while matches!(self.child.try_wait(), Ok(None)) && is_told && now() < until {
+            std::thread::sleep(END_NAP);
+        }
+    }
+}

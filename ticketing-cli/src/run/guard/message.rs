@@ -1,0 +1,115 @@
+//! The messages between `run` and its guard.
+//!
+//! Each is one atomic write to a non-blocking pipe, so a stopped process can never block the other.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use nix::unistd::{Pid, read};
+use ticketing_tokio::Instant;
+
+/// A message from `run` to the guard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Order {
+    /// A renewal was confirmed, and the lease now lasts until this instant.
+    Extend(Instant),
+    /// The lock is lost.
+    Stop,
+    /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
+    Interrupted,
+    /// Nothing is left to do.
+    Exit,
+}
+
+/// A message from the guard to `run`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Event {
+    /// This process is waiting to become the command.
+    Ready(Pid),
+    /// The guard is about to signal the command, which is still alive.
+    Terminating,
+    /// The command was stopped by this signal, or has resumed.
+    Suspended(Option<Signal>),
+    /// The command sent this signal to its parent.
+    Signalled(i32),
+    Exited(ExitStatus),
+    /// The command and all its descendants have exited.
+    Childless,
+}
+
+pub(super) trait Message: Copy {
+    /// Returns a tag and a value.
+    fn encode(self) -> (u8, i64);
+    fn decode(tag: u8, value: i64) -> Option<Self>;
+
+    fn write(self, mut pipe: &File) -> io::Result<()> {
+        let (tag, value) = self.encode();
+        pipe.write_all(&[&[tag][..], &value.to_ne_bytes()].concat())
+    }
+
+    /// Returns `None` if no message is waiting. Fails once the other process has exited.
+    fn read(pipe: impl AsFd) -> io::Result<Option<Self>> {
+        let mut bytes = [0; 1 + size_of::<i64>()];
+        match read(pipe, &mut bytes) {
+            Err(Errno::EAGAIN) => return Ok(None),
+            result if result? < bytes.len() => return Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => {}
+        }
+        let [tag, value @ ..] = bytes;
+        Self::decode(tag, i64::from_ne_bytes(value)).map(Some).ok_or(io::ErrorKind::InvalidData.into())
+    }
+}
+
+impl Message for Order {
+    fn encode(self) -> (u8, i64) {
+        match self {
+            Self::Extend(until) => (0, i64::try_from(until.since_origin().as_nanos()).unwrap_or_default()),
+            Self::Stop => (1, 0),
+            Self::Interrupted => (2, 0),
+            Self::Exit => (3, 0),
+        }
+    }
+
+    fn decode(tag: u8, value: i64) -> Option<Self> {
+        Some(match tag {
+            0 => Self::Extend(Instant::from_origin(Duration::from_nanos(value.try_into().ok()?))),
+            1 => Self::Stop,
+            2 => Self::Interrupted,
+            3 => Self::Exit,
+            _ => return None,
+        })
+    }
+}
+
+impl Message for Event {
+    fn encode(self) -> (u8, i64) {
+        let (tag, value) = match self {
+            Self::Ready(command) => (0, command.as_raw()),
+            Self::Terminating => (1, 0),
+            Self::Suspended(signal) => (2, signal.map_or(0, |signal| signal as i32)),
+            Self::Signalled(signal) => (3, signal),
+            Self::Exited(status) => (4, status.into_raw()),
+            Self::Childless => (5, 0),
+        };
+        (tag, value.into())
+    }
+
+    fn decode(tag: u8, value: i64) -> Option<Self> {
+        let value = i32::try_from(value).ok()?;
+        Some(match tag {
+            0 => Self::Ready(Pid::from_raw(value)),
+            1 => Self::Terminating,
+            2 => Self::Suspended(Signal::try_from(value).ok()),
+            3 => Self::Signalled(value),
+            4 => Self::Exited(ExitStatus::from_raw(value)),
+            5 => Self::Childless,
+            _ => return None,
+        })
+    }
+}

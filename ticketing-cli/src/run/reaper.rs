@@ -1,0 +1,109 @@
+//! Reaps child processes, including the orphans that a subreaper or PID 1 inherits.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::pending;
+use std::mem;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
+use nix::errno::Errno;
+use nix::libc;
+use nix::unistd::{Pid, getpgid, getpgrp, getpid};
+use rustix::process::{WaitOptions, waitpid};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::linux::ProcessTable;
+
+/// Returns a child that has exited, without reaping it. Fails with `ECHILD` if the caller has no children.
+#[expect(unsafe_code, reason = "nix cannot represent real-time signals, and rustix does not return the pid")]
+pub(super) fn peek() -> nix::Result<Option<(Pid, ExitStatus)>> {
+    // SAFETY: all zeros is a valid `siginfo_t`. `waitid` leaves it so, or fills in the fields of SIGCHLD.
+    let (pid, code, value) = unsafe {
+        let mut info: libc::siginfo_t = mem::zeroed();
+        let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+        Errno::result(libc::waitid(libc::P_ALL, 0, &raw mut info, flags))?;
+        (info.si_pid(), info.si_code, info.si_status())
+    };
+    let status = match code {
+        libc::CLD_EXITED => value << 8,
+        libc::CLD_DUMPED => value | 0x80,
+        _ => value,
+    };
+    Ok((pid != 0).then(|| (Pid::from_raw(pid), ExitStatus::from_raw(status))))
+}
+
+/// Reaps a child if it has exited.
+pub(super) fn reap(child: Pid) -> Option<ExitStatus> {
+    let child = rustix::process::Pid::from_raw(child.as_raw())?;
+    let (_, status) = waitpid(Some(child), WaitOptions::NOHANG).ok()??;
+    Some(ExitStatus::from_raw(status.as_raw()))
+}
+
+/// Reaps the children of `run`, except the guard, whose pid reserves the command's process group ID.
+#[derive(Debug)]
+pub(super) struct Reaper {
+    guard: Pid,
+    command: Cell<Option<Pid>>,
+    status: Cell<Option<ExitStatus>>,
+}
+
+impl Reaper {
+    pub(super) const fn new(guard: Pid) -> Self {
+        Self { guard, command: Cell::new(None), status: Cell::new(None) }
+    }
+
+    /// Reaps children as they exit.
+    pub(super) async fn run(&self) -> Infallible {
+        if let Ok(mut exits) = signal(SignalKind::child()) {
+            self.reap_all();
+            while exits.recv().await.is_some() {
+                self.reap_all();
+            }
+        }
+        pending().await
+    }
+
+    /// Keeps the exit status of `command`, which becomes a child of `run` if the guard dies.
+    pub(super) fn watch(&self, command: Pid) {
+        self.command.set(Some(command));
+    }
+
+    /// Reaps the children that have exited. Returns the command's status if it has ever been among them.
+    pub(super) fn reap_all(&self) -> Option<ExitStatus> {
+        while let Ok(Some((child, _))) = peek() {
+            if child == self.guard {
+                // `peek` would return the dead guard forever.
+                self.other_children().into_iter().for_each(|child| self.reap(child));
+                self.command.get().into_iter().for_each(|command| self.reap(command));
+                break;
+            }
+            self.reap(child);
+        }
+        self.status.get()
+    }
+
+    fn reap(&self, child: Pid) {
+        if let Some(status) = reap(child)
+            && self.command.get() == Some(child)
+        {
+            self.command.set(None);
+            self.status.set(Some(status));
+        }
+    }
+
+    /// Returns the pids and process groups of `run` and of its children other than the guard.
+    ///
+    /// While the guard lives, the command started none of them. They come from a script that ended with
+    /// `exec ticketing run`, or are orphans in a container.
+    pub(super) fn unrelated(&self) -> Vec<Pid> {
+        let children = self.other_children().into_iter();
+        children.flat_map(|child| [Ok(child), getpgid(Some(child))]).flatten().chain([getpgrp()]).collect()
+    }
+
+    fn other_children(&self) -> Vec<Pid> {
+        let mut children = ProcessTable::open().map(|table| table.children(getpid())).unwrap_or_default();
+        children.retain(|&child| child != self.guard);
+        children
+    }
+}
