@@ -71,7 +71,6 @@ class Shim:
             first_owner=int(command.get("first_owner", 1)),
             tls=ssl.create_default_context(cadata=command["ca"]) if "ca" in command else False,
         )
-        self.client.connect()
         self.answer(command, "opened")
 
     def do_acquire(self, command: dict[str, Any]) -> None:

@@ -57,7 +57,6 @@ class Outages(ServerTest):
         for address, cause in ((self.dead_address(), "connection refused"), (self.serve_tls(), "requires TLS")):
             with self.subTest(cause), self.assertLogs("ticketing_client") as logs:
                 client = self.client(address)
-                client.connect()
                 until(lambda client=client, cause=cause: cause in client._engine.broker.links.outage())
                 self.assertRaisesRegex(Unavailable, cause, client.acquire, "k", min_work_budget=0, wait=7)
                 self.assertIn(cause, until(lambda: logs.output)[0])

@@ -246,7 +246,6 @@ class Faces(ServerTest):
                 import os, signal, sys
                 from ticketing_client import Client
                 client = Client("127.0.0.1:{listener.getsockname()[1]}")
-                client.connect()
                 sys.stdin.readline()
                 if os.fork():
                     os.kill(os.getpid(), signal.SIGKILL)

@@ -118,7 +118,12 @@ class Processes(ServerTest):
             with self.subTest(before=before):
                 self.run_program(address, after + program, before, **tls)
 
-    def test_unused_client_survives_a_fork_without_hooks_or_the_gil(self) -> None:
+    def test_unused_client_in_a_uwsgi_master_survives_a_fork_without_hooks_or_the_gil(self) -> None:
+        prelude = """if True:
+            import os, sys, types
+            uwsgi = sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0, opt={}, workers=list)
+            uwsgi.masterpid = lambda pid=os.getpid(): pid
+        """
         program = """
             import ctypes, signal
             for _ in range(10):
@@ -132,7 +137,7 @@ class Processes(ServerTest):
                 assert os.wait()[1] == 0
                 assert not any(link.session for link in client._engine.broker.links)
         """
-        self.run_program(self.serve(), program)
+        self.run_program(self.serve(), program, prelude)
 
     def test_fork_without_hooks_while_the_resolver_runs(self) -> None:
         program = """
@@ -142,7 +147,6 @@ class Processes(ServerTest):
             inherited = list(client._engine.driver._sockets.values())
             with mock.patch("socket.getaddrinfo", lambda *_, **__: (resolving.release(), time.sleep(LEASE))):
                 stuck = Client.from_env()
-                stuck.connect()
                 resolving.acquire(), resolving.acquire()
             client._engine.driver.settle()
             if ctypes.PyDLL(None).fork() == 0:

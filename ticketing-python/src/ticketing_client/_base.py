@@ -34,6 +34,7 @@ from ._results import (
 )
 from ._runtime import log, now
 from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_token, whole_seconds, wrong_type
+from ._uwsgi import is_uwsgi_master
 
 T = TypeVar("T")
 C = TypeVar("C", bound="BaseClient")
@@ -121,17 +122,14 @@ class BaseClient(Handle):
         )
         self._is_closed = False
         self._engines = {os.getpid(): Engine(self._config)}
-        self._engine.driver.settle()
+        if is_uwsgi_master():
+            self._engine.driver.settle()
 
     @classmethod
     def from_env(cls: type[C], **options: Any) -> C:
         """Creates a client from the environment variables of the `ticketing` CLI. `options` override them."""
         addresses, options = from_environment(options)
         return cls(addresses, **options)
-
-    def connect(self) -> None:
-        """Starts connecting in the background. Otherwise the first request does so."""
-        self._engine.driver.order(lambda *_: None)
 
     @property
     def _engine(self) -> Engine:

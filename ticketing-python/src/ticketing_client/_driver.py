@@ -56,8 +56,8 @@ class Driver:
     Whoever wants something of the broker leaves an order to the thread, and waits in a queue of his own. So no lock is
     ever held where a signal's handler or the garbage collector may call again, or an interrupt may end the call.
 
-    A fork that skips Python's hooks hangs its child if another thread holds or awaits the GIL. The thread is therefore
-    dormant, ignoring sockets and timers, until the first order, and in a uWSGI master whenever it has no work.
+    A fork that skips Python's hooks hangs its child if another thread holds or awaits the GIL. In a uWSGI master
+    the thread is therefore dormant, ignoring sockets and timers, whenever it has no work.
     """
 
     def __init__(self, broker: Broker) -> None:
@@ -163,8 +163,10 @@ class Driver:
     def _run(self) -> None:
         timeout: float | None = 0
         try:
-            self._park([self._wake.fileno()], [], None)
             while not self._broker.is_closed:
+                if is_uwsgi_master() and not self._has_work():
+                    self._park([self._wake.fileno()], [], None)
+                    timeout = 0
                 # Deadlines are judged by a time from before the look at the sockets: what was there by then is used,
                 # however late this thread is (CA-7).
                 at = now()
@@ -178,9 +180,6 @@ class Driver:
                         else:
                             self._wake.recv(4096)
                     timeout = self._serve(at)
-                if is_uwsgi_master() and not self._has_work():
-                    self._park([self._wake.fileno()], [], None)
-                    timeout = 0
         finally:
             # Also where a fault has ended this, nobody waits for ever.
             self._stop()
