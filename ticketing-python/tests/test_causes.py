@@ -8,7 +8,18 @@ import unittest
 from support import ServerTest, until
 from test_extension import Network
 
-from ticketing_client import Auth, Busy, Indeterminate, Loss, Released, StorageFailed, Timeout, Unavailable, Unconfirmed
+from ticketing_client import (
+    AcquireError,
+    Auth,
+    Busy,
+    Indeterminate,
+    Loss,
+    Released,
+    StorageFailed,
+    Timeout,
+    Unavailable,
+    Unconfirmed,
+)
 
 STORAGE_FAILED = ("E", b"storage_failed")
 
@@ -18,8 +29,9 @@ class Storage(unittest.TestCase):
         net = Network()
         net.reply(net.queue(), *STORAGE_FAILED)
         net.advance(100)
-        self.assertEqual((net.kinds, net.requests, net.closed), ([StorageFailed], [], []))
+        self.assertEqual((len(net.outcomes), net.requests, net.closed), (1, [], []))
         error = pickle.loads(pickle.dumps(net.outcomes[0]))
+        self.assertIsInstance(error, StorageFailed)
         self.assertTrue(error.is_certain and isinstance(error, Busy) and not isinstance(error, Timeout))
         self.assertNotIn("busy", str(error))
 
@@ -30,6 +42,7 @@ class Storage(unittest.TestCase):
         net.reply(net.take("K"), *STORAGE_FAILED)
         for kind in (StorageFailed, Unconfirmed):
             self.assertIsInstance(net.outcomes[0], kind)
+        self.assertNotIsInstance(net.outcomes[0], AcquireError)  # its handlers assume that the work never started
         self.assertEqual(hold.valid_until, 29.97)
 
     def test_automatic_renewal_retries_until_validity_ends(self) -> None:

@@ -8,7 +8,7 @@ from ._links import Links
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
 from ._requests import Acquire, Release, Renewal
-from ._results import AcquireError, Forbidden, Rejected, StorageFailed
+from ._results import AcquireError, AcquireStorageFailed, Forbidden, Rejected, StorageFailed
 from ._resuming import Resuming
 from ._wire import ProtocolError
 
@@ -17,7 +17,7 @@ _REPLIES = {b"A": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME"}
 
 def _error(request: Acquire | Release | Renewal, reason: str) -> AcquireError:
     if reason == "storage_failed":
-        return StorageFailed()
+        return AcquireStorageFailed()
     if reason != "forbidden":
         return Rejected(reason)
     if isinstance(request, Release):

@@ -143,11 +143,15 @@ class Busy(AcquireError):
         super().__init__("the server is busy, retry later; nothing is held")
 
 
-class StorageFailed(Busy):
+class StorageFailed(TicketingError):
     """The server cannot write its state. The request had no effect, and says nothing about other holders.
 
-    It is a `Busy` because the base protocol and older servers report this failure as busy.
+    From an acquire it is also a `Busy`, and from `renew` an `Unconfirmed`, which is how older servers report it.
     """
+
+
+class AcquireStorageFailed(StorageFailed, Busy):
+    """The `StorageFailed` that an acquire raises. Nothing is held."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -155,10 +159,10 @@ class StorageFailed(Busy):
 
 
 class RenewalStorageFailed(StorageFailed, Unconfirmed):
-    """The `StorageFailed` that `renew` raises. The ticket keeps its previous validity."""
+    """The `StorageFailed` that `renew` raises. It is not an `AcquireError`, because the lock is still held."""
 
     def __init__(self) -> None:
-        Unconfirmed.__init__(self, str(StorageFailed()))
+        super().__init__(str(AcquireStorageFailed()))
 
 
 class ClientCapacity(AcquireError):
