@@ -168,6 +168,19 @@ class SharedLocks(ServerTest):
 
         asyncio.run(main())
 
+    def test_task_does_not_get_the_ticket_of_another_when_a_generator_runs_the_loop(self) -> None:
+        async def main() -> None:
+            async with AsyncClient(self.address, secret_file=self.secret) as client:
+                lock = client.lock("k", **TERMS)
+
+                async def outsider() -> None:
+                    self.assertRaisesRegex(RuntimeError, "does not hold", lambda: lock.ticket)
+
+                async with lock:
+                    await asyncio.create_task(outsider())
+
+        next(asyncio.run(main()) for _ in range(1))
+
     def test_greenlets(self) -> None:
         program = """
             import gevent

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import weakref
-from collections.abc import Iterator
 from types import FrameType
 from typing import Any
 
@@ -16,24 +15,19 @@ from ._runtime import log, now
 _holds: weakref.WeakKeyDictionary[Any, weakref.WeakKeyDictionary[Hold, object]] = weakref.WeakKeyDictionary()
 
 
-def stack() -> Iterator[FrameType]:
-    frame: FrameType | None = sys._getframe(1)
-    while frame:
-        yield frame
-        frame = frame.f_back
-
-
 def current_job() -> weakref.ref[Any] | None:
     """Returns the future of the `ThreadPoolExecutor` job that is running, which has no public accessor."""
     item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
     code = getattr(getattr(item, "run", None), "__code__", None)
-    for frame in stack() if code else ():
+    frame: FrameType | None = sys._getframe(1) if code else None
+    while frame:
         if frame.f_code is code:
             variables = frame.f_locals
             future = getattr(variables.get("self"), "future", None)
             if isinstance(variables, dict):  # before Python 3.13, a snapshot that would keep the job's error alive
                 variables.clear()
             return weakref.ref(future) if future else None
+        frame = frame.f_back
     return None
 
 

@@ -17,7 +17,7 @@ from types import CodeType, FrameType
 from typing import Any, Callable, Generic, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._jobs import current_job, stack
+from ._jobs import current_job
 from ._terms import Terms
 
 K = TypeVar("K", bound=BaseTicket)
@@ -31,8 +31,17 @@ _lookups: weakref.WeakValueDictionary[int, Lookup] = weakref.WeakValueDictionary
 
 
 def _generators() -> list[tuple[int, CodeType]]:
-    """Identifies the running generators and coroutines, innermost first, without keeping them alive."""
-    return [(id(frame), frame.f_code) for frame in stack() if frame.f_code.co_flags & _SUSPENDABLE]
+    """Identifies the caller's generators and coroutines, innermost first, without keeping them alive."""
+    loop = asyncio._get_running_loop()
+    task = asyncio.current_task(loop) if loop else None
+    outermost = getattr(task.get_coro(), "cr_frame", None) if task else None
+    found = []
+    frame: FrameType | None = sys._getframe(1)
+    while frame:
+        if frame.f_code.co_flags & _SUSPENDABLE:
+            found.append((id(frame), frame.f_code))
+        frame = None if frame is outermost else frame.f_back  # all tasks share the frames that run the event loop
+    return found
 
 
 def _is_cooperative() -> bool:
