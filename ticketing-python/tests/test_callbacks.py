@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import queue
 import signal
-import sys
+import subprocess
+import textwrap
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -32,7 +33,6 @@ class LossCallbacks(ServerTest):
             yield 1
 
         for callback, text in (
-            (lambda _: sys.exit(3), "SystemExit(3); this ends only the callback's thread"),
             (lambda _: fail(KeyboardInterrupt()), "KeyboardInterrupt"),
             (lambda _: 1 / 0, "ZeroDivisionError"),
             (lambda _: (yield), "generator"),
@@ -104,6 +104,80 @@ class LossCallbacks(ServerTest):
         """
         self.assertRegex(self.run_program(self.serve(), program), r"(?s)with Loss.CLOSED.*exiting before .* finished")
         self.assertRegex(self.run_program(self.serve(), program, PATCH), "exiting before .* has started")
+
+
+class ExitFromCallback(ServerTest):
+    PRELUDE = f"""if True:
+        import threading
+        from support import *
+        from ticketing_client import _exit
+        _exit.DELIVERY_TIMEOUT = {PATIENCE}
+        client = Client.from_env()
+
+        def acquire(key="k", status=3):
+            ticket = client.acquire(key, **TERMS)
+            ticket.on_lost(lambda _: sys.exit(status))
+            return ticket
+
+        def lose(ticket):
+            client.release(ticket.key, ticket.token)
+
+        def work():
+            try:
+                with acquire() as ticket:
+                    lose(ticket)
+                    until(lambda: False)
+            finally:
+                print("cleaned up")
+    """
+
+    def check(self, program: str, status: int, output: str) -> None:
+        source = f"{self.PRELUDE}\n{textwrap.dedent(program)}"
+        process = self.spawn(self.serve(), "-c", source, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        printed, errors = process.communicate(timeout=2 * PATIENCE)
+        self.assertEqual((process.returncode, printed), (status, output), errors)
+        self.assertIn("raised SystemExit", errors)
+        self.assertNotIn("Traceback", errors)
+
+    def test_work_in_the_main_thread_stops(self) -> None:
+        self.check("work()", 3, "cleaned up\n")
+        self.check("lose(acquire(status='lost'))\nuntil(lambda: False)", 1, "")
+
+    def test_work_in_another_thread_stops(self) -> None:
+        self.check("threading.Thread(target=work).start()\nuntil(lambda: False)", 3, "cleaned up\n")
+
+    def test_process_exits_if_the_main_thread_is_blocked_or_has_returned(self) -> None:
+        program = """
+            _exit.DELIVERY_TIMEOUT = 0.1
+            ticket, main = acquire(), threading.main_thread()
+            print("flushed")
+        """
+        blocked = """
+            threading.Timer(0.1, lose, [ticket]).start()
+            time.sleep(LEASE)
+        """
+        returned = """
+            threading.Thread(target=lambda: (main.join(), lose(ticket), time.sleep(LEASE))).start()
+        """
+        for ending in (blocked, returned):
+            self.check(program + ending, 3, "flushed\n")
+
+    def test_second_loss_does_not_interrupt_the_cleanup(self) -> None:
+        program = """
+            other, has_run = client.acquire("other", **TERMS), []
+            other.on_lost(lambda _: (has_run.append(threading.current_thread()), sys.exit(4)))
+            try:
+                work()
+            finally:
+                lose(other)
+                until(lambda: has_run and not has_run[0].is_alive())
+                print("finished")
+        """
+        self.check(program, 3, "cleaned up\nfinished\n")
+
+    def test_closing_the_client_does_not_change_the_exit_status(self) -> None:
+        self.check("ticket = acquire()", 0, "")
+        self.check("ticket = acquire()\nclient.close()\nprint('continued')", 0, "continued\n")
 
 
 class AbandonedTickets(ServerTest):

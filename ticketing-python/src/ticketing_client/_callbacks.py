@@ -9,6 +9,7 @@ import threading
 from functools import partial
 from typing import Any, Callable
 
+from ._exit import exit_program
 from ._holds import Hold
 from ._results import Loss
 from ._runtime import SpareThread, active_gevent, blocked_signals, log, pause_until, set_blocked_signals
@@ -28,7 +29,7 @@ class LossCallback:
             raise TypeError(f"callback must be callable, not {type(callback).__name__}")
         if loop is None and inspect.iscoroutinefunction(callback):
             raise TypeError("callback must be a regular function; use AsyncClient for a coroutine function")
-        self._callback, self._loop, self._pid = callback, loop, os.getpid()
+        self._hold, self._callback, self._loop, self._pid = hold, callback, loop, os.getpid()
         self._name = f"the on_lost callback of {hold.key.decode()!r} (token {hold.token})"
         self._has_started = self._uses_thread = False
         self._task: asyncio.Future[Any] | None = None  # the loop keeps only a weak reference
@@ -66,8 +67,11 @@ class LossCallback:
             elif inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 log.error("%s returned a %s, whose code will not run", self._name, type(result).__name__)
         except BaseException as error:
-            self._report(error)
-            raise  # for `threading.excepthook`, the loop or the hub; the last two also act on SystemExit
+            log.error("%s raised %r", self._name, error)
+            if not (isinstance(error, SystemExit) and self._uses_thread):
+                raise  # for `threading.excepthook`, the loop or the hub; the last two also act on SystemExit
+            if loss is not Loss.CLOSED:  # a normal exit closes the client, and must keep its status
+                exit_program(error, None if self._hold.is_released else self._hold.owner)
         finally:
             if self._task is None:
                 _unfinished.discard(self)
@@ -78,15 +82,6 @@ class LossCallback:
             log.error("%s was cancelled", self._name)
         elif error := task.exception():
             log.error("%s raised %r", self._name, error, exc_info=error)
-
-    def _report(self, error: BaseException) -> None:
-        advice = ""
-        if self._uses_thread and not isinstance(error, Exception):
-            advice = (
-                "; this ends only the callback's thread, so the work continues without the lock. "
-                "To stop the process, call os.kill(os.getpid(), signal.SIGTERM) or os._exit()"
-            )
-        log.error("%s raised %r%s", self._name, error, advice)
 
 
 def _start_thread(signals: Any, call: Callable[[], None]) -> None:

@@ -175,7 +175,7 @@ class Ticket(BaseTicket):
     def on_lost(self, callback: Callable[[Loss], object]) -> None:
         """Calls `callback(reason)` once, in a new thread or greenlet, if the lock is lost before it is released.
 
-        Any exception is logged. In a thread, `sys.exit()` ends only the callback, not the program.
+        Any exception is logged. `sys.exit()` exits the program, unless the reason is `Loss.CLOSED`.
         """
         self._on_lost(callback, None)
 

@@ -1,0 +1,55 @@
+"""Exits the program from another thread, where `sys.exit()` would end only that thread."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import weakref
+from contextlib import suppress
+
+from ._runtime import log, pause_until
+
+DELIVERY_TIMEOUT = 2.0
+
+_interrupted: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+
+
+class _PendingExit:
+    """Raises `error` when the main thread tests its truth value. A `ctypes` callback could not raise."""
+
+    def __init__(self, error: SystemExit) -> None:
+        self.error, self.is_delivered = error, False
+
+    def __bool__(self) -> bool:
+        self.is_delivered = threading.main_thread().is_alive()
+        # A second lost lock must not interrupt the cleanup that the first one started.
+        if self.is_delivered and not isinstance(sys.exc_info()[1], SystemExit):
+            raise self.error
+        return False
+
+
+def exit_program(error: SystemExit, holder: object) -> None:
+    """Raises `error` in the main thread, and `SystemExit` in the thread whose id is `holder`.
+
+    Ends the process without cleanup if the main thread is blocked or has returned.
+    """
+    pending = _PendingExit(error)
+    # A signal would need a handler, which only the main thread can install.
+    with suppress(ImportError, AttributeError):  # not CPython, or built without ctypes
+        from ctypes import c_ulong, py_object, pythonapi
+
+        pythonapi.Py_AddPendingCall(pythonapi.PyObject_IsTrue, py_object(pending))
+        for thread in set(threading.enumerate()) - {threading.main_thread(), threading.current_thread()}:
+            if thread.ident and thread.ident == holder and thread not in _interrupted:
+                _interrupted.add(thread)
+                pythonapi.PyThreadState_SetAsyncExc(c_ulong(thread.ident), py_object(SystemExit))
+        pause_until(lambda: pending.is_delivered, DELIVERY_TIMEOUT)
+    if pending.is_delivered:
+        return
+    try:
+        log.error("exiting without cleanup, because the main thread is blocked or has returned")
+        for stream in (sys.stdout, sys.stderr):
+            stream.flush()
+    finally:
+        os._exit(error.code & 0xFF if isinstance(error.code, int) else int(error.code is not None))
