@@ -141,7 +141,7 @@ class ExitFromCallback(ServerTest):
 
     def test_work_in_the_main_thread_stops(self) -> None:
         self.check("work()", 3, "cleaned up\n")
-        self.check("lose(acquire(status='lost'))\nuntil(lambda: False)", 1, "")
+        self.check("ticket = acquire(status='lost')\nlose(ticket)\nuntil(lambda: False)", 1, "")
 
     def test_work_in_another_thread_stops(self) -> None:
         self.check("threading.Thread(target=work).start()\nuntil(lambda: False)", 3, "cleaned up\n")
@@ -161,6 +161,17 @@ class ExitFromCallback(ServerTest):
         """
         for ending in (blocked, returned):
             self.check(program + ending, 3, "flushed\n")
+
+    def test_finalizer_does_not_swallow_the_exit(self) -> None:
+        program = """
+            class Finalizer:
+                def __del__(self):
+                    work()
+
+            Finalizer()
+            print("continued")
+        """
+        self.check(program, 3, "cleaned up\n")
 
     def test_second_loss_does_not_interrupt_the_cleanup(self) -> None:
         program = """

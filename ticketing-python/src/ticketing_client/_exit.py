@@ -32,9 +32,16 @@ class _PendingExit:
 def exit_program(error: SystemExit, holder: object) -> None:
     """Raises `error` in the main thread, and `SystemExit` in the thread whose id is `holder`.
 
-    Ends the process without cleanup if the main thread is blocked or has returned.
+    Exits without cleanup if the main thread is blocked or has returned, or a finalizer swallows the error.
     """
-    pending = _PendingExit(error)
+    pending, previous_hook = _PendingExit(error), sys.unraisablehook
+
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
+        if issubclass(unraisable.exc_type, SystemExit):
+            _exit_now(error, "a finalizer ignored SystemExit")
+        previous_hook(unraisable)
+
+    sys.unraisablehook = hook
     # A signal would need a handler, which only the main thread can install.
     with suppress(ImportError, AttributeError):  # not CPython, or built without ctypes
         from ctypes import c_ulong, py_object, pythonapi
@@ -45,10 +52,13 @@ def exit_program(error: SystemExit, holder: object) -> None:
                 _interrupted.add(thread)
                 pythonapi.PyThreadState_SetAsyncExc(c_ulong(thread.ident), py_object(SystemExit))
         pause_until(lambda: pending.is_delivered, DELIVERY_TIMEOUT)
-    if pending.is_delivered:
-        return
+    if not pending.is_delivered:
+        _exit_now(error, "the main thread is blocked or has returned")
+
+
+def _exit_now(error: SystemExit, reason: str) -> None:
     try:
-        log.error("exiting without cleanup, because the main thread is blocked or has returned")
+        log.error("exiting without cleanup, because %s", reason)
         for stream in (sys.stdout, sys.stderr):
             stream.flush()
     finally:
