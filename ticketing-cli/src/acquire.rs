@@ -110,7 +110,13 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
     block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(args.client.addresses(), secret, tls, args.lock.base_protocol)?;
+        let client = Client::new(
+            args.client.addresses(),
+            secret,
+            args.client.secret_path(),
+            tls,
+            args.lock.base_protocol,
+        )?;
         match asking.ask(&client, &mut signals, &mut Facts::default(), |_| ()).await {
             Ok(held) => hand_over(args, request.key(), held).await,
             Err(Without::Code(code)) => Ok(code),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ticketing_program::{
-    ENDING, Escaped, Failure, NOTES, READY, SECRET, SecretVariables, secret_source, switch,
+    ENDING, Escaped, Failure, NOTES, READY, SECRET, SecretSource, SecretVariables, secret_source, switch,
 };
 use ticketing_tokio::Secret;
 
@@ -158,7 +158,7 @@ pub(crate) struct ClientArgs {
     ///
     /// Alternatively, set TICKETING_SECRET_FILE to the path or TICKETING_SECRET to the secret. The secret
     /// itself is never accepted as an argument. One trailing newline (LF or CRLF) in the file is ignored;
-    /// TICKETING_SECRET is used exactly as given.
+    /// TICKETING_SECRET is used exactly as given. The file is read again if a server refuses the secret.
     #[arg(long, alias = "token-file", value_name = "FILE", help_heading = "Connection")]
     pub(crate) secret_file: Option<PathBuf>,
 
@@ -213,6 +213,14 @@ impl ClientArgs {
             warn(format_args!("warning: {}", Escaped(&warning)));
         }
         Ok(secret)
+    }
+
+    /// Returns the absolute path of the secret's file, to read it again after a rotation.
+    pub(crate) fn secret_path(&self) -> Option<PathBuf> {
+        match secret_source(self.secret_file.as_deref(), SecretVariables::from_env(), None) {
+            Ok(SecretSource::File(path)) => std::path::absolute(path).ok(),
+            _ => None,
+        }
     }
 
     /// The addresses, as the client takes them.

@@ -50,7 +50,13 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     let plot = args.plot.as_deref().map(|path| Ok((path, create(path)?))).transpose()?;
 
     let (addresses, has_secret) = (args.client.addresses(), !secret.is_empty());
-    let servers = Servers { addresses: addresses.clone(), tls, secret, wire: plan.wire };
+    let servers = Servers {
+        addresses: addresses.clone(),
+        tls,
+        secret,
+        secret_path: args.client.secret_path(),
+        wire: plan.wire,
+    };
     let dialer = Dialer::start(servers, plan.connections).map_err(|error| {
         Failure::new(exit::SYSTEM, format_args!("cannot start connection threads: {error}"))
     })?;

@@ -5,10 +5,12 @@ pub(crate) mod transport;
 use std::fmt;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use ticketing_program::input::reread_secret;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
@@ -147,6 +149,11 @@ impl Connection {
             len => Ok(len),
         }
     }
+}
+
+/// Returns the secret for a new connection: the content of `file` now, or else the secret read at startup.
+pub(crate) fn current_secret(initial: &Secret, file: Option<&Path>) -> Secret {
+    file.and_then(|file| reread_secret(file).ok()).unwrap_or_else(|| initial.clone())
 }
 
 /// Resolves `address` on a separate thread, because the system resolver cannot be cancelled.

@@ -22,7 +22,7 @@ use ticketing_proto::wire::extended::Features;
 use self::answer::Answer;
 use crate::arguments::PingArgs;
 use crate::connection::transport::Patience;
-use crate::connection::{Connection, Failed, Step, first_responsive, resolve};
+use crate::connection::{Connection, Failed, Step, current_secret, first_responsive, resolve};
 use crate::exit::{Failure, say};
 use crate::tls;
 
@@ -50,6 +50,7 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         let prefix = args.key_prefix.as_deref().unwrap_or_default();
         let key = Key::new(format!("{prefix}ticketing-ping-{random:016x}").as_bytes())
             .map_err(|error| Failure::usage(format_args!("--key-prefix makes an invalid key: {error}")))?;
+        let secret = current_secret(&secret, args.client.secret_path().as_deref());
         match ping_one(&address, tls.as_ref(), &secret, &key, args.timeout) {
             Ok(Pong { laps, leader, offers_extension }) => {
                 let mut said: Vec<String> = laps

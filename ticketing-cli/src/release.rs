@@ -48,7 +48,8 @@ pub(crate) fn release(args: &ReleaseArgs) -> Result<u8, Failure> {
     let tls = tls::client(&args.client.tls)?;
     let receipt = args.held.read()?;
     block_on(async {
-        let client = Client::new(args.client.addresses(), secret, tls, args.base_protocol)?;
+        let client =
+            Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, args.base_protocol)?;
         match client.release(&args.held.key, receipt.token).await? {
             Released::Released | Released::Over => Ok(0),
             Released::NotHeld => Err(args.held.not_held()),

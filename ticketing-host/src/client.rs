@@ -18,8 +18,10 @@ mod loss;
 #[cfg(all(test, loom))]
 mod models;
 mod outgoing;
+mod reload;
 mod shared;
 mod ticket;
+mod warnings;
 mod watch;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -44,6 +46,7 @@ pub mod internal {
 
     pub use super::addresses::{Addresses, split_addresses};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
+    pub use super::reload::SecretLoader;
     pub use super::shared::Shared;
     pub use super::{start, start_extended};
 

@@ -10,11 +10,13 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
+use ticketing_host::client::internal::SecretLoader;
 use ticketing_host::client::{self as host, ClientClosed, internal};
 use ticketing_proto::client::{
     AcquireError, AcquireOptions, BrokerConfig, Cancelled, ConfigError, Failure, LockOptions, Stats,
@@ -210,6 +212,7 @@ impl Client {
 #[must_use = "call `build` to create the client"]
 pub struct ClientBuilder {
     config: BrokerConfig,
+    secret_loader: Option<SecretLoader>,
     resolver: Option<Resolver>,
     base_protocol: bool,
 }
@@ -218,7 +221,12 @@ impl ClientBuilder {
     /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
         let nowhere: [&str; 0] = [];
-        Self { config: BrokerConfig::new(nowhere, 0), resolver: None, base_protocol: false }
+        Self {
+            config: BrokerConfig::new(nowhere, 0),
+            secret_loader: None,
+            resolver: None,
+            base_protocol: false,
+        }
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
@@ -249,6 +257,26 @@ impl ClientBuilder {
     /// Sets the shared secret for authentication. The default is empty (`AU-2`).
     pub fn secret(mut self, secret: Secret) -> Self {
         self.config.secret = secret;
+        self
+    }
+
+    /// Reads the secret from a file, now and whenever a server refuses it. The client therefore survives a rotation
+    /// of the secret. One trailing newline is ignored.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, empty or larger than 4096 bytes.
+    pub fn secret_file(mut self, path: impl AsRef<Path>) -> io::Result<Self> {
+        let (secret, loader) = SecretLoader::of_file(path.as_ref())?;
+        self.secret_loader = Some(loader);
+        Ok(self.secret(secret))
+    }
+
+    /// Sets a function that returns the current secret. The client calls it whenever a server refuses the
+    /// [secret](Self::secret), and reconnects immediately if the result is new.
+    ///
+    /// The function runs on a separate thread and may block. An error is logged, and the old secret stays.
+    pub fn reload_secret(mut self, load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
+        self.secret_loader = Some(SecretLoader::new(load));
         self
     }
 
@@ -330,11 +358,14 @@ impl ClientBuilder {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<(Client, EmbeddedClient)> {
-        let Self { config, resolver, base_protocol } = self;
+        let Self { config, secret_loader, resolver, base_protocol } = self;
         let addresses = config.addresses.clone();
         let invalid = |error: ConfigError| io::Error::new(io::ErrorKind::InvalidInput, error);
         let start = if base_protocol { internal::start } else { internal::start_extended };
         let shared = start(config).map_err(invalid)?;
+        if let Some(loader) = secret_loader {
+            shared.set_secret_loader(loader);
+        }
         let driver = EmbeddedClient::new(Arc::clone(&shared), addresses, resolver, registry, tokens, waker)?;
         Ok((Client(internal::client(shared)), driver))
     }

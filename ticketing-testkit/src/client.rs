@@ -4,6 +4,7 @@ use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Deref;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::thread;
@@ -228,6 +229,10 @@ impl ClientBuilder {
 
     pub fn secret(self, secret: Secret) -> Self {
         build_each!(self, builder => builder.secret(secret))
+    }
+
+    pub fn secret_file(self, path: &Path) -> io::Result<Self> {
+        Ok(build_each!(self, builder => builder.secret_file(path)?))
     }
 
     pub fn tls(self, tls: Option<ClientTls>) -> Self {

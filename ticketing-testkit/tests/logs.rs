@@ -2,17 +2,22 @@
 
 use std::io;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
+use ticketing_proto::client::LockOptions;
 use ticketing_proto::wire::auth::Secret;
 use tracing_subscriber::filter::LevelFilter;
 
-use ticketing_testkit::adapter::Adapter;
+use ticketing_testkit::adapter::{Adapter, block_on};
+use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{Peer, Said, acquire, response};
+use ticketing_testkit::peer::{PATIENCE, Peer, Said, acquire, response};
+use ticketing_testkit::port::Port;
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
+    a_client_logs_once_why_no_server_is_available,
     faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets,
 }
 
@@ -44,9 +49,38 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     log
 });
 
+static TURN: Mutex<()> = Mutex::new(());
+
+fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let closed = Port::reserve();
+    let address = closed.address().to_string();
+    let warnings = || {
+        let log = String::from_utf8_lossy(&LOG.0.lock().unwrap()).into_owned();
+        log.lines()
+            .filter(|line| line.contains("WARN") && line.contains(&address))
+            .map(String::from)
+            .collect::<Vec<_>>()
+    };
+    LOG.0.lock().unwrap().clear();
+    let client = Client::builder(adapter).address(&*address).build().unwrap();
+    let _waiting = client.acquire_with(&["k"], &LockOptions::new(Duration::ZERO).wait(PATIENCE));
+    let wait_until = |is_done: &dyn Fn() -> bool| {
+        let start = Instant::now();
+        while !is_done() {
+            assert!(start.elapsed() < PATIENCE, "{:?}", warnings());
+            thread::sleep(Duration::from_millis(20));
+        }
+    };
+    wait_until(&|| !warnings().is_empty());
+    let failed = client.stats().failed_sessions;
+    wait_until(&|| client.stats().failed_sessions > failed + 1);
+    assert!(matches!(&warnings()[..], [line] if line.contains("refused")), "{:?}", warnings());
+    block_on(client.close());
+}
+
 /// A11, R12
 fn faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adapter: Adapter) {
-    static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     LOG.0.lock().unwrap().clear();
     let mut config = config();

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -12,7 +13,7 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::wire::Wire;
-use crate::connection::{Connection, Failed, first_responsive, resolve};
+use crate::connection::{Connection, Failed, current_secret, first_responsive, resolve};
 
 /// How many connections are made at a time.
 const AT_A_TIME: u32 = 16;
@@ -24,6 +25,7 @@ pub(super) struct Servers {
     pub(super) addresses: Vec<String>,
     pub(super) tls: Option<ClientTls>,
     pub(super) secret: Secret,
+    pub(super) secret_path: Option<PathBuf>,
     pub(super) wire: Wire,
 }
 
@@ -94,8 +96,9 @@ fn dial(servers: &Servers, orders: &Mutex<Receiver<(u32, usize)>>, deliver: &Sen
             // A retry starts at the name's next address, so it can get from a follower to the leader.
             let first = (server / servers.addresses.len()).checked_rem(sockets.len()).unwrap_or(0);
             sockets.rotate_left(first);
+            let secret = current_secret(&servers.secret, servers.secret_path.as_deref());
             first_responsive(&sockets, |socket| {
-                servers.wire.open(address, socket, servers.tls.as_ref(), &servers.secret, STEP)
+                servers.wire.open(address, socket, servers.tls.as_ref(), &secret, STEP)
             })
         });
         if deliver.send((number, made)).is_err() {

@@ -128,7 +128,9 @@ impl Asking<'_> {
     }
 
     fn missed(&self, missed: Missed, waited: Duration, is_extended: bool) -> u8 {
-        let key = Escaped(self.request.key());
+        // The server does not say which key of a set was held or forbidden.
+        let keys = self.request.keys.join(", ");
+        let key = Escaped(&keys);
         let waited = seconds(waited);
         match missed {
             Missed::Certain(why) => {

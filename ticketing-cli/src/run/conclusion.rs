@@ -165,6 +165,8 @@ impl Run<'_> {
             ("the lock was lost", "; another client may have held it")
         } else if held.is_at_max_hold(self.plan) {
             ("--max-hold was reached", "")
+        } else if let Some(cause) = held.renewal_refusal() {
+            (cause, "")
         } else if self.plan.renews {
             ("the lease could not be renewed in time", "")
         } else {

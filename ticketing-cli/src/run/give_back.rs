@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::path::absolute;
+use std::path::{PathBuf, absolute};
 
 use ticketing_tokio::{Instant, Secret, Token};
 
@@ -26,6 +26,7 @@ pub(crate) struct GiveBack {
     pub(crate) until: Instant,
     addresses: Vec<String>,
     secret: Secret,
+    secret_path: Option<PathBuf>,
     tls: TlsArgs,
     base_protocol: bool,
 }
@@ -37,15 +38,29 @@ impl GiveBack {
         // The guard has a working directory of its own.
         let tls_ca = client.tls.tls_ca.as_ref().map(|file| absolute(file).unwrap_or_else(|_| file.clone()));
         let tls = TlsArgs { tls_ca, tls_name: client.tls.tls_name.clone(), ..client.tls };
-        Self { key: key.to_owned(), token, until, addresses: client.addresses(), secret, tls, base_protocol }
+        Self {
+            key: key.to_owned(),
+            token,
+            until,
+            addresses: client.addresses(),
+            secret,
+            secret_path: client.secret_path(),
+            tls,
+            base_protocol,
+        }
     }
 
     /// Releases the lock, blocking until that is confirmed or the client gives up.
     pub(crate) fn give_back(self) {
         // The guard has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
-            let client =
-                Client::new(self.addresses, self.secret, tls::client(&self.tls)?, self.base_protocol)?;
+            let client = Client::new(
+                self.addresses,
+                self.secret,
+                self.secret_path,
+                tls::client(&self.tls)?,
+                self.base_protocol,
+            )?;
             client.give_back(&self.key, self.token, self.until).await;
             Ok(())
         }));
@@ -62,6 +77,7 @@ impl GiveBack {
         // An authority's path and a name of the server are never empty.
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.push(tls_name.as_ref().map_or(&[], |name| name.as_bytes()));
+        fields.push(self.secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.extend(self.addresses.iter().map(String::as_bytes));
         let mut bytes = Vec::new();
         for field in fields {
@@ -84,6 +100,8 @@ impl GiveBack {
         let [on, off, unverified, base_protocol] =
             <[u8; 4]>::try_from(next()?).ok()?.map(|switch| switch == 1);
         let (file, name) = (next()?, text(next()?)?);
+        let secret_path =
+            Some(next()?).filter(|path| !path.is_empty()).map(|path| OsString::from_vec(path).into());
         let tls = TlsArgs {
             tls: (on || off).then_some(on),
             tls_ca: (!file.is_empty()).then(|| OsString::from_vec(file).into()),
@@ -94,7 +112,7 @@ impl GiveBack {
         while !rest.is_empty() {
             addresses.push(text(take(&mut rest)?)?);
         }
-        Some(Self { key, token, until, addresses, secret, tls, base_protocol })
+        Some(Self { key, token, until, addresses, secret, secret_path, tls, base_protocol })
     }
 }
 
@@ -137,6 +155,7 @@ mod tests {
             until: Instant::from_origin(Duration::from_nanos(12_345)),
             addresses: vec!["a:1".to_owned(), "[::1]:2".to_owned()],
             secret: Secret::new(*b"\0\xff, any bytes"),
+            secret_path: Some("/etc/secret".into()),
             tls,
             base_protocol: true,
         };
@@ -146,6 +165,7 @@ mod tests {
         assert_eq!((&got.addresses, &got.secret), (&sent.addresses, &sent.secret));
         assert_eq!((got.tls.tls, &got.tls.tls_ca), (None, &sent.tls.tls_ca));
         assert_eq!(got.tls.tls_name, sent.tls.tls_name);
+        assert_eq!(got.secret_path, sent.secret_path);
         assert!(got.base_protocol);
         for len in 0..bytes.len() {
             assert!(GiveBack::read(&mut &bytes[..len]).is_none(), "{len} bytes");

@@ -1,11 +1,14 @@
 //! The lock, as `run` uses it: one client, one acquire, one release.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_program::Escaped;
+use ticketing_program::input::reread_secret;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
@@ -24,6 +27,10 @@ const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// How often it is looked at why connections fail.
 const LOOK: Duration = Duration::from_millis(50);
+
+/// How long no server must be available before a waiting command prints why, and how often it repeats that.
+const OUTAGE_DELAY: Duration = Duration::from_secs(3);
+const OUTAGE_REPEAT: Duration = Duration::from_secs(60);
 
 /// What is wrong when servers answer and none of them grants.
 const UNSERVED: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
@@ -82,10 +89,11 @@ pub(crate) enum Outcome {
 }
 
 impl Client {
-    /// Begins to connect.
+    /// Begins to connect. The secret is read again from `secret_path` if a server refuses it.
     pub(crate) fn new(
         addresses: Vec<String>,
         secret: Secret,
+        secret_path: Option<PathBuf>,
         tls: Option<ClientTls>,
         base_protocol: bool,
     ) -> Result<Self, Failure> {
@@ -97,6 +105,10 @@ impl Client {
             .base_protocol(base_protocol);
         let builder = match tls {
             Some(tls) => builder.tls(tls),
+            None => builder,
+        };
+        let builder = match secret_path {
+            Some(path) => builder.reload_secret(move || reread_secret(&path)),
             None => builder,
         };
         let inner = builder.build().map_err(Failure::usage)?;
@@ -111,14 +123,36 @@ impl Client {
                 Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
                 Err(error) => Err(self.missed(error, request)),
             },
+            never = self.report_outages(warn), if request.may_wait() => match never {},
             why = self.none_to_trust(warn) => Err(Missed::Otherwise(Failure::new(exit::AUTH, why))),
+        }
+    }
+
+    /// Says why no server is available, so that a long wait is not taken for a held lock.
+    async fn report_outages(&self, warn: &impl Fn(&str)) -> Infallible {
+        let mut due = now() + OUTAGE_DELAY;
+        loop {
+            sleep(LOOK).await;
+            // `none_to_trust` reports the servers that respond but cannot be used.
+            if self.is_ready() || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
+                due = due.max(now() + OUTAGE_DELAY);
+            } else if now() >= due {
+                let is_unserved = self.inner.last_failure() == Some(ticketing_tokio::Failure::Redirected);
+                let why = if is_unserved {
+                    UNSERVED.to_owned()
+                } else {
+                    self.unreached(self.inner.connect_error())
+                };
+                warn(&format!("{why}; retrying"));
+                due = now() + OUTAGE_REPEAT;
+            }
         }
     }
 
     /// Ends when no connection could be used from the start on because no server's certificate is accepted: trying
     /// again would not help. Says meanwhile, once each, what is wrong with servers that hardly mend by themselves.
     async fn none_to_trust(&self, warn: &impl Fn(&str)) -> String {
-        let mut said = Vec::new();
+        let (mut said, mut seen) = (Vec::new(), Vec::new());
         loop {
             self.was_extended.set(self.has_used_extension());
             let failures = self.inner.failures();
@@ -127,12 +161,14 @@ impl Client {
                 let reasons: Vec<String> = unusable.iter().map(ToString::to_string).collect();
                 return format!("{}; nothing was sent", reasons.join("; "));
             }
-            for server in unusable {
-                if !said.contains(&server) {
+            for server in &unusable {
+                // A refused secret may be replaced immediately from its file.
+                if !said.contains(server) && (!server.refuses_secret() || seen.contains(server)) {
                     warn(&format!("{server}; retrying"));
-                    said.push(server);
+                    said.push(server.clone());
                 }
             }
+            seen = unusable;
             sleep(LOOK).await;
         }
     }
@@ -256,7 +292,9 @@ impl Client {
             AcquireError::Indeterminate => {
                 let why = "the outcome is unknown; if the lock was granted, it may stay held until its \
                      lease expires";
-                return Missed::Otherwise(Failure::new(exit::UNKNOWN, why));
+                let is_refused = self.inner.last_failure() == Some(ticketing_tokio::Failure::Auth);
+                let cause = if is_refused { "the server refused the secret, and " } else { "" };
+                return Missed::Otherwise(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}")));
             }
             _ => exit::INTERNAL,
         };
@@ -338,6 +376,20 @@ impl Held {
     /// Extends the hold to at least `lease` from now.
     pub(crate) async fn renew_for(&self, lease: Duration) -> Result<Instant, CallError> {
         self.ticket.renew_for(lease).await
+    }
+
+    /// Returns why the server has been refusing to renew the lease.
+    pub(crate) fn renewal_refusal(&self) -> Option<&'static str> {
+        Some(match self.ticket.renewal_error()? {
+            CallError::Auth => "the lease could not be renewed because the server refused the secret,",
+            CallError::Forbidden => {
+                "the lease could not be renewed because the secret no longer covers every key of the lock,"
+            }
+            CallError::StorageFailed => {
+                "the lease could not be renewed because the server cannot write its state,"
+            }
+            _ => "the server refused to renew the lease",
+        })
     }
 
     /// Stops renewing, and leaves the lock held.

@@ -107,7 +107,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let end = block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(args.client.addresses(), secret.clone(), tls, args.lock.base_protocol)?;
+        let client = Client::new(
+            args.client.addresses(),
+            secret.clone(),
+            args.client.secret_path(),
+            tls,
+            args.lock.base_protocol,
+        )?;
         // Before the guard starts: older kernels apply this only to later children.
         let is_subreaper = linux::adopt_orphans().is_ok();
         let (guard, launch) = io::pipe()

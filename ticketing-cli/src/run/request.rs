@@ -68,6 +68,10 @@ impl Request {
         Ok(Self { keys, options, extended_feature })
     }
 
+    pub(super) const fn may_wait(&self) -> bool {
+        !self.options.acquire_options().wait.is_zero()
+    }
+
     /// Returns the first key, which names the lock in messages.
     pub(crate) fn key(&self) -> &str {
         &self.keys[0]

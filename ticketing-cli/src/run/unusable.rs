@@ -38,6 +38,10 @@ impl Unusable {
 }
 
 impl Unusable {
+    pub(super) const fn refuses_secret(&self) -> bool {
+        matches!(self.failure, Failure::Auth)
+    }
+
     /// Whether the server refuses the secret, or this client the server's certificate.
     pub(super) const fn is_refusal(&self) -> bool {
         match self.failure {

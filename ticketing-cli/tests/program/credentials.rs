@@ -11,12 +11,12 @@ use crate::operate::Operated;
 use crate::serve::single_node;
 use crate::support::{Evidence, Wire, eventually, stderr, stdout, ticketing};
 
-const OLD: &str = "hunter2-the-old-one";
-const NEW: &str = "hunter2-the-new-one";
+pub(crate) const OLD: &str = "hunter2-the-old-one";
+pub(crate) const NEW: &str = "hunter2-the-new-one";
 const SHARED: &str = "hunter2-for-all-keys";
 
 /// Starts a server on which `OLD` covers the prefix `a/`.
-fn scoped(arguments: &[&str]) -> Operated {
+pub(crate) fn scoped(arguments: &[&str]) -> Operated {
     let files = Evidence::new();
     let file = files.write("credentials", format!("team-a {OLD} a/\n"));
     let operated = Operated::with(files, &[&["--credentials-file", &file], arguments].concat());
@@ -36,7 +36,7 @@ fn connect(operated: &Operated, secret: &str) -> Wire {
 }
 
 /// Replaces a file, sends SIGHUP, and waits for one more log line with `outcome`.
-fn reload(operated: &Operated, file: &str, content: &str, outcome: &str) {
+pub(crate) fn reload(operated: &Operated, file: &str, content: &str, outcome: &str) {
     let count = || operated.evidence.read("log").matches(outcome).count();
     let before = count();
     operated.evidence.write(file, content);

@@ -2,6 +2,7 @@
 
 mod backups;
 mod bench;
+mod causes;
 mod cluster;
 mod cluster_status;
 mod conforms;
@@ -27,6 +28,7 @@ mod pipes;
 mod reload;
 mod renewal;
 mod restarts;
+mod rotation;
 mod run;
 mod scripts;
 mod secrets;

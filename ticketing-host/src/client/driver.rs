@@ -10,7 +10,6 @@ use std::task::{Context, Poll, Waker};
 use ticketing_proto::client::{Event, Failure};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::time::Instant;
-use tracing::{debug, warn};
 
 use super::addresses::Addresses;
 use super::connect::{Connecting, Resolver, connect};
@@ -271,19 +270,15 @@ impl<R: Runtime> Driver<R> {
                         // Where it can't be reset any more it is over.
                         let _ = reset_at_close(open.stream.socket());
                     }
-                    let address = self.addresses.text(peer.address);
-                    match failure {
-                        Failure::Auth | Failure::Protocol(_) | Failure::Tls(_) => {
-                            warn!(address, %failure, "connection closed");
-                        }
-                        _ => debug!(address, %failure, "connection closed"),
-                    }
                     if let Some(turn) = peer.turn {
                         turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
+                    self.shared.log_disconnect(self.addresses.text(peer.address), failure);
                 }
+                Event::SecretRefused => self.shared.reload_secret(),
+                Event::RenewalRefused { error, .. } => self.shared.log_refused_renewal(error),
                 Event::Closed => self.is_over = true,
                 _ => {}
             }

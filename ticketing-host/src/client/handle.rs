@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::addresses::split_addresses;
 use super::call::Call;
 use super::connect::{Resolver, blocking_resolver};
 use super::driver::Driver;
+use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
 use super::ticket::{Acquiring, Releasing};
 use super::watch::{ClientClosed, ended, ready};
@@ -212,6 +214,7 @@ impl fmt::Debug for Client {
 pub struct ClientBuilder<R> {
     addresses: Vec<Box<str>>,
     secret: Secret,
+    secret_loader: Option<SecretLoader>,
     tls: Option<ClientTls>,
     max_in_flight: usize,
     first_owner: Owner,
@@ -226,6 +229,7 @@ impl<R: Runtime> ClientBuilder<R> {
         Self {
             addresses: Vec::new(),
             secret: Secret::default(),
+            secret_loader: None,
             tls: None,
             max_in_flight: DEFAULT_MAX_IN_FLIGHT,
             first_owner: Owner::FIRST,
@@ -263,6 +267,26 @@ impl<R: Runtime> ClientBuilder<R> {
     /// Sets the shared secret for authentication. The default is empty (`AU-2`).
     pub fn secret(mut self, secret: Secret) -> Self {
         self.secret = secret;
+        self
+    }
+
+    /// Reads the secret from a file, now and whenever a server refuses it. The client therefore survives a rotation
+    /// of the secret. One trailing newline is ignored.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, empty or larger than 4096 bytes.
+    pub fn secret_file(mut self, path: impl AsRef<Path>) -> io::Result<Self> {
+        let (secret, loader) = SecretLoader::of_file(path.as_ref())?;
+        self.secret_loader = Some(loader);
+        Ok(self.secret(secret))
+    }
+
+    /// Sets a function that returns the current secret. The client calls it whenever a server refuses the
+    /// [secret](Self::secret), and reconnects immediately if the result is new.
+    ///
+    /// The function runs on a separate thread and may block. An error is logged, and the old secret stays.
+    pub fn reload_secret(mut self, load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
+        self.secret_loader = Some(SecretLoader::new(load));
         self
     }
 
@@ -319,6 +343,9 @@ impl<R: Runtime> ClientBuilder<R> {
             ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
         };
         let shared = if self.base_protocol { super::start(config) } else { super::start_extended(config) }?;
+        if let Some(loader) = self.secret_loader {
+            shared.set_secret_loader(loader);
+        }
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
         R::spawn(Driver::<R>::new(Arc::clone(&shared), self.addresses, resolver).run());
         Ok(Client::new(shared))

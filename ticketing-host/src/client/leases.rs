@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ticketing_proto::client::{AcquireId, Grant, Loss};
+use ticketing_proto::client::{AcquireId, CallError, Grant, Loss};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
@@ -20,6 +20,7 @@ pub(super) struct Lease {
     set: KeySet,
     pub(super) expires_at: Instant,
     loss: Option<Loss>,
+    pub(super) renewal_error: Option<CallError>,
 }
 
 impl Lease {
@@ -43,7 +44,13 @@ pub(super) struct Leases {
 
 impl Leases {
     pub(super) fn insert(&mut self, id: AcquireId, grant: &Grant, set: KeySet) {
-        let lease = Lease { key: grant.key.clone(), set, expires_at: grant.valid_until, loss: None };
+        let lease = Lease {
+            key: grant.key.clone(),
+            set,
+            expires_at: grant.valid_until,
+            loss: None,
+            renewal_error: None,
+        };
         self.by_token.insert((grant.token, Some(id)), lease);
     }
 
@@ -60,7 +67,15 @@ impl Leases {
         if let Some(lease) = self.by_token.get_mut(&(token, Some(id)))
             && lease.loss(now).is_none()
         {
-            lease.expires_at = until;
+            (lease.expires_at, lease.renewal_error) = (until, None);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, now: Instant, (token, id): TicketId, error: CallError) {
+        if let Some(lease) = self.by_token.get_mut(&(token, Some(id)))
+            && lease.loss(now).is_none()
+        {
+            lease.renewal_error = Some(error);
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{process, thread};
@@ -16,6 +16,8 @@ use ticketing_proto::time::Instant;
 use tracing::warn;
 
 use super::leases::{KeySet, Leases, TicketId};
+use super::reload::SecretLoader;
+use super::warnings::Warnings;
 use crate::clock;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
@@ -31,6 +33,8 @@ pub struct Shared {
     is_called: AtomicBool,
     /// Whose client it is: a process that was forked off has a copy.
     process: u32,
+    secret_loader: OnceLock<SecretLoader>,
+    pub(super) warnings: Warnings,
 }
 
 #[derive(Debug)]
@@ -87,7 +91,13 @@ impl Shared {
             driver: Driver::Starting,
             is_closed: false,
         };
-        Self { state: Mutex::new(state), is_called: AtomicBool::new(true), process: process::id() }
+        Self {
+            state: Mutex::new(state),
+            is_called: AtomicBool::new(true),
+            process: process::id(),
+            secret_loader: OnceLock::new(),
+            warnings: Warnings::default(),
+        }
     }
 
     /// A panic elsewhere must not become one in a destructor: what is poisoned is used on.
@@ -136,6 +146,24 @@ impl Shared {
         let now = clock::now();
         let lease = state.leases.get(ticket).expect("a lease is removed only with its ticket");
         (lease.expires_at, lease.expires_at.saturating_since(now), lease.loss(now))
+    }
+
+    pub(super) fn renewal_error(&self, ticket: TicketId) -> Option<CallError> {
+        self.lock().leases.get(ticket)?.renewal_error
+    }
+
+    /// Sets the source of a new secret. Call it once, before the driver starts.
+    pub fn set_secret_loader(&self, loader: SecretLoader) {
+        if self.secret_loader.set(loader).is_ok() {
+            self.lock().broker.enable_secret_reload();
+        }
+    }
+
+    /// For the driver: handles [`Event::SecretRefused`].
+    pub fn reload_secret(self: &Arc<Self>) {
+        if let Some(loader) = self.secret_loader.get() {
+            loader.start(self);
+        }
     }
 
     /// Returns whether the caller must start a timer in place of the stopped driver.
@@ -386,6 +414,10 @@ impl State {
                     self.leases.extend(now, (token, ticket), valid_until);
                 }
                 Event::Lost { ticket, token, reason } => self.leases.lose(now, (token, ticket), reason),
+                Event::RenewalRefused { ticket, token, error } if !self.is_alone() => {
+                    self.leases.refuse(now, (token, ticket), error);
+                    self.for_driver.push_back(event);
+                }
                 Event::Ready => is_anybody_ready = true,
                 _ if self.is_alone() => {}
                 event => self.for_driver.push_back(event),

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, Grant, Loss, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released,
 };
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
@@ -103,6 +103,13 @@ impl Ticket {
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.handle.validity(self.id).2
+    }
+
+    /// Returns why renewals have been refused since the last confirmed one, such as a revoked secret or key
+    /// prefix. After [`Loss::Expired`], this is the cause of the expiry.
+    #[must_use]
+    pub fn renewal_error(&self) -> Option<CallError> {
+        self.handle.renewal_error(self.id)
     }
 
     /// Waits until the lock is lost. Race the protected work against this future, which is cancel-safe.

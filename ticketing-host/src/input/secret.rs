@@ -1,11 +1,37 @@
-//! Invisible characters around secrets and tokens.
+//! Secret files, and invisible characters around secrets and tokens.
+
+use std::io;
+use std::path::Path;
 
 use ticketing_proto::wire::auth::Secret;
 
-use super::BOM;
+use super::{BOM, MAX_SECRET_FILE, read_file};
 
 /// The minimum length of a secret or token that a server accepts, in bytes (`AU-9`).
 pub const MIN_SECRET: usize = 16;
+
+/// Reads a secret from a file, without one trailing LF or CRLF. Uses blocking I/O.
+///
+/// # Errors
+/// Fails like [`read_file`] with a limit of [`MAX_SECRET_FILE`], or if the secret is empty.
+pub fn read_secret(path: &Path) -> io::Result<Secret> {
+    let bytes = read_file(path, MAX_SECRET_FILE)?;
+    match bytes.strip_suffix(b"\r\n").or_else(|| bytes.strip_suffix(b"\n")).unwrap_or(&bytes) {
+        [] => Err(io::Error::new(io::ErrorKind::InvalidData, "the secret is empty")),
+        secret => Ok(Secret::new(secret)),
+    }
+}
+
+/// Reads a secret file again, like [`read_secret`].
+///
+/// # Errors
+/// Also fails for a pipe or terminal, where a second read would block or take another reader's input.
+pub fn reread_secret(path: &Path) -> io::Result<Secret> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
+    }
+    read_secret(path)
+}
 
 /// Describes a part of `secret` that an editor or shell probably added, such as "ends with whitespace".
 ///

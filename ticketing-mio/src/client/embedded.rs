@@ -345,7 +345,10 @@ impl EmbeddedClient {
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
+                    self.shared.log_disconnect(self.addresses.text(peer.address), failure);
                 }
+                Event::SecretRefused => self.shared.reload_secret(),
+                Event::RenewalRefused { error, .. } => self.shared.log_refused_renewal(error),
                 Event::Closed => self.is_over = true,
                 _ => {}
             }

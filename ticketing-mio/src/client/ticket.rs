@@ -89,6 +89,13 @@ impl Ticket {
         self.0.loss()
     }
 
+    /// Returns why renewals have been refused since the last confirmed one, such as a revoked secret or key
+    /// prefix. After [`Loss::Expired`], this is the cause of the expiry.
+    #[must_use]
+    pub fn renewal_error(&self) -> Option<CallError> {
+        self.0.renewal_error()
+    }
+
     /// Blocks until the lock is lost.
     #[must_use]
     pub fn wait_lost(&self) -> Loss {

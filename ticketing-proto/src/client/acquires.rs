@@ -492,7 +492,7 @@ impl Acquires {
 fn unsent_error(acquire: &Acquire, links: &Links) -> AcquireError {
     let failure = links.last_failure();
     match failure.filter(|_| !links.is_any_ready()) {
-        Some(Failure::Auth) => AcquireError::Auth,
+        _ if links.is_locked_out() => AcquireError::Auth,
         Some(Failure::Protocol(error)) => AcquireError::Protocol(error),
         Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
         // The last server that had it sent it away.

@@ -6,10 +6,12 @@ use super::acquire::{Grant, Terms};
 use super::config::{AcquireOptions, BrokerConfig, ConfigError};
 use super::error::{AcquireError, Failure, ReleaseError, Released};
 use super::event::{AcquireId, Event, ReleaseId, Stats};
+use super::links::Reload;
 use super::machines::{Machines, Timer};
 use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::time::Instant;
+use crate::wire::auth::Secret;
 
 mod extended;
 
@@ -76,6 +78,24 @@ impl Broker {
     /// calling [`handle_connected`](Self::handle_connected).
     pub fn note_connect_error(&mut self, error: Option<Arc<str>>) {
         self.machines.links.connect_error = error;
+    }
+
+    /// Makes the client emit [`Event::SecretRefused`] before it fails any request for a refused secret.
+    pub fn enable_secret_reload(&mut self) {
+        if self.machines.links.reload == Reload::Disabled {
+            self.machines.links.reload = Reload::Enabled;
+        }
+    }
+
+    /// Supplies the current secret, or `None` if it cannot be read. Call this after each
+    /// [`Event::SecretRefused`], or whenever the secret changes.
+    ///
+    /// If the secret is new, refused connections are reopened immediately. Open connections stay.
+    pub fn handle_secret(&mut self, now: Instant, secret: Option<Secret>) {
+        let now = self.advance(now);
+        self.machines.links.replace_secret(now, secret);
+        self.machines.handle_refusals(now);
+        self.machines.dispatch(now);
     }
 
     /// Returns the client's counters.

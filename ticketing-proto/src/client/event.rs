@@ -1,6 +1,6 @@
 //! What a broker asks of its adapter, and the ids of the requests that it was given.
 
-use super::error::{Failure, Loss};
+use super::error::{CallError, Failure, Loss};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::time::Instant;
 
@@ -88,6 +88,19 @@ pub enum Event {
         token: Token,
         /// The cause.
         reason: Loss,
+    },
+    /// A server refused the secret. Read it again and call [`Broker::handle_secret`](super::Broker::handle_secret).
+    /// Only emitted after [`Broker::enable_secret_reload`](super::Broker::enable_secret_reload).
+    SecretRefused,
+    /// A ticket cannot be renewed, for a reason other than the last one reported since [`Renewed`](Self::Renewed).
+    /// It keeps its validity, and automatic renewal keeps trying.
+    RenewalRefused {
+        /// The acquire that produced the ticket.
+        ticket: AcquireId,
+        /// The ticket's token.
+        token: Token,
+        /// The cause, such as a revoked secret or key prefix.
+        error: CallError,
     },
 }
 

@@ -45,6 +45,8 @@ pub(super) struct Link {
     pub(super) is_contradicted: bool,
     /// Whether the node's latest redirect named a leader.
     pub(super) was_moved: bool,
+    /// Whether this session authenticated with a secret that has been replaced since.
+    pub(super) has_old_secret: bool,
     pub(super) probe: Probe,
     /// Index of the next session's address.
     pub(super) next_address: usize,
@@ -122,6 +124,7 @@ impl Link {
             announced: None,
             is_contradicted: false,
             was_moved: false,
+            has_old_secret: false,
             probe: Probe::default(),
             next_address: address,
             is_extended: false,

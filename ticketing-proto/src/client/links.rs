@@ -22,8 +22,10 @@ use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
 
 mod extended;
+mod secret;
 
 pub(super) use extended::Route;
+pub(super) use secret::Reload;
 
 /// Connecting, TLS and authentication together (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Links {
     addresses: Vec<Box<str>>,
     pub(super) secret: Secret,
+    pub(super) reload: Reload,
     tls: Option<ClientTls>,
     links: Vec<Link>,
     next_connection: u64,
@@ -78,6 +81,7 @@ impl Links {
             links: config.connections().map(|address| Link::new(address, now)).collect(),
             addresses: config.addresses,
             secret: config.secret,
+            reload: Reload::Disabled,
             tls: config.tls,
             next_connection: 0,
             leader: None,
@@ -122,7 +126,7 @@ impl Links {
 
     /// Whether every connection was refused, so that none can carry an acquire (`CC-3`).
     pub(super) fn are_refused(&self) -> bool {
-        self.links.iter().all(Link::is_refused)
+        self.links.iter().all(Link::is_refused) && self.reload != Reload::Requested
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
@@ -330,6 +334,7 @@ impl Links {
             Phase::Draining { failure, .. } | Phase::Flushing { failure, .. } => failure,
             _ => failure,
         };
+        let failure = if failure == Failure::Auth { self.note_refusal(link) } else { failure };
         let carried = self.take_requests(link);
         let is_failed = self.links[link].counts_as_failed(now, failure);
         let state = &mut self.links[link];

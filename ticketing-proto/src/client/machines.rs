@@ -10,7 +10,7 @@ use super::codec::{self, Incoming};
 use super::config::BrokerConfig;
 use super::error::{AcquireError, Failure, ProtocolError, Released};
 use super::extension::{Extension, Fate};
-use super::links::{Carried, Links};
+use super::links::{Carried, Links, Reload};
 use super::releases::{self, Releases};
 use super::sender::Item;
 use super::timers::earlier;
@@ -300,6 +300,17 @@ impl Machines {
             }
         }
         self.end_waits_for(link);
+        self.handle_refusals(now);
+    }
+
+    /// Fails or annotates the requests that a refused secret keeps from being sent (`CC-3`).
+    pub(super) fn handle_refusals(&mut self, now: Instant) {
+        if let Some(extension) = &mut self.extension
+            && self.links.reload != Reload::Requested
+            && self.links.is_locked_out()
+        {
+            extension.holds.note_locked_out();
+        }
         if self.links.are_refused() {
             self.acquires.fail_unsent();
             if let Some(extension) = &mut self.extension {

@@ -17,3 +17,4 @@ mod piling_up;
 mod real;
 mod runtimes;
 mod scripted;
+mod secrets;

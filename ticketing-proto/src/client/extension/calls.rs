@@ -216,7 +216,12 @@ impl Calls {
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
         let Some(call) = self.calls.get(&id).filter(|call| now < call.deadline) else {
-            return self.end(id, Err(CallError::Unconfirmed), links);
+            let is_refused = self.calls.get(&id).is_some_and(Call::can_fail_early) && links.is_locked_out();
+            return self.end(
+                id,
+                Err(if is_refused { CallError::Auth } else { CallError::Unconfirmed }),
+                links,
+            );
         };
         // The leader has only one connection, and the ordinary ping would outlast a short lease.
         let left = call.deadline.saturating_since(now);

@@ -48,12 +48,20 @@ pub(in crate::client) struct Hold {
     calls: Vec<CallId>,
     /// Whether one of `calls` is automatic.
     is_renewing: bool,
+    /// The latest refusal since the last confirmed renewal.
+    refusal: Option<CallError>,
     timer: Option<Instant>,
 }
 
 impl Hold {
     fn has_key(&self, key: &Key) -> bool {
         self.key == *key || self.set.as_ref().is_some_and(|set| set.more_keys.contains(key))
+    }
+
+    /// Records a refused renewal, and returns the event to emit if the cause is new.
+    fn refuse(&mut self, (token, owner): HoldId, error: CallError) -> Option<Event> {
+        let is_new = self.refusal.replace(error) != Some(error);
+        is_new.then_some(Event::RenewalRefused { ticket: AcquireId(owner), token, error })
     }
 
     fn limit(&self) -> Option<Instant> {
@@ -119,8 +127,16 @@ impl Holds {
     ) {
         let Grant { key, token, valid_until } = grant;
         let set = extras.filter(|extras| !extras.more_keys.is_empty());
-        let hold =
-            Hold { key, set, valid_until, renewal, calls: Vec::new(), is_renewing: false, timer: None };
+        let hold = Hold {
+            key,
+            set,
+            valid_until,
+            renewal,
+            calls: Vec::new(),
+            is_renewing: false,
+            refusal: None,
+            timer: None,
+        };
         self.holds.insert((token, owner), hold);
         self.schedule((token, owner), now);
     }
@@ -204,6 +220,13 @@ impl Holds {
         Ok(call)
     }
 
+    /// Records that no automatic renewal can be sent, because the secret is refused.
+    pub(in crate::client) fn note_locked_out(&mut self) {
+        let automatic =
+            self.holds.iter_mut().filter(|(_, hold)| hold.renewal.is_some_and(|it| it.is_automatic));
+        self.events.extend(automatic.filter_map(|(&id, hold)| hold.refuse(id, CallError::Auth)));
+    }
+
     /// Frees an automatic renewal's slot in the window.
     pub(super) fn end_auto_renewal(&mut self, id: HoldId) {
         self.renewing -= 1;
@@ -231,12 +254,17 @@ impl Holds {
         hold.calls.retain(|&other| other != call);
         self.due.remove(&(hold.valid_until, id));
         let Ok(Answer::ValidUntil(confirmed)) = outcome else {
+            if let Err(error) = outcome
+                && !matches!(error, CallError::Unconfirmed | CallError::Closed)
+            {
+                self.events.extend(hold.refuse(id, error));
+            }
             self.schedule(id, now + REFUSAL_PAUSE);
             return outcome;
         };
         let valid_until = hold.limit().map_or(confirmed, |limit| confirmed.min(limit)).max(hold.valid_until);
         if valid_until > hold.valid_until {
-            hold.valid_until = valid_until;
+            (hold.valid_until, hold.refusal) = (valid_until, None);
             self.events.push_back(Event::Renewed { ticket: AcquireId(id.1), token: id.0, valid_until });
         }
         self.schedule(id, now);

@@ -5,6 +5,7 @@ mod negotiation;
 mod renewal;
 mod resume;
 mod routing;
+mod secrets;
 
 use std::mem;
 use std::time::Duration;

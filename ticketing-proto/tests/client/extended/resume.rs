@@ -255,7 +255,7 @@ fn a_waiter_pings_while_it_only_receives() {
     let (mut rig, a) = Rig::standalone();
     let copies = [(); 4].map(|()| rig.lock_on(a, &options(60)).1);
     let ops = copies.each_ref().map(|copy| {
-        rig.pass(crate::rig::millis(900));
+        rig.pass(millis(900));
         rig.answer(a, Reply::Busy { id: copy.id });
         rig.ops(a)
     });

@@ -1,0 +1,45 @@
+//! Client commands name the real cause of a failure or a long wait.
+
+use std::fs::File;
+use std::net::TcpListener;
+
+use ticketing_testkit::port::Port;
+
+use crate::credentials::{OLD, scoped};
+use crate::input::assert_exit;
+use crate::support::{Evidence, Running, eventually, ticketing};
+
+#[test]
+fn keys_outside_the_prefixes_are_reported_as_such() {
+    let operated = scoped(&[]);
+    let call = |subcommand: &str, arguments: &[&str]| {
+        let mut command = ticketing(subcommand);
+        command.args(["-s", &operated.server.address()]).args(arguments).env("TICKETING_SECRET", OLD);
+        command.output().expect("it starts")
+    };
+    assert_exit(&call("ping", &[]), 77, "the secret is valid, but does not cover the key");
+    assert_exit(&call("ping", &["--key-prefix", "a/"]), 0, "");
+    let set = call("acquire", &["a/allowed", "--key", "b/forbidden"]);
+    assert_exit(&set, 77, "a/allowed, b/forbidden not acquired");
+    assert_exit(&set, 77, "does not cover every requested key");
+}
+
+#[test]
+fn a_long_wait_says_why_no_server_is_available_unless_quiet() {
+    // Like a TLS server, this listener sends nothing first.
+    let (closed, silent) = (Port::reserve(), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let (closed, silent) = (closed.address(), silent.local_addr().expect("bound"));
+    let files = Evidence::new();
+    let start = |log: &str, subcommand: &str, address: String, rest: &[&str]| {
+        let mut command = ticketing(subcommand);
+        command.args(["-s", &address, "-w", "200"]).args(rest);
+        command.stderr(File::create(files.path(log)).expect("created"));
+        Running::spawn(command)
+    };
+    let _quiet = start("quiet", "run", closed.to_string(), &["-q", "k", "--", "true"]);
+    let _down = start("down", "run", closed.to_string(), &["k", "--", "true"]);
+    eventually("the connect error", || files.read("down").contains("Connection refused"));
+    let _tls = start("tls", "acquire", silent.to_string(), &["k"]);
+    eventually("the advice", || files.read("tls").contains("requires --tls"));
+    assert_eq!((files.read("down").lines().count(), files.read("quiet")), (1, String::new()));
+}

@@ -1,0 +1,64 @@
+//! Fetches a new secret after a server has refused the current one.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{self, Path};
+use std::sync::Arc;
+use std::{fmt, io, thread};
+
+use ticketing_proto::wire::auth::Secret;
+use tracing::warn;
+
+use super::shared::Shared;
+use crate::input::{read_secret, reread_secret};
+
+/// A function that returns the current secret, and may block.
+#[derive(Clone)]
+pub struct SecretLoader(Arc<dyn Fn() -> io::Result<Secret> + Send + Sync>);
+
+impl SecretLoader {
+    /// Wraps `load`.
+    pub fn new(load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(load))
+    }
+
+    /// Reads a secret file, and returns the secret with a loader for the same file.
+    ///
+    /// # Errors
+    /// Fails like [`read_secret`], with the path in the message.
+    pub fn of_file(path: &Path) -> io::Result<(Secret, Self)> {
+        let name = |path: &Path, error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot read the secret file {}: {error}", path.display()))
+        };
+        let secret = read_secret(path).map_err(|error| name(path, error))?;
+        // The working directory may change. Symbolic links stay unresolved, because a rotation may replace them.
+        let path = path::absolute(path)?;
+        Ok((secret, Self::new(move || reread_secret(&path).map_err(|error| name(&path, error)))))
+    }
+
+    /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals.
+    pub(super) fn start(&self, shared: &Arc<Shared>) {
+        let (Self(load), client) = (self.clone(), Arc::clone(shared));
+        let thread = thread::Builder::new().name("ticketing-secret".into()).spawn(move || {
+            let loaded = catch_unwind(AssertUnwindSafe(|| load()));
+            finish(&client, loaded.unwrap_or_else(|_| Err(io::Error::other("the loader panicked"))));
+        });
+        if let Err(error) = thread {
+            finish(shared, Err(error));
+        }
+    }
+}
+
+fn finish(shared: &Shared, loaded: io::Result<Secret>) {
+    if let Err(error) = &loaded
+        && shared.warnings.reload.is_due()
+    {
+        warn!(%error, "cannot reload the refused secret");
+    }
+    shared.call(|broker, now| broker.handle_secret(now, loaded.ok()));
+}
+
+impl fmt::Debug for SecretLoader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SecretLoader").finish_non_exhaustive()
+    }
+}
