@@ -12,6 +12,7 @@ use ticketing_proto::wire::auth::Secret;
 use tracing::{error, info, warn};
 
 use crate::failure::Failure;
+use crate::guessable::may_be_placeholder;
 use crate::openness::openness;
 use crate::secret::{self, ADMIN_TOKEN, SECRET, SecretSource};
 
@@ -183,6 +184,17 @@ impl Credentials {
             }));
         }
         loaded.warnings.extend(access.reused_admin_token(&loaded));
+        for (what, secret, source) in [
+            (SECRET, &loaded.secret, source),
+            (ADMIN_TOKEN, &loaded.admin_token, self.admin_token.describe()),
+            (READ_TOKEN, &access.admin_read_token, self.admin_read_token.describe()),
+        ] {
+            if may_be_placeholder(secret.expose()) {
+                loaded
+                    .warnings
+                    .push(format!("the {what} from {source} may be a placeholder; use a random value"));
+            }
+        }
         self.read_tls(&mut loaded)?;
         loaded.warnings.extend(self.secret.warning(SECRET));
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));

@@ -3,19 +3,10 @@
 /// The delimiters of variables and template expressions that can appear anywhere in a value.
 const EXPRESSIONS: [(&str, &str); 5] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("{%", "%}"), ("<%", "%>")];
 /// The delimiters of placeholders that make up a whole value.
-const PLACEHOLDERS: [(&str, &str); 11] = [
-    ("%", "%"),
-    ("%(", ")s"),
-    ("@", "@"),
-    ("__", "__"),
-    ("<", ">"),
-    ("{", "}"),
-    ("#{", "}"),
-    ("((", "))"),
-    ("[", "]"),
-    ("`", "`"),
-    ("$[", "]"),
-];
+const PLACEHOLDERS: [(&str, &str); 5] = [("%(", ")s"), ("#{", "}"), ("((", "))"), ("`", "`"), ("$[", "]")];
+/// Like [`PLACEHOLDERS`], but people also put these in passwords.
+const DECORATIONS: [(&str, &str); 7] =
+    [("$", ""), ("%", "%"), ("@", "@"), ("__", "__"), ("<", ">"), ("{", "}"), ("[", "]")];
 /// The starts of references to a secret that is stored elsewhere.
 const REFERENCES: [&str; 11] =
     ["/etc/", "/run/", "/var/", "/home/", "/mnt/", "file:", "env:", "$env:", "op://", "vault:", "ref+"];
@@ -39,15 +30,34 @@ pub(crate) fn guessable(secret: &[u8]) -> Option<&'static str> {
     })
 }
 
+/// Returns whether `secret` may be a placeholder, but may also be meant as it is.
+pub(crate) fn may_be_placeholder(secret: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(secret);
+    let letters = text.to_ascii_lowercase().replace(['-', '_', ' '], "");
+    ["changeme", "replaceme", "placeholder"].iter().any(|word| letters.contains(word))
+        || (is_enclosed(text.trim(), &DECORATIONS) && !looks_random(&text))
+}
+
 fn is_placeholder(text: &str) -> bool {
+    let is_name = |inner: &str| {
+        let is_words = inner.bytes().all(|byte| byte.is_ascii_alphabetic() || b"_-. ".contains(&byte));
+        is_variable_name(inner) || (is_words && mentions_secret(inner))
+    };
     has_expression(text)
         || is_enclosed(text, &PLACEHOLDERS)
-        || text.strip_prefix('$').is_some_and(is_identifier)
+        || DECORATIONS.iter().any(|(open, close)| {
+            text.strip_prefix(open).and_then(|rest| rest.strip_suffix(close)).is_some_and(is_name)
+        })
         // `NAME=` from an environment file, with an empty or unexpanded value.
         || text.split_once('=').is_some_and(|(name, value)| {
-            name.contains('_') && is_identifier(name) && (value.is_empty() || value.starts_with('$'))
+            name.contains('_') && is_variable_name(name) && (value.is_empty() || value.starts_with('$'))
         })
         || text.bytes().all(|byte| byte == b'*')
+}
+
+/// Returns whether `text` has the word "secret", "password" or "token" in it.
+pub(crate) fn mentions_secret(text: &str) -> bool {
+    ["secret", "password", "token"].iter().any(|word| text.to_ascii_lowercase().contains(word))
 }
 
 /// Returns whether `text` contains a variable or template expression, or starts one that it does not close.
@@ -61,9 +71,10 @@ fn is_enclosed(text: &str, delimiters: &[(&str, &str)]) -> bool {
     delimiters.iter().any(|(open, close)| text.strip_prefix(open).is_some_and(|rest| rest.ends_with(close)))
 }
 
-fn is_identifier(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+/// Returns whether `text` is written like an environment variable.
+fn is_variable_name(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_uppercase())
+        && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
 /// Returns whether `text` looks like the output of a generator: hexadecimal, or with frequent changes between
@@ -83,8 +94,8 @@ pub(crate) fn looks_random(text: &str) -> bool {
     let is_change =
         |pair: &&[u8]| class(pair[0]).zip(class(pair[1])).is_some_and(|(a, b)| a != b && (a, b) != (1, 0));
     let changes = text.as_bytes().windows(2).filter(is_change).count();
-    let is_variable_name = text.contains('_') && !text.bytes().any(|byte| byte.is_ascii_lowercase());
-    is_hexadecimal || (changes >= (text.len() / 4).max(5) && !is_variable_name)
+    let has_variable = text.contains('_') && !text.bytes().any(|byte| byte.is_ascii_lowercase());
+    is_hexadecimal || (changes >= (text.len() / 4).max(5) && !has_variable)
 }
 
 #[cfg(test)]
@@ -127,6 +138,16 @@ mod tests {
     }
 
     #[test]
+    fn ambiguous_values_are_only_suspected() {
+        for text in ["$billing_access_key", "<fill in before use>", "CHANGE_ME_BEFORE_USE"] {
+            assert!(guessable(text.as_bytes()).is_none() && may_be_placeholder(text.as_bytes()), "{text}");
+        }
+        for text in ["", "correct horse battery staple", "$Xk9mQ2vL7pR4tZw"] {
+            assert!(!may_be_placeholder(text.as_bytes()), "{text}");
+        }
+    }
+
+    #[test]
     fn passphrases_and_generated_secrets_are_not() {
         for text in [
             "correct horse battery staple",
@@ -136,6 +157,11 @@ mod tests {
             "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}",
             "pa$$word-with-a-dollar",
             "# comment\nthe-actual-secret",
+            "$uperSecretPassword1",
+            "[correct horse battery staple]",
+            r#"{"password":"correct horse battery staple"}"#,
+            // URL-safe Base64 that happens to have long runs of one case.
+            "pqfKDWmvt_HZRLnbcxeUOJGakzwQPTsiyvBMNXdhoeE=",
         ] {
             assert_eq!(guessable(text.as_bytes()), None, "{text}");
         }

@@ -96,7 +96,8 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Run the startup checks and exit without changing anything. Covers the options, credentials, \
                system clock, open file limit and state directory, and warns about world-accessible secret \
                and key files. Lists the prefixes of each named credential. Also fails on certificate problems \
-               that a starting server only logs, such as expiry. Does not check whether an address or the state directory is in use",
+               that a starting server only logs, such as expiry. Does not check whether an address or the \
+               state directory is in use",
         takes: Takes::Switch(|draft| &mut draft.settings.is_check),
         default: None,
     },

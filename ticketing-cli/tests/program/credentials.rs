@@ -237,6 +237,8 @@ fn a_placeholder_is_refused_as_any_secret_or_token() {
     ] {
         assert_exit(&check_config(arguments), 64, &format!("{file} is an unexpanded variable"));
     }
+    let ambiguous = files.write("ambiguous", "$uperSecretPassword1");
+    assert_exit(&check_config(&["--secret-file", &ambiguous]), 0, "may be a placeholder");
     let reused =
         check_config(&["--admin", "127.0.0.1:0", "--admin-token-file", &token, "--secret-file", &token]);
     assert_exit(&reused, 0, "the admin token is also a client secret");

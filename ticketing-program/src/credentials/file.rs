@@ -80,7 +80,7 @@ fn parse(text: &str, shared: &Secret, source: &str) -> Result<Parsed, String> {
     }
     Ok(Parsed {
         listing: lines.iter().map(Line::describe).collect(),
-        warnings: lines.iter().filter_map(Line::warning).collect(),
+        warnings: lines.iter().flat_map(Line::warnings).collect(),
         credentials: Credentials::new(lines.into_iter().map(|line| line.credential).collect())
             .map_err(|error| error.to_string())?,
     })
@@ -121,27 +121,20 @@ impl Line<'_> {
             _ => EscapedKey(prefix).to_string().replace('*', r"\u{2a}"),
         };
         let prefixes: Vec<_> = self.credential.prefixes().enumerate().map(show).collect();
-        format!(
-            "credential {} (line {}) covers {}",
-            Escaped(self.credential.name()),
-            self.number,
-            prefixes.join(" ")
-        )
+        let name = self.credential.name();
+        let name = if slips::name_may_be_secret(name) { "with a hidden name" } else { name };
+        format!("credential {} (line {}) covers {}", Escaped(name), self.number, prefixes.join(" "))
     }
 
-    /// Describes the first field that is a valid prefix, but may be something else.
-    fn warning(&self) -> Option<String> {
-        (0..self.fields.len()).find_map(|at| {
-            let suspicion = if slips::may_be_secret(&self.fields, at) {
-                "a misplaced secret"
-            } else if slips::may_be_prose(&self.fields, at) {
-                "a comment without `#`"
-            } else {
-                return None;
-            };
-            let (number, field) = (self.number, at + 3);
-            Some(format!("line {number}: field {field} counts as a prefix but may be {suspicion}; append `*` to confirm it"))
-        })
+    /// Describes each field that is valid, but may have been meant as something else.
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        let secret = String::from_utf8_lossy(self.credential.secret().expose());
+        let identity = slips::identity_warning(self.credential.name(), &secret).map(str::to_owned);
+        let prefixes = (0..self.fields.len()).filter_map(|at| {
+            let (field, suspicion) = (at + 3, slips::suspicion(&self.fields, at)?);
+            Some(format!("field {field} counts as a prefix but may be {suspicion}; append `*` to confirm it"))
+        });
+        identity.into_iter().chain(prefixes).map(|warning| format!("line {}: {warning}", self.number))
     }
 }
 
@@ -176,7 +169,7 @@ mod tests {
     #[test]
     fn slips_are_refused_by_line_number() {
         let comments =
-            ["//", "/*", ";", ";;", "--", "%", "!", "<!--", "REM", "-", "—", "(", "[", "|", "\\", "＃"];
+            ["//", "/*", ";", ";;", "--", "%", "!", "<!--", "REM", "-", "—", "(", "[", "|", "\\", "＃", "::"];
         let mut cases: Vec<_> =
             comments.map(|marker| (format!("b SECRET b/ {marker} a new service"), "comment")).into();
         for marker in ["//", "/*", ";", "--", "%", "!", "<!--", "::", "'", "* ", "- ", "rem "] {
@@ -198,14 +191,16 @@ mod tests {
             ("b $(cat billing.secret) b/", "unexpanded"),
             ("b /run/secrets/billing b/", "a path"),
             ("b SECRET ${TEAM}/", "unexpanded"),
-            ("b SECRET $TEAM/", "unexpanded"),
+            ("b SECRET b/ //old/ older/", "comment"),
+            ("b SECRET b# a new service", "comment"),
             ("b SECRET {{ team }}/", "unexpanded"),
             ("${NAME} SECRET b/", "unexpanded"),
             ("b  billing/invoices/ reports/", "missing"),
             ("HEX billing-service-prod b/", "swapped"),
             ("b SECRET b/ root hunter2-hunter2-2 *", "joined"),
             ("b SECRET b/root hunter2-hunter2-2 *", "joined"),
-            ("b SECRET b/ ops hunter2-hunter2-2 deploy/", "joined"),
+            ("b SECRET b/ ops hunter2-ops-secret deploy/", "joined"),
+            ("b SECRET b/ ops n4bQgYhMfWWaL8qgxVrQFaO2TxsrC4I_ deploy/", "joined"),
             ("b SECRET b ops HEX deploy", "joined"),
             ("b SECRET b/ops BASE64 deploy/", "joined"),
             (r"b SECRET b/\nops HEX deploy/", "joined"),
@@ -237,6 +232,7 @@ mod tests {
             ("a/ tenant/HEX/ b/", "a/ tenant/HEX/ b/"),
             (r"\u{2f}/host/ \u{24}SYS/ \u{3b} \u{2a}", r"//host/ $SYS/ ; \u{2a}"),
             ("a/ db* HEX* b/", "a/ db HEX b/"),
+            ("//host/* $SYS/*", "//host/ $SYS/"),
         ] {
             let parsed = second_line(&format!("@b: SECRET {written} # // ${{X}}")).expect(written);
             assert_eq!(
@@ -253,10 +249,37 @@ mod tests {
             ("b/ a new service", "b/ a new service", "comment"),
             ("HEX b/", "(field 3 is hidden) b/", "secret"),
             ("deploy nightly-database-backup cron", "deploy (field 4 is hidden) cron", "secret"),
+            ("a/ deploy nightly-database-backup b/", "a/ deploy (field 5 is hidden) b/", "secret"),
+            ("a/ HEX b/", "a/ (field 4 is hidden) b/", "secret"),
+            ("jobs tenant/HEX b/", "jobs (field 4 is hidden) b/", "secret"),
+            ("the-next-secret-of-b b/", "(field 3 is hidden) b/", "secret"),
+            ("a/ root pqfKDWmvt/HZRLnbcxeUOJGa b/", "a/ root (field 5 is hidden) b/", "secret"),
+            ("$SYS/", "$SYS/", "variable"),
+            ("//host/share/ jobs/", "//host/share/ jobs/", "comment"),
+            ("jobs/ //one/ //two/", "jobs/ //one/ //two/", "comment"),
+            ("USER# jobs", "USER# jobs", "comment"),
         ] {
             let parsed = second_line(&format!("b SECRET {written}")).expect(written);
             assert_eq!(parsed.listing, [format!("credential b (line 2) covers {listed}")]);
             assert!(parsed.warnings[0].contains(warning), "{:?}", parsed.warnings);
+        }
+    }
+
+    #[test]
+    fn ambiguous_names_and_secrets_stay_valid_and_are_not_printed() {
+        for (line, warning) in [
+            ("rem HEX a/ b/", None),
+            ("_ HEX a/ b/", None),
+            ("b `Xk9mQ2vL7pR4tZw' b/", None),
+            ("HEX BASE64 b/", None),
+            ("svc-HEX hunter2-hunter2-1 b/", Some("swapped")),
+            ("b $hunter2_hunter2_1 b/", Some("placeholder")),
+            ("b hunter2/invoices/eu b/", Some("missing")),
+        ] {
+            let Parsed { listing, warnings, .. } = second_line(line).expect(line);
+            assert!(warning.map_or(warnings.is_empty(), |it| warnings.concat().contains(it)), "{line}");
+            let printed = [listing, warnings].concat().concat();
+            assert!(!["hunter2", HEX, BASE64].iter().any(|secret| printed.contains(secret)), "{printed}");
         }
     }
 
