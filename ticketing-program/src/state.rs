@@ -117,6 +117,8 @@ pub(crate) struct StateDir {
     found: Option<Found>,
     /// Whether the `holds` file may be outdated.
     has_unknown_holds: bool,
+    /// Whether files keep their id when they are renamed, so that recording it is of use.
+    has_stable_ids: bool,
     /// `None` in a fresh one.
     state: Option<State>,
     /// Leases up to so many seconds certainly are on record.
@@ -151,6 +153,7 @@ impl StateDir {
             _lock: lock,
             found,
             has_unknown_holds: false,
+            has_stable_ids: true,
             state,
             leases,
             is_over: false,
@@ -237,10 +240,19 @@ impl StateDir {
         if self.is_over {
             return Err(io::Error::other("the server has shut down"));
         }
-        self.write(0o666, |new| State { file: state.file.or(Some(new)), ..state }.written().into_bytes())?;
+        let records_id = self.has_stable_ids && state.file.is_none();
+        self.write(0o666, |new| {
+            State { file: records_id.then_some(new).or(state.file), ..state }.written().into_bytes()
+        })?;
         // From here on until the end it may be either.
         self.leases = self.leases.min(state.leases);
         self.put_in_place(STATE)?;
+        // Some network and FUSE file systems change the id on a rename. Every restart would then look like a restore.
+        if records_id && is_copy(&self.path) {
+            warn!(path = %self.path.display(), "a restored backup cannot be recognized on this file system");
+            self.has_stable_ids = false;
+            return self.put(state);
+        }
         (self.state, self.leases) = (Some(state), state.leases);
         Ok(())
     }

@@ -96,6 +96,29 @@ fn extended_holds_are_saved_in_a_private_file() {
 }
 
 #[test]
+fn a_file_system_that_changes_ids_on_rename_makes_no_copy() {
+    struct Copying;
+
+    impl Disk for Copying {
+        fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+            fs::copy(from, to).and_then(|_| fs::remove_file(from))
+        }
+    }
+
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join(STATE), "tokens up to 999\n").expect("written");
+    // Birth times are coarse, so wait until a new file gets another one.
+    let id = |file: File| FileId::of(&file).expect("an id");
+    let old = id(File::open(dir.path().join(STATE)).expect("opened"));
+    while id(tempfile::tempfile_in(dir.path()).expect("a file")).is_same_file(old) {
+        std::thread::yield_now();
+    }
+    StateDir::open_on(dir.path(), Box::new(Copying)).expect("opened").reserve(1000).expect("reserved");
+    let state = StateDir::open(dir.path()).expect("opened");
+    assert_eq!((state.is_copy(), state.first(None)), (false, Ok(1000 + BLOCK)));
+}
+
+#[test]
 fn two_servers_cannot_share_a_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("made when missing");
