@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nix::unistd::{AccessFlags, access};
 use ticketing_program::Escaped;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixSocket, UnixStream};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -25,6 +26,7 @@ const DONE: &str = "ok\n";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the server waits for a client to write or read.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+const BACKLOG: u32 = 128;
 
 /// Reload a local server's credentials and wait for the result.
 ///
@@ -79,21 +81,33 @@ pub(crate) struct ReloadListener(UnixListener);
 pub(crate) struct ReloadRequest(UnixStream);
 
 impl ReloadListener {
+    /// Checks that the socket could be created, without creating it.
+    pub(crate) fn check(path: &Path) -> Result<(), Failure> {
+        let check = || {
+            net::SocketAddr::from_pathname(path)?;
+            if path.symlink_metadata().is_ok() && !is_socket(path) {
+                return Err(io::Error::other("the file exists and is not a socket"));
+            }
+            // The final `.` fails unless the parent is a directory.
+            Ok(access(&path.with_file_name("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
+        };
+        check().map_err(|error| unusable(path, &error))
+    }
+
     /// Creates the socket for the owner only, replacing one that an earlier run left.
     pub(crate) fn bind(path: &Path) -> Result<Self, Failure> {
         let bind = || {
-            let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
             let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-            if is_socket && net::UnixStream::connect(path).is_err_and(is_refused) {
+            if is_socket(path) && net::UnixStream::connect(path).is_err_and(is_refused) {
                 fs::remove_file(path)?;
             }
-            let listener = UnixListener::bind(path)?;
+            let socket = UnixSocket::new_stream()?;
+            socket.bind(path)?;
+            // Nobody can connect before `listen`, whatever the umask.
             fs::set_permissions(path, Permissions::from_mode(0o600))?;
-            io::Result::Ok(Self(listener))
+            socket.listen(BACKLOG).map(Self)
         };
-        bind().map_err(|error| {
-            Failure::new(exit::SYSTEM, format_args!("--reload-socket {}: {error}", path.display()))
-        })
+        bind().map_err(|error| unusable(path, &error))
     }
 
     /// Waits for a client that requests a reload.
@@ -114,6 +128,14 @@ impl ReloadListener {
             }
         }
     }
+}
+
+fn is_socket(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket())
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(exit::SYSTEM, format_args!("--reload-socket {}: {error}", path.display()))
 }
 
 impl ReloadRequest {

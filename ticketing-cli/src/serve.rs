@@ -43,6 +43,10 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
     let http_descriptors = http::descriptors(&mut http, &mut settings, place.is_some());
     settings.reserve_descriptors(http_descriptors + place.as_ref().map_or(0, Place::descriptors))?;
     if settings.is_check {
+        // The state directory has its own check, and may not exist until the server starts.
+        let socket =
+            args.reload_socket.as_deref().filter(|path| path.parent() != settings.state_dir.as_deref());
+        socket.map(ReloadListener::check).transpose()?;
         settings.check_and_report("ticketing", |settings| match place {
             Some(place) => place.check(settings, &http),
             None => settings.check_files(),

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use ticketing_testkit::certificates::Authority;
 
-use crate::input::assert_exit;
+use crate::input::{assert_exit, check_config};
 use crate::serve::single_node;
 use crate::support::{Evidence, Server, quiet_serve, stderr, ticketing};
 
@@ -107,6 +107,19 @@ fn new_credentials_apply_when_the_command_returns() {
     files.write("secret", "hunter2-the-new-one");
     assert_exit(&exec_reload(&files), 0, "");
     assert_exit(&server.run_to_end(&["--secret-file", &secret, "k", "--", "true"]), 0, "");
+}
+
+#[test]
+fn check_config_refuses_a_socket_that_cannot_be_created() {
+    let files = Evidence::new();
+    files.write("file", "");
+    for name in ["file", "file/reload", "missing/reload", &"x".repeat(200)] {
+        assert_exit(&check_config(&["--reload-socket", &files.text(name)]), 71, "--reload-socket");
+    }
+    assert_exit(&check_config(&["--reload-socket", &files.text("reload")]), 0, "");
+    assert!(!files.path("reload").exists());
+    let in_new_state = ["--state-dir", &files.text("state"), "--reload-socket", &files.text("state/reload")];
+    assert_exit(&check_config(&in_new_state), 0, "");
 }
 
 #[test]
