@@ -225,11 +225,12 @@ impl ClusterConfig {
                         node.peer
                     ));
                 }
-                let path = directory.join(path);
+                let path = resolve(directory, "secret-file", &path)?;
                 (Security::Secret(secret(&path)?), SecurityFiles::Secret(path))
             }
             (None, Some(TlsFiles { cert, key, ca })) => {
-                let [certificate, key, ca] = [cert, key, ca].map(|path| directory.join(path));
+                let certificate = resolve(directory, "tls.cert", &cert)?;
+                let (key, ca) = (resolve(directory, "tls.key", &key)?, resolve(directory, "tls.ca", &ca)?);
                 let read = |path| read_pem(path).map_err(unreadable(path));
                 let tls = PeerTls::from_pem(&read(&certificate)?, &read(&key)?, &read(&ca)?)?;
                 (Security::Tls(tls), SecurityFiles::Tls { certificate, key })
@@ -241,7 +242,8 @@ impl ClusterConfig {
         };
         let mut config = Self::new(file.cluster, file.node, security);
         (config.unencrypted_network, config.security_files) = (file.unencrypted_network, security_files);
-        for path in file.extra_secret_files.iter().map(|path| directory.join(path)) {
+        for path in &file.extra_secret_files {
+            let path = resolve(directory, "extra-secret-files", path)?;
             config.extra_secrets.push(secret(&path)?);
             config.extra_secret_files.push(path);
         }
@@ -476,6 +478,14 @@ fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Returns the path that the setting `key` names, relative to `directory`.
+fn resolve(directory: &Path, key: &str, path: &Path) -> Result<PathBuf, ClusterConfigError> {
+    if path.as_os_str().as_encoded_bytes().trim_ascii().is_empty() {
+        return invalid(format!("{key}: the path is empty; set it to a file"));
+    }
+    Ok(directory.join(path))
 }
 
 fn secret(path: &Path) -> Result<Secret, ClusterConfigError> {

@@ -61,6 +61,20 @@ fn the_fingerprint_is_that_of_the_documented_text() {
 }
 
 #[test]
+fn an_empty_path_is_refused_with_its_key() {
+    for (key, setting) in [
+        ("secret-file", "secret-file = ''"),
+        ("extra-secret-files", "secret-file = 'peers.secret'\nextra-secret-files = [' ']"),
+        ("tls.cert", "tls = { cert = '', key = 'key', ca = 'ca' }"),
+        ("tls.key", "tls = { cert = 'cert', key = '', ca = 'ca' }"),
+        ("tls.ca", "tls = { cert = 'cert', key = 'key', ca = '' }"),
+    ] {
+        let error = parse(&format!("cluster = 'shop'\n{setting}"), NODES).unwrap_err();
+        assert!(error.starts_with(&format!("{key}: the path is empty")), "{error}");
+    }
+}
+
+#[test]
 fn what_is_wrong_is_said_with_its_value() {
     let head = "cluster = 'shop'\nsecret-file = 'peers.secret'";
     let node = |peer: &str| format!("\n[[node]]\nid = 1\npeer = '{peer}'\nclient = 'b:1'");
