@@ -120,7 +120,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
-              summary: "a reports a problem such as a slow peer link or disk. Run `ticketing cluster status`."
+              summary: "a reports a problem such as a cloned peer, a slow link or a slow disk. Run `ticketing cluster status`."
   # `good` works, although one of its nodes is isolated. From minute 4, `lost` has no leader, and the leader of `stuck` commits
   # nothing. A second `good` with the same addresses but another target label has no leader either.
   - interval: 1m

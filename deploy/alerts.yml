@@ -114,4 +114,4 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} reports a problem such as a slow peer link or disk. Run `ticketing cluster status`."
+          summary: "{{ $labels.instance }} reports a problem such as a cloned peer, a slow link or a slow disk. Run `ticketing cluster status`."

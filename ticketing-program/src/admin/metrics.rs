@@ -35,7 +35,7 @@ pub(super) fn render(
         cluster(&mut page, node);
     }
     if let Some(Diagnostics { warnings, feature_level, max_feature_level, .. }) = diagnostics {
-        let help = "Active warnings on this node, such as a slow peer link or disk. /api/status lists them.";
+        let help = "Active warnings on this node, such as a cloned peer, a slow link or a slow disk. /api/status lists them.";
         page.gauge("ticketing_cluster_warnings", help, warnings.len());
         let help = "Cluster feature level that this node has applied.";
         page.gauge("ticketing_cluster_feature_level", help, feature_level);
