@@ -297,6 +297,24 @@ async fn a_node_catches_up_from_a_snapshot_on_a_slow_link() {
     catches_up(20, 300, 30_000, true).await;
 }
 
+/// Each epoch starts, because its first entry is small, and ends at its first batch.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_batches_always_time_out_is_replaced() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let first = cluster.leader().await.0.status().id;
+    cluster.network.limit_each_connection(peer(first), 8000);
+    let (start, mut epochs) = (Instant::now(), 0);
+    while let (leader, leadership) = cluster.leader().await
+        && leader.status().id == first
+    {
+        assert!(start.elapsed() < 20 * SECOND, "node {first} is still the leader");
+        assert_ne!(leader.propose(leadership, grants(epochs, 200)).await, Proposal::Committed);
+        epochs += 1;
+        sleep(10 * MS).await;
+    }
+    assert!(epochs > 1);
+}
+
 #[tokio::test(start_paused = true)]
 async fn followers_name_the_new_leader_before_it_serves() {
     let mut cluster = Cluster::start(2 * MS, 5 * MS, SECOND).await;

@@ -192,6 +192,7 @@ impl Node {
             heard: Arc::clone(&heard),
             log: log.clone(),
             confirmed: Confirmed::default(),
+            has_conflict: false.into(),
             desk: Arc::clone(&steward) as Arc<dyn Desk>,
             relapsed: Arc::clone(&relapsed),
             state: state.clone(),

@@ -65,6 +65,7 @@ impl Steward {
                 (id, Probe { link, warned: probes.get(&id).and_then(|probe| probe.warned) })
             });
             probes = renewed.collect();
+            self.state.ages().retain_members(|id| probes.contains_key(&id));
             let probing = async {
                 join_all(probes.iter_mut().map(|(&id, probe)| self.probe(id, probe))).await;
                 pending::<()>().await;

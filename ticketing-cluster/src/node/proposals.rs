@@ -1,6 +1,6 @@
 //! The way of a batch into the log, and what can be said about it afterwards.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -53,6 +53,8 @@ pub(super) struct Proposals {
     pub(super) given_up: Notify,
     /// How many have no outcome yet.
     under_way: AtomicU64,
+    /// Set whenever a batch commits in time.
+    pub(super) has_served: AtomicBool,
 }
 
 /// One more, for as long as it lives: who waits for an outcome may give up.
@@ -94,6 +96,7 @@ impl Proposals {
             limit,
             given_up: Notify::new(),
             under_way: AtomicU64::new(0),
+            has_served: AtomicBool::new(false),
         })
     }
 
@@ -148,7 +151,10 @@ impl Proposals {
             let outcome = timeout(self.limit, outcome).await;
             drop(counted);
             let proposal = match outcome {
-                Ok(Ok(Ok(written))) if written.data => return Proposal::Committed,
+                Ok(Ok(Ok(written))) if written.data => {
+                    self.has_served.store(true, Ordering::Relaxed);
+                    return Proposal::Committed;
+                }
                 Ok(Ok(Ok(_))) => Proposal::NotProposed { leader: None },
                 Ok(Ok(Err(ClientWriteError::ForwardToLeader(to)))) => {
                     Proposal::NotProposed { leader: to.leader_node.map(|leader| leader.client_address) }

@@ -5,12 +5,12 @@
 //! other node can win, the term does not change and replication continues afterwards, so a needless resignation costs
 //! little.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Role;
 use super::leadership::BEAT;
@@ -33,6 +33,7 @@ impl Steward {
         // An idle leader appends an entry after one `BEAT`, or up to a quarter of that later.
         let limit = self.limit.saturating_add(2 * BEAT);
         let (mut stall, mut last_applied) = (Stall::default(), None);
+        let mut epoch = (None, Instant::now());
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(term) = self.replaceable_term() else {
@@ -42,10 +43,19 @@ impl Steward {
             let applied = self.raft.data_metrics().borrow_watched().last_applied;
             let applied = applied.filter(|entry| entry.leader_id.term == term);
             let has_committed = applied > std::mem::replace(&mut last_applied, applied);
-            if has_committed && matches!(*self.role.borrow(), Role::Leading { .. }) {
+            let leadership = match *self.role.borrow() {
+                Role::Leading { leadership } => Some(leadership),
+                _ => None,
+            };
+            if leadership.is_none() || leadership != epoch.0 {
+                epoch = (leadership, Instant::now());
+            }
+            // The small entry that starts an epoch proves nothing if the batches after it time out and end the epoch.
+            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.limit;
+            if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
                 self.outside.resignation.clear();
                 stall = Stall::default();
-            } else if self.has_majority() && !self.is_sending_snapshot() {
+            } else if self.has_majority() && !self.waits_for_snapshot() {
                 stall.duration += CHECK_INTERVAL;
                 stall.has_committed |= has_committed;
             }
@@ -70,10 +80,17 @@ impl Steward {
         is_replaceable.then_some(server.vote.leader_id.term)
     }
 
-    /// Returns whether a voter is receiving a snapshot. A new leader would start the transfer again.
-    fn is_sending_snapshot(&self) -> bool {
-        let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        let links = self.links();
-        members.voter_ids().filter_map(|id| links.get(&id)).any(|link| link.is_receiving_snapshot())
+    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader would start
+    /// those transfers again.
+    fn waits_for_snapshot(&self) -> bool {
+        let (status, links) = (self.status(), self.links());
+        let is_receiving = |id| links.get(&id).is_some_and(|link| link.is_receiving_snapshot());
+        let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).collect();
+        let responsive = voters.iter().filter(|voter| {
+            voter.id == status.id || voter.silent_for.is_some_and(|silence| silence < self.timing.lease())
+        });
+        let (receiving, others): (Vec<u64>, Vec<u64>) =
+            responsive.map(|voter| voter.id).partition(|&id| is_receiving(id));
+        !receiving.is_empty() && 2 * others.len() <= voters.len()
     }
 }

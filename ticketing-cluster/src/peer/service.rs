@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -76,6 +76,8 @@ pub(crate) struct Service {
     pub(crate) heard: Arc<Heard>,
     /// What this node has acknowledged since it started.
     pub(crate) confirmed: Confirmed,
+    /// Whether the last append failed because this node lacks the entry before it.
+    pub(crate) has_conflict: AtomicBool,
     pub(crate) desk: Arc<dyn Desk>,
     /// Told when this node turns out to lack what it had confirmed.
     pub(crate) relapsed: Arc<Notify>,
@@ -312,6 +314,8 @@ impl Service {
                     leader_commit: committed.map(Into::into),
                 };
                 let answer = self.raft.append_entries(request).await;
+                self.has_conflict
+                    .store(matches!(answer, Ok(AppendEntriesResponse::Conflict)), Ordering::Relaxed);
                 if matches!(answer, Ok(AppendEntriesResponse::Success)) {
                     self.confirmed.advance(ballot, last);
                 }
@@ -373,6 +377,10 @@ impl Service {
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
             Request::Ages => return Answer::Ages(self.state.ages().trusted().report()),
             Request::Tunnel => return refuse("a tunnel needs an idle connection"),
+            // The conflict came from a clone that answers at the same address. A real one recurs with each heartbeat.
+            Request::Relapsed if !self.has_conflict.load(Ordering::Relaxed) => {
+                return refuse("this process has not reported a conflict");
+            }
             Request::Relapsed => {
                 // After a restart, the next leader would not know, and this node could vote.
                 if let Err(error) = self.log.mark_lost(self.state.environment()).await {

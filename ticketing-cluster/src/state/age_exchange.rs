@@ -52,6 +52,11 @@ impl AgeExchange {
         }
     }
 
+    /// Drops the reports of former members. A replacement node may run on the same machine, with the same clock.
+    pub(crate) fn retain_members(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.reports.retain(|&id, _| is_member(id));
+    }
+
     /// Removes the last `span` from all ages, because this node's clock may have jumped over it.
     pub(crate) fn discount(&mut self, span: Duration) {
         Arc::make_mut(&mut self.trusted).discount(span);
@@ -84,6 +89,16 @@ mod tests {
         assert_eq!(ages(&exchange), [9, 7, 0]);
         exchange.trust(4);
         assert_eq!(ages(&exchange), [109, 105, 105]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_former_member_confirms_nothing() {
+        advance(Duration::from_secs(1000)).await;
+        let (mut exchange, report) = (AgeExchange::new(Ages::default()), AgeReport(vec![(30, 100_000)]));
+        exchange.receive(3, &report);
+        exchange.retain_members(|id| id != 3);
+        exchange.receive(4, &report);
+        assert_eq!(ages(&exchange), [0, 0, 0]);
     }
 
     #[tokio::test(start_paused = true)]

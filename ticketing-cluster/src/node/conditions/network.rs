@@ -26,6 +26,8 @@ struct State {
     isolated: Option<String>,
     /// By destination. All connections to a host share its bandwidth.
     bottlenecks: BTreeMap<String, Bottleneck>,
+    /// A source, and the bytes per second of each of its connections.
+    slow_source: Option<(String, u32)>,
     relays: JoinSet<()>,
 }
 
@@ -56,6 +58,10 @@ impl SlowNetwork {
         self.state()
             .bottlenecks
             .insert(to, Bottleneck { bytes_per_second, free_at: Instant::now(), sent: 0 });
+    }
+
+    pub(super) fn limit_each_connection(&self, from: String, bytes_per_second: u32) {
+        self.state().slow_source = Some((from, bytes_per_second));
     }
 
     pub(super) fn sent_to(&self, to: &str) -> u32 {
@@ -92,6 +98,10 @@ impl SlowNetwork {
                         + Duration::from_secs(1) * len / link.bytes_per_second;
                     link.free_at
                 });
+                let slow_source = self.state().slow_source.clone().filter(|(from, _)| *from == route[0]);
+                if let Some((_, rate)) = slow_source {
+                    sleep(Duration::from_secs(len as u64) / rate).await;
+                }
                 if let Some(at) = transmitted {
                     sleep_until(at).await;
                 }

@@ -117,3 +117,14 @@ async fn tunnels_need_a_target_and_are_bounded() {
     sleep(SECOND).await;
     cluster.tunnel(3).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_stopped_for_a_conflict_that_its_clone_reported() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let (leader, _) = cluster.leader().await;
+    let (id, link) = leader.steward.links().pop_last().unwrap();
+    link.ask(crate::peer::Request::Relapsed).await.unwrap();
+    cluster.serves().await;
+    assert!(cluster.nodes[&id].status().is_ready);
+}
