@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use signal_hook::consts::{SIGINT, SIGTERM};
-use ticketing_program::{Escaped, report};
+use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
 use ticketing_tokio::now;
 
@@ -96,9 +96,9 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     let made = Report::new(tally, &facts);
     if args.json {
         let json = serde_json::to_string(&made).map_err(Failure::internal)?;
-        report(format_args!("{json}\n"))?;
+        output(format_args!("{json}\n"))?;
     } else {
-        report(format_args!("{made}"))?;
+        output(format_args!("{made}"))?;
     }
     if let Some((path, file)) = plot {
         let title = format!("ticketing bench: {} operations/s", made.rate());

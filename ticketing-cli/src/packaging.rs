@@ -8,7 +8,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use roff::{Roff, roman};
-use ticketing_program::{Escaped, report};
+use ticketing_program::{Escaped, output};
 
 use crate::exit::{self, Failure};
 
@@ -41,7 +41,7 @@ pub(crate) struct ManArgs {
 pub(crate) fn completions(args: &CompletionsArgs, mut program: Command) -> Result<u8, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut program, PROGRAM, &mut script);
-    report(format_args!("{}", String::from_utf8_lossy(&script)))?;
+    output(format_args!("{}", String::from_utf8_lossy(&script)))?;
     Ok(0)
 }
 

@@ -12,7 +12,7 @@ mod extended;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use ticketing_program::{Escaped, report};
+use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::{Lease, READ_BUFFER_LEN};
 use ticketing_proto::tls::ClientTls;
@@ -65,7 +65,7 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
                     let protocol = if offers_extension { "extended protocol" } else { "base protocol only" };
                     said.push(protocol.to_owned());
                 }
-                report(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
+                output(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
             }
             Err(Failed(step, why)) => {
                 say(format_args!("{}: {step} failed: {}", Escaped(&address), Escaped(&why)));

@@ -42,12 +42,19 @@ impl Failure {
     }
 }
 
-/// Writes a command's result to stdout and flushes it. A reader that has closed its pipe, like `head`, is
-/// not an error.
+/// Writes a command's result to stdout and flushes it.
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] if stdout cannot be written.
 pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
+    try_report(text).map_err(|error| unwritable(&error))
+}
+
+/// Like [`report`], but a reader that has closed its pipe, like `head`, is not an error.
+///
+/// # Errors
+/// Fails with [`SYSTEM`] on any other error.
+pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     unless_closed(try_report(text)).map(drop)
 }
 
@@ -68,8 +75,12 @@ pub fn unless_closed(written: io::Result<()>) -> Result<bool, Failure> {
     match written {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::new(SYSTEM, format_args!("cannot write to standard output: {error}"))),
+        Err(error) => Err(unwritable(&error)),
     }
+}
+
+fn unwritable(error: &io::Error) -> Failure {
+    Failure::new(SYSTEM, format_args!("cannot write to standard output: {error}"))
 }
 
 /// Prints an informational line to stdout, ignoring write errors.

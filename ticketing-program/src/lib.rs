@@ -48,7 +48,7 @@ pub use credentials::{Access, Credentials, Loaded};
 pub use descriptors::make_room;
 pub use escape::{Escaped, EscapedKey, unescape_key};
 pub use failure::{
-    Failure, INTERNAL, SYSTEM, USAGE, by_signal, print_line, report, try_report, unless_closed,
+    Failure, INTERNAL, SYSTEM, USAGE, by_signal, output, print_line, report, try_report, unless_closed,
 };
 pub use log::{Json, Log, LogFormat, LogHandle};
 pub use manager::{Look, Manager};

@@ -15,7 +15,7 @@ use ticketing_proto::server::{Wire, Wires};
 use tracing::{Level, error, info, warn};
 
 use crate::credentials::{Credentials, Loaded};
-use crate::failure::{Failure, SYSTEM, report};
+use crate::failure::{Failure, SYSTEM, output};
 use crate::first_token;
 use crate::log::{Log, LogFormat, LogHandle};
 use crate::state::{self, Legacy, StateDir, has_node_log};
@@ -203,9 +203,9 @@ impl Settings {
         }
         checks(self)?;
         for line in &self.credentials.access().listing {
-            report(format_args!("{program}: {line}\n"))?;
+            output(format_args!("{program}: {line}\n"))?;
         }
-        report(format_args!("{program}: the configuration is good\n"))
+        output(format_args!("{program}: the configuration is good\n"))
     }
 
     fn warnings(&self) -> impl Iterator<Item = &str> {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ticketing_cluster::MAX_LAG;
 use ticketing_program::admin::{Change, Cluster, Member, Order};
-use ticketing_program::report;
+use ticketing_program::output;
 
 use self::advice::{majority, tolerance};
 use self::args::{ChangeArgs, ClusterArgs, ClusterCommand, ReplaceArgs};
@@ -58,7 +58,7 @@ impl Session {
             self.cluster.name
         ))?;
         self.order(Order::Add { id, peer: peer.to_owned() })?;
-        report(format_args!(
+        output(format_args!(
             "node {id} added as a learner; to make it a voter: ticketing cluster promote {id}\n"
         ))
     }
@@ -68,7 +68,7 @@ impl Session {
         self.confirm(&format!("Node {id} will become a voter. {}.", consequence(self.voters() + 1)))?;
         self.wait_for(id)?;
         self.order(Order::Promote { id })?;
-        report(format_args!("node {id} is now a voter\n"))
+        output(format_args!("node {id} is now a voter\n"))
     }
 
     fn remove(&self, id: u64) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ impl Session {
         let left = self.voters() - usize::from(*is_voter);
         self.confirm(&format!("Node {id} at {peer} will be removed permanently. {}.", consequence(left)))?;
         self.order(Order::Remove { id })?;
-        report(format_args!("node {id} removed; stop it and delete it from the cluster file\n"))
+        output(format_args!("node {id} removed; stop it and delete it from the cluster file\n"))
     }
 
     fn replace(&self, ReplaceArgs { old, new, peer, .. }: &ReplaceArgs) -> Result<(), Failure> {
@@ -91,7 +91,7 @@ impl Session {
         }
         self.wait_for(new)?;
         self.order(Order::Replace { old, new })?;
-        report(format_args!("node {new} replaced node {old}; delete node {old} from the cluster file\n"))
+        output(format_args!("node {new} replaced node {old}; delete node {old} from the cluster file\n"))
     }
 
     fn transfer(&self, to: Option<u64>) -> Result<(), Failure> {
@@ -100,7 +100,7 @@ impl Session {
         self.confirm(&format!("{whom} will become the leader{now}."))?;
         self.order(Order::Transfer { to })?;
         let (leader, _) = self.led()?;
-        report(format_args!("node {leader} leads\n"))
+        output(format_args!("node {leader} leads\n"))
     }
 
     /// Who leads, and the cluster as that one sees it. An election is waited for.

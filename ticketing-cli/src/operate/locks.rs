@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use ticketing_program::admin::{Break, Broken, Labeled, LabeledDetails, LabeledLocks, Lock};
-use ticketing_program::{Escaped, EscapedKey, Json, report, try_report, unless_closed};
+use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
@@ -71,9 +71,9 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
     let found = find(&endpoint, &resolve_key(&endpoint, &args.key, None)?)?;
     if args.json {
-        return report(format_args!("{}\n", json(&found)?));
+        return output(format_args!("{}\n", json(&found)?));
     }
-    report(format_args!("{}", described(&found)))
+    output(format_args!("{}", described(&found)))
 }
 
 fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
@@ -98,7 +98,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     for other in &others {
         text += &format!("{}: also revoked (same token)\n", EscapedKey(other));
     }
-    report(format_args!("{text}"))
+    output(format_args!("{text}"))
 }
 
 fn described(found: &LabeledDetails) -> String {

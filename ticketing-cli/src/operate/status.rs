@@ -1,7 +1,7 @@
 //! `ticketing status`.
 
 use ticketing_program::admin::{Diagnosed, Gate, Status, Totals};
-use ticketing_program::report;
+use ticketing_program::output;
 
 use super::args::StatusArgs;
 use super::diagnostics;
@@ -15,9 +15,9 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let body = endpoint.get("/api/status")?;
     let Diagnosed::<Status> { inner: status, diagnostics, .. } = endpoint.parse(&body)?;
     if args.json {
-        report(format_args!("{}\n", body.trim_end()))?;
+        output(format_args!("{}\n", body.trim_end()))?;
     } else {
-        report(format_args!("{}{}", described(&status), diagnostics::lines(&diagnostics)))?;
+        output(format_args!("{}{}", described(&status), diagnostics::lines(&diagnostics)))?;
     }
     Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
 }

@@ -8,8 +8,8 @@ use ticketing_mio::{Server, ServerConfig};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
-    Failure, KnownVariables, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, print_line, ready_line,
-    report, start_thread,
+    Failure, KnownVariables, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, output, print_line,
+    ready_line, start_thread,
 };
 use tracing::info;
 
@@ -26,9 +26,9 @@ pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
         ));
     }
     match command {
-        Command::ShortHelp => report(format_args!("{}", short_help()))?,
-        Command::Help => report(format_args!("{}", help()))?,
-        Command::Version => report(format_args!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")))?,
+        Command::ShortHelp => output(format_args!("{}", short_help()))?,
+        Command::Help => output(format_args!("{}", help()))?,
+        Command::Version => output(format_args!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")))?,
         Command::Serve(mut settings) => {
             settings.loaded.warnings.extend(KnownVariables::of_server([]).warnings(env::vars_os()));
             settings.reserve_descriptors(0)?;

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ticketing_program::admin::{Cluster, Diagnosed, Member, NodeStatus};
-use ticketing_program::report;
+use ticketing_program::output;
 
 use super::advice::{Advice, advice, unhealthy};
 use super::args::StatusArgs;
@@ -73,12 +73,12 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
 
     let faults: Vec<&Advice> = findings.iter().filter(|finding| finding.is_fault).collect();
     if args.json {
-        report(format_args!("{}\n", body.trim_end()))?;
+        output(format_args!("{}\n", body.trim_end()))?;
         for fault in &faults {
             say(format_args!("{}", fault.text));
         }
     } else {
-        report(format_args!(
+        output(format_args!(
             "{}{}",
             table::described(&cluster, &findings),
             diagnostics::lines(&diagnostics)
