@@ -83,7 +83,7 @@ impl LockArgs {
 ///
 /// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
 /// killed, the guard sends SIGTERM immediately, sends SIGKILL after the grace period, and releases the lock.
-/// If both processes are killed, nothing stops the command, and the lock expires with its lease.
+/// If both processes are killed, only the command's process group is killed, and the lock expires with its lease.
 ///
 /// When the command exits, its remaining descendants are terminated in the same way before the lock is
 /// released. Only if it succeeds without having been asked to exit do descendants that leave its process

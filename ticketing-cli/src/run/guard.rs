@@ -10,7 +10,7 @@ mod message;
 
 use std::collections::VecDeque;
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{CStr, OsString};
 use std::fs::File;
 use std::io;
 use std::mem;
@@ -23,7 +23,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgid, getpgrp, getpid, setpgid};
+use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, setpgid};
 use ticketing_tokio::{Instant, now};
 
 pub(super) use self::handle::{Guard, State};
@@ -39,6 +39,9 @@ use crate::clock::from_argument;
 pub(crate) const GUARD: &str = "__guard";
 /// The first argument of the short-lived process that creates a process group for the guard.
 pub(crate) const REFUGE: &str = "__refuge";
+
+/// The guard's process name. It must not match `pkill -f ticketing`, which would kill both supervisors.
+const NAME: &CStr = c"lock-guard";
 
 /// The most children to reap between two checks of the deadline.
 const REAP_BATCH: usize = 1024;
@@ -59,8 +62,11 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     linux::hide_memory().ok()?;
     // `run` warns if this is unsupported.
     _ = linux::adopt_orphans();
+    _ = linux::resume_when_orphaned();
+    _ = linux::set_name(NAME);
     let mut next_pipe = || pipe::receive(&arguments.next()?);
     let (mut orders, events, launch) = (next_pipe()?, next_pipe()?, next_pipe()?);
+    let _kill_switch = (next_pipe()?, next_pipe()?);
     let (ends, mut lock) = (read_ends(&mut orders)?, GiveBack::read(&mut orders)?);
     // `run` makes the guard a group leader. One started by hand would signal the shell's group.
     if getpgrp() != getpid() {
@@ -146,7 +152,8 @@ impl Supervisor {
             self.relay_signals();
             self.reap();
             let act = self.watch.act(now);
-            is_finished = is_finished || (self.watch.is_stopping() && self.is_work_finished());
+            is_finished =
+                is_finished || (self.watch.is_stopping() && self.target.confirm_finished(self.is_childless));
             if let Some(act) = act.filter(|_| !is_finished) {
                 self.enforce(act);
             }
@@ -179,13 +186,10 @@ impl Supervisor {
         true
     }
 
-    /// Passes on signals that the command sends to its parent, as in `kill $PPID`. They are meant for `run`.
+    /// Passes signals on to `run`, because those sent to the command's parent, as in `kill $PPID`, are meant for it.
     fn relay_signals(&mut self) {
-        while let Some((signal, sender)) = self.signals.pop() {
-            if signal != Signal::SIGCHLD as i32
-                && self.status.is_none()
-                && (sender == self.target.command() || getpgid(Some(sender)) == Ok(self.target.group()))
-            {
+        while let Some(signal) = self.signals.pop() {
+            if signal != Signal::SIGCHLD as i32 && self.status.is_none() {
                 self.report_if_possible(Event::Signalled(signal));
             }
         }
@@ -220,10 +224,6 @@ impl Supervisor {
         if let Some(status) = self.status {
             self.target.scope = Scope::after(status, self.was_interrupted || self.has_signalled);
         }
-    }
-
-    fn is_work_finished(&self) -> bool {
-        (self.is_childless || self.target.scope == Scope::Group) && self.target.is_group_empty()
     }
 
     fn enforce(&mut self, act: Act) {

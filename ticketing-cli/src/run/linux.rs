@@ -1,10 +1,11 @@
-//! The process facilities that only Linux has: subreapers, `/proc`, pidfds and signalfd.
+//! The process facilities that only Linux has: subreapers, `/proc`, pidfds, signalfd and `F_SETSIG`.
 
 use std::collections::HashMap;
 use std::env;
+use std::ffi::CStr;
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use nix::libc;
@@ -32,6 +33,35 @@ pub(super) fn hide_memory() -> nix::Result<()> {
     prctl::set_dumpable(false)
 }
 
+/// Sets the name that `ps` shows and `pkill` matches.
+pub(super) fn set_name(name: &CStr) -> nix::Result<()> {
+    prctl::set_name(name)
+}
+
+/// Makes the kernel resume the caller if it is stopped when its parent dies.
+pub(super) fn resume_when_orphaned() -> nix::Result<()> {
+    prctl::set_pdeathsig(nix::sys::signal::SIGCONT)
+}
+
+/// Makes the kernel kill `group` once every process that holds both ends of an unused pipe has exited.
+///
+/// Whichever end closes first raises the I/O signal of the other. A parent-death signal would reach only the
+/// command, and would also kill it when one supervisor is left.
+#[expect(unsafe_code, reason = "neither nix nor rustix has these `fcntl` commands")]
+pub(super) fn kill_on_close(ends: &[OwnedFd; 2], group: Pid) -> nix::Result<()> {
+    /// From `asm-generic/fcntl.h`. The libc crate lacks it.
+    const F_SETSIG: i32 = 10;
+    let settings =
+        [(libc::F_SETOWN, -group.as_raw()), (F_SETSIG, libc::SIGKILL), (libc::F_SETFL, libc::O_ASYNC)];
+    for end in ends {
+        for (command, value) in settings {
+            // SAFETY: these commands take an integer and access no memory.
+            nix::Error::result(unsafe { libc::fcntl(end.as_raw_fd(), command, value) })?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the ignored signals, with bit 0 for signal 1.
 pub(super) fn ignored_signals() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
@@ -53,10 +83,9 @@ impl SignalQueue {
         SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC).map(Self)
     }
 
-    /// Returns the next pending signal and its sender.
-    pub(super) fn pop(&self) -> Option<(i32, Pid)> {
-        let info = self.0.read_signal().ok()??;
-        Some((info.ssi_signo.cast_signed(), Pid::from_raw(info.ssi_pid.cast_signed())))
+    /// Returns the next pending signal.
+    pub(super) fn pop(&self) -> Option<i32> {
+        Some(self.0.read_signal().ok()??.ssi_signo.cast_signed())
     }
 }
 

@@ -12,7 +12,7 @@
 //!   before signalling a live command, so `run` can distinguish expiry (exit code 79) from a normal exit however
 //!   late it is scheduled.
 //! - **`run`** ([`work`]) takes over if the guard is killed or stopped, and is a subreaper for that purpose. When
-//!   the command exits, `run` terminates the remaining processes ([`target`]) and then releases the lock.
+//!   the command exits, both terminate the remaining processes ([`target`]), and `run` releases the lock.
 //!   SIGKILL can take time, so it waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary, and calls `exec` directly to preserve inherited
 //!   signal state ([`dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
@@ -32,6 +32,8 @@
 //! Once they are dead, it releases the lock ([`give_back`]), retrying during a leader
 //! election. Addresses, secret and TLS options reach the guard through the pipe, never
 //! through arguments or the environment, and its core dumps are disabled.
+//!
+//! If the guard is killed too, the kernel kills the command's process group ([`linux::kill_on_close`]).
 //!
 //! # Job control
 //!

@@ -1,11 +1,14 @@
 //! The signals that `run` takes: those that it passes on, those of job control, and that a child changed its state.
 
+use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::task::Poll;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use nix::sys::signal::Signal as Name;
+use ticketing_tokio::{Instant, now};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
 use super::dispositions::{reset, was_ignored};
@@ -35,8 +38,11 @@ const HARMLESS: [Name; 2] = [Name::SIGWINCH, Name::SIGURG];
 
 const JOB_CONTROL: [Name; 4] = [Name::SIGTSTP, Name::SIGTTIN, Name::SIGTTOU, Name::SIGCONT];
 
+/// A signal that reaches both `run` and the guard within this time was sent to both, and counts once.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+
 /// A forwarded signal. Unlike the type in nix, it can be a real-time signal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Signal(i32);
 
 impl Signal {
@@ -75,6 +81,29 @@ impl fmt::Display for Signal {
     }
 }
 
+/// How a signal reached `run`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Route {
+    Direct,
+    Guard,
+}
+
+/// The last arrival of each signal.
+#[derive(Default, Debug)]
+struct Recent(HashMap<Signal, (Route, Instant)>);
+
+impl Recent {
+    /// Records an arrival. Returns whether it repeats one that came by the other route.
+    fn is_duplicate(&mut self, signal: Signal, route: Route, now: Instant) -> bool {
+        let last = self.0.remove(&signal);
+        let is_duplicate = last.is_some_and(|(other, at)| other != route && now < at + DUPLICATE_WINDOW);
+        if !is_duplicate {
+            self.0.insert(signal, (route, now));
+        }
+        is_duplicate
+    }
+}
+
 /// Streams of signals. As long as they live, the signals don't act on `run` itself.
 #[derive(Debug)]
 pub(crate) struct Signals {
@@ -82,6 +111,9 @@ pub(crate) struct Signals {
     /// Only while the command runs.
     job_control: Vec<(Name, Stream)>,
     child: Stream,
+    /// Signals that the guard received.
+    relayed: VecDeque<Signal>,
+    recent: Recent,
     /// One came that asks for an end.
     pub(super) has_ending: bool,
     /// An INT came that is not the command's: that has ended.
@@ -110,6 +142,8 @@ impl Signals {
             passed_on,
             job_control: Vec::new(),
             child: signal(SignalKind::child())?,
+            relayed: VecDeque::new(),
+            recent: Recent::default(),
             has_ending: false,
             has_interrupt: false,
         })
@@ -132,22 +166,34 @@ impl Signals {
 
     /// The next one. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Came {
-        poll_fn(|context| {
-            for (signal, stream) in &mut self.passed_on {
-                if stream.poll_recv(context).is_ready() {
-                    self.has_ending |= signal.is_exit_request();
-                    self.has_interrupt |= *signal == Signal::INT;
-                    return Poll::Ready(Came::PassOn(*signal));
+        loop {
+            let (came, route) = poll_fn(|context| self.poll(context)).await;
+            if let Came::PassOn(signal) = came {
+                if self.recent.is_duplicate(signal, route, now()) {
+                    continue;
                 }
+                self.has_ending |= signal.is_exit_request();
+                self.has_interrupt |= signal == Signal::INT;
             }
-            for (name, stream) in &mut self.job_control {
-                if stream.poll_recv(context).is_ready() {
-                    return Poll::Ready(Came::JobControl(*name));
-                }
+            return came;
+        }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<(Came, Route)> {
+        if let Some(signal) = self.relayed.pop_front() {
+            return Poll::Ready((Came::PassOn(signal), Route::Guard));
+        }
+        for (signal, stream) in &mut self.passed_on {
+            if stream.poll_recv(context).is_ready() {
+                return Poll::Ready((Came::PassOn(*signal), Route::Direct));
             }
-            self.child.poll_recv(context).map(|_| Came::Child)
-        })
-        .await
+        }
+        for (name, stream) in &mut self.job_control {
+            if stream.poll_recv(context).is_ready() {
+                return Poll::Ready((Came::JobControl(*name), Route::Direct));
+            }
+        }
+        self.child.poll_recv(context).map(|_| (Came::Child, Route::Direct))
     }
 
     /// Records the signals that have already arrived.
@@ -172,10 +218,10 @@ impl Signals {
         }
     }
 
-    /// Handles a signal as if it had been sent to `run`, if it is one that `run` forwards.
-    pub(super) fn raise(&self, number: i32) {
+    /// Queues a signal that the guard received, if it is one that `run` forwards.
+    pub(super) fn relay(&mut self, number: i32) {
         if self.passed_on.iter().any(|(signal, _)| signal.0 == number) {
-            drop(signal_hook::low_level::raise(number));
+            self.relayed.push_back(Signal(number));
         }
     }
 }
@@ -184,4 +230,27 @@ impl Signals {
 fn take<T: Copy + Into<Signal>>(names: impl IntoIterator<Item = T>) -> io::Result<Vec<(T, Stream)>> {
     let names = names.into_iter().filter(|&name| !was_ignored(name.into().0));
     names.map(|name| Ok((name, signal(SignalKind::from_raw(name.into().0))?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_sent_to_both_run_and_the_guard_counts_once() {
+        let (int, hup) = (Signal::INT, Signal::from(Name::SIGHUP));
+        let mut recent = Recent::default();
+        for (millis, signal, route, is_duplicate) in [
+            (0, int, Route::Direct, false),
+            (1, hup, Route::Guard, false),
+            (2, int, Route::Guard, true),
+            (3, hup, Route::Direct, true),
+            (4, int, Route::Guard, false),
+            (5, int, Route::Guard, false),
+            (1005, int, Route::Direct, false),
+        ] {
+            let now = Instant::from_origin(Duration::from_millis(millis));
+            assert_eq!(recent.is_duplicate(signal, route, now), is_duplicate, "at {millis} ms");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use nix::sys::signal::{kill, killpg};
+use nix::sys::signal::{SIGKILL, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
@@ -101,6 +101,21 @@ impl Target {
     pub(super) fn kill(&self) {
         self.send(Signal::KILL);
         self.visit_descendants(|process| process.send(Signal::KILL));
+        // With `hidepid`, the walk misses processes such as `ssh-agent`. They end up as children of the root,
+        // which alone can be sure that their pids have not been reused.
+        if self.scope == Scope::All && self.root == getpid() {
+            self.children_of_root().into_iter().for_each(|child| _ = kill(child, SIGKILL));
+        }
+    }
+
+    /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has exited.
+    pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
+        let is_finished = (is_childless || self.scope == Scope::Group) && self.is_group_empty();
+        if is_finished {
+            // The check of the group can miss a member that forks.
+            self.send(Signal::KILL);
+        }
+        is_finished
     }
 
     /// Returns whether the process group has no live member.
@@ -117,8 +132,7 @@ impl Target {
     /// Unlike a walk of the tree, this cannot miss a descendant: each has an ancestor among the caller's
     /// children, which stays there until the caller reaps it.
     pub(super) fn has_adopted_children(&self) -> bool {
-        let children = ProcessTable::open().map(|table| table.children(self.root)).unwrap_or_default();
-        children.into_iter().any(|child| self.is_related(child))
+        !self.children_of_root().is_empty()
     }
 
     /// Returns whether a process in scope belongs to another user, as after `sudo`, and cannot be signalled.
@@ -152,6 +166,12 @@ impl Target {
                 pending.extend(table.children(pid).into_iter().map(|child| (child, Some(process))));
             }
         }
+    }
+
+    fn children_of_root(&self) -> Vec<Pid> {
+        let mut children = ProcessTable::open().map(|table| table.children(self.root)).unwrap_or_default();
+        children.retain(|&child| self.is_related(child));
+        children
     }
 
     /// Returns whether a child of the root is the command or one of its descendants.

@@ -231,11 +231,11 @@ impl<'a> Work<'a> {
     }
 
     /// Reads the guard's events and, if the guard is dead, takes over as the command's parent.
-    fn observe(&mut self, signals: &Signals) -> State {
+    fn observe(&mut self, signals: &mut Signals) -> State {
         // The list is valid only if the guard is still alive afterwards.
         let unrelated = self.reaper.unrelated();
         let state = self.guard.state();
-        self.guard.read_events().into_iter().for_each(|signal| signals.raise(signal));
+        self.guard.read_events().into_iter().for_each(|signal| signals.relay(signal));
         if state == State::Dead {
             self.target.adopt(self.unrelated.clone());
             self.guard.observed.status = self.guard.observed.status.or(self.reaper.reap_all());
@@ -396,19 +396,20 @@ impl<'a> Work<'a> {
         let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
         let mut has_warned = false;
         self.watch.end_now(now());
+        // With `hidepid`, only the guard can list its children.
+        self.guard.stop();
         loop {
-            if self.observe(signals) == State::Stopped {
+            let state = self.observe(signals);
+            if state == State::Stopped {
                 self.guard.resume();
             }
-            if (self.guard.observed.is_childless || self.target.scope == Scope::Group)
-                && self.target.is_group_empty()
-            {
-                // The check of the group can miss a member that forks.
-                self.send(Signal::SIGKILL);
+            if self.target.confirm_finished(self.guard.observed.is_childless) {
                 return if has_others { Others::Ended } else { Others::None };
             }
             let now = now();
-            self.watch.act(now).into_iter().for_each(|act| self.target.apply(act));
+            if let Some(act) = self.watch.act(now).filter(|&act| act == Act::Kill || state == State::Dead) {
+                self.target.apply(act);
+            }
             if self.watch.is_kill_overdue(now) {
                 let goes_on = self.target.has_others_out_of_reach();
                 if goes_on && !mem::replace(&mut has_warned, true) {

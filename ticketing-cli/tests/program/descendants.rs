@@ -1,6 +1,6 @@
 //! `ticketing run` stops every descendant of its command before the lock can pass on.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -40,6 +40,22 @@ exit $code
 "#;
 
 const WORKERS: [&str; 6] = ["timeout", "session", "orphan", "stubborn", "stopped", "forking"];
+
+/// Returns whether a process still holds the file lock.
+fn is_working(evidence: &Evidence) -> bool {
+    let file = File::open(evidence.path("work")).expect("the job created it");
+    Flock::lock(file, FlockArg::LockSharedNonblock).is_err()
+}
+
+/// Runs `script` with the file lock, and waits until it writes to `up`. `wrapper` starts `run`.
+fn start_script(server: &Server, evidence: &Evidence, wrapper: &[&str], script: &str) -> Running {
+    let run = server.run(&["--grace", "2", "k", "sh", "-c", &format!("exec 9> work; flock 9; {script}")]);
+    let mut command = Command::new("env");
+    command.args(wrapper).arg(run.get_program()).args(run.get_args());
+    let run = Running::spawn_piped(command.current_dir(evidence.path("")).stdin(Stdio::piped()));
+    evidence.line("up");
+    run
+}
 
 struct Job {
     run: Running,
@@ -89,8 +105,7 @@ impl Job {
     }
 
     fn is_working(&self) -> bool {
-        let file = File::open(self.evidence.path("work")).expect("the job created it");
-        Flock::lock(file, FlockArg::LockSharedNonblock).is_err()
+        is_working(&self.evidence)
     }
 
     fn wait_for_the_lock(&self) {
@@ -229,4 +244,65 @@ fn children_that_run_inherited_from_a_script_are_not_signalled() {
         job.assert_exits(3);
         assert!(job.is_alive("sibling") && job.is_alive("service"), "{guard_signal:?}");
     }
+}
+
+#[test]
+fn the_guard_does_not_match_a_kill_by_the_name_of_the_program() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let run = start_script(&server, &evidence, &[], "echo up > up; read line");
+    for file in ["comm", "cmdline"] {
+        let name = fs::read_to_string(format!("/proc/{}/{file}", guard_of(&run.0))).expect("it exists");
+        assert!(name.starts_with("lock-guard") && !name.contains("ticketing"), "{name:?}");
+    }
+}
+
+#[test]
+fn the_process_group_dies_if_both_supervisors_are_killed() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let run = start_script(&server, &evidence, &[], "trap '' HUP IO TERM; sleep 600 & echo up > up; wait");
+    run.stop();
+    kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
+    run.signal(Signal::SIGKILL);
+    eventually("the work stops", || !is_working(&evidence));
+}
+
+#[test]
+fn a_stopped_guard_resumes_when_run_is_killed() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    // The outer guard adopts the inner one, so the kernel sees no orphaned process group to resume.
+    let outer = server.run(&["outer", "sh", "-c", r#""$@" & echo $! > inner; read line"#, "sh"]);
+    let outer = [outer.get_program()].into_iter().chain(outer.get_args());
+    let outer: Vec<&str> = outer.map(|word| word.to_str().expect("UTF-8")).collect();
+    let _outer = start_script(&server, &evidence, &outer, "echo $PPID > up; exec sleep 600");
+    let [guard, run] = ["up", "inner"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
+    stop(guard);
+    kill(run, Signal::SIGKILL).expect("it exists");
+    eventually("the work stops", || !is_working(&evidence));
+}
+
+#[test]
+fn a_group_member_that_keeps_forking_is_stopped_if_run_is_killed_after_a_success() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    evidence.write("hopper", "[ -e hopper ] && sh hopper &");
+    let mut run = start_script(&server, &evidence, &[], "trap '' TERM; sh hopper; echo $$ > up; cat");
+    let command = Pid::from_raw(evidence.line("up").parse().expect("a pid"));
+    run.stop();
+    drop(run.0.stdin.take());
+    eventually("the command exits", || process_state(command).is_none());
+    run.signal(Signal::SIGKILL);
+    eventually("the work stops", || !is_working(&evidence));
+}
+
+#[test]
+#[ignore = "needs root, unshare and setpriv"]
+fn descendants_that_proc_hides_are_stopped() {
+    const HIDE: &str =
+        r#"mount -t proc -o hidepid=2,gid=7 proc /proc && exec setpriv --bounding-set -sys_ptrace "$@""#;
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let script =
+        "echo 'echo up > up; exec sleep 600' | setsid setpriv --regid 1 --clear-groups sh & cat; exit 3";
+    let mut run = start_script(&server, &evidence, &["unshare", "--mount", "sh", "-c", HIDE, "sh"], script);
+    drop(run.0.stdin.take());
+    assert_eq!(run.code(), Some(3));
+    assert!(!is_working(&evidence), "the work outlived `run`");
 }

@@ -87,6 +87,14 @@ fn a_signal_from_the_command_to_its_parent_reaches_run() {
 }
 
 #[test]
+fn a_signal_from_elsewhere_to_the_parent_of_the_command_reaches_run() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let mut run = start(&server, &evidence, &[], "echo $PPID > up; exec sleep 600");
+    send(Pid::from_raw(evidence.line("up").parse().expect("a pid")), libc::SIGTERM);
+    assert_eq!(run.code(), Some(143));
+}
+
+#[test]
 fn only_terminating_signals_end_the_wait() {
     for signal in [libc::SIGALRM, libc::SIGRTMIN() + 3] {
         let server = Server::start();

@@ -1,13 +1,16 @@
 //! `run`'s side of the guard.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::future::pending;
 use std::io::{self, PipeReader, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -17,7 +20,7 @@ use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
 
 use super::message::{Event, Message as _, Order};
-use super::{GUARD, pid, timeout};
+use super::{GUARD, NAME, pid, timeout};
 use crate::clock::to_argument;
 use crate::run::dispositions::set_mask;
 use crate::run::give_back::{GiveBack, put};
@@ -57,6 +60,8 @@ pub(in crate::run) struct Guard {
     orders: File,
     /// `None` after the guard has exited.
     events: Option<Receiver>,
+    /// Shared with the guard. See [`linux::kill_on_close`].
+    kill_switch: [OwnedFd; 2],
     pub(in crate::run) observed: Observed,
 }
 
@@ -68,15 +73,22 @@ impl Guard {
             (File::from(OwnedFd::from(orders)), Some(Receiver::from_owned_fd(events.into())?));
         // The command inherits its environment, directory and standard streams through the guard.
         let mut guard = Command::new(linux::program());
-        guard.arg0("ticketing").arg(GUARD).process_group(0);
+        guard.arg0(OsStr::from_bytes(NAME.to_bytes())).arg(GUARD).process_group(0);
         for variable in SECRET_VARIABLES {
             guard.env_remove(variable);
         }
         pipe::pass(&mut guard, order_reader);
         pipe::pass(&mut guard, event_writer);
         pipe::pass(&mut guard, launch);
+        let kill_switch = io::pipe().map(|(reader, writer)| [OwnedFd::from(reader), writer.into()])?;
+        for end in &kill_switch {
+            pipe::pass(&mut guard, end.try_clone()?);
+        }
         set_mask(&mut guard, SigSet::thread_get_mask()?);
-        Ok(Self { child: guard.spawn()?, orders, events, observed: Observed::default() })
+        let child = guard.spawn()?;
+        // This is only a last resort, so a sandbox that denies it is no reason to fail.
+        _ = linux::kill_on_close(&kill_switch, pid(&child));
+        Ok(Self { child, orders, events, kill_switch, observed: Observed::default() })
     }
 
     /// Tells the guard of the lock, which it will release if `run` dies.
@@ -109,7 +121,7 @@ impl Guard {
         }
     }
 
-    /// Updates [`observed`](Self::observed). Returns the signals that the command has sent to its parent.
+    /// Updates [`observed`](Self::observed). Returns the signals that were sent to the guard.
     pub(in crate::run) fn read_events(&mut self) -> Vec<i32> {
         let mut signals = Vec::new();
         while let Some(events) = &self.events {
@@ -159,7 +171,7 @@ impl Guard {
         drop(Order::Extend(valid_until).write(&self.orders));
     }
 
-    /// Makes the guard stop the command now. If the guard is gone, `run` sends the signals itself.
+    /// Makes the guard stop the work now. If the guard is gone, `run` sends the signals itself.
     pub(in crate::run) fn stop(&self) {
         drop(Order::Stop.write(&self.orders));
     }
@@ -171,6 +183,8 @@ impl Guard {
 
     /// Tells the guard to exit, and reaps it.
     pub(in crate::run) fn end(mut self) {
+        // Disarm the switch, which is only for supervisors that are killed.
+        self.kill_switch.iter().for_each(|end| _ = fcntl(end, FcntlArg::F_SETFL(OFlag::empty())));
         let until = now() + END;
         let is_told = Order::Exit.write(&self.orders).is_ok();
         // A guard that knows of no lock exits at end of file.

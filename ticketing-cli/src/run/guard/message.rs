@@ -19,7 +19,7 @@ use ticketing_tokio::Instant;
 pub(super) enum Order {
     /// A renewal was confirmed, and the lease now lasts until this instant.
     Extend(Instant),
-    /// The lock is lost.
+    /// The lock is lost, or the command has exited.
     Stop,
     /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
     Interrupted,
@@ -36,7 +36,7 @@ pub(super) enum Event {
     Terminating,
     /// The command was stopped by this signal, or has resumed.
     Suspended(Option<Signal>),
-    /// The command sent this signal to its parent.
+    /// The guard received this signal.
     Signalled(i32),
     Exited(ExitStatus),
     /// The command and all its descendants have exited.
