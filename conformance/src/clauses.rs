@@ -23,12 +23,17 @@ const UNSEEN: &[(&str, &str)] = &[
     ("EX-1", "describes the reference server; EX-2 covers the observable behavior"),
     ("CD-5", "the suite does not suspend the client's host"),
     ("CC-7", "recommended, not required; the scripted servers answer probes but do not expect them"),
+    ("CC-8", "recommended, not required"),
     ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
     ("XN-3", "applies to clients"),
     ("XR-3", "requires control over the timing of elections"),
     ("XR-4", "applies to clients"),
     ("XR-5", "applies to clients"),
+    ("XP-1", "forwarding is optional"),
+    ("XP-2", "forwarding is optional"),
+    ("XP-3", "forwarding is optional"),
+    ("XP-4", "applies to clients"),
 ];
 
 /// Returns all clause ids of SPEC.md, WIRES.md and EXTENSION.md, in document order.

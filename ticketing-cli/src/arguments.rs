@@ -114,6 +114,12 @@ pub(crate) struct PingArgs {
     #[arg(long, value_name = "TEXT")]
     pub(crate) key_prefix: Option<String>,
 
+    /// Have a follower forward the ping to the leader
+    ///
+    /// This is the path of a client behind a load balancer.
+    #[arg(long)]
+    pub(crate) forward: bool,
+
     /// Also print which protocol each server offers
     ///
     /// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and otherwise

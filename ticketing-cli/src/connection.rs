@@ -20,6 +20,8 @@ use ticketing_proto::wire::{Decoder, FromServer};
 use self::transport::{CLOSED, NO_ANSWER, Patience, Transport};
 use crate::exit;
 
+pub(crate) const NOT_FORWARDED: &str = "the follower could not forward the connection to the leader";
+
 /// The steps, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
@@ -111,7 +113,8 @@ impl Connection {
         self.negotiate(secret, Features::NONE, timeout)
     }
 
-    /// Like [`authenticate`](Self::authenticate), and selects `wanted` if the extension is offered (`XN-2`).
+    /// Like [`authenticate`](Self::authenticate), and selects the offered part of `wanted` (`XN-2`). If that
+    /// includes forwarding, it also authenticates with the leader (`XP-2`).
     pub(crate) fn negotiate(
         &mut self,
         secret: &Secret,
@@ -120,7 +123,7 @@ impl Connection {
     ) -> Result<(), String> {
         let mut patience = Patience::new(timeout);
         let mut line = LineDecoder::new();
-        let response = loop {
+        let (response, features) = loop {
             let mut buffer = [0; READ_BUFFER_LEN];
             let len = self.read(&mut buffer, &mut patience).map_err(|why| match self.stream {
                 Transport::Plain(_) if why == NO_ANSWER => format!("{why}; the server may require --tls"),
@@ -129,18 +132,30 @@ impl Connection {
             let mut input = buffer.get(..len).unwrap_or_default();
             let challenge = line.next(&mut input).map_err(|_| auth::BadChallenge::TooLong.to_string())?;
             if let Some(challenge) = challenge {
+                match challenge {
+                    b"Eauth_failed" => return Err(exit::WRONG_SECRET.to_owned()),
+                    b"Eno_leader" => return Err(NOT_FORWARDED.to_owned()),
+                    _ => {}
+                }
                 let nonce = auth::parse_challenge(challenge).map_err(|error| error.to_string())?;
                 self.pending.extend_from_slice(input);
                 self.offers_extension = offered(nonce).contains(Features::EXTENDED);
-                break auth::respond(secret, nonce);
+                let is_common =
+                    |&features: &Features| wanted.contains(features) && offered(nonce).contains(features);
+                let features = [Features::FORWARDED, Features::EXTENDED].into_iter().find(is_common);
+                break (auth::respond(secret, nonce), features);
             }
         };
         let mut bytes = response.to_vec();
-        if self.offers_extension && wanted != Features::NONE {
-            encode_selection(wanted, &mut bytes);
+        if let Some(features) = features {
+            encode_selection(features, &mut bytes);
         }
         bytes.push(b'\n');
-        self.stream.write_all(&bytes).map_err(|error| error.to_string())
+        self.stream.write_all(&bytes).map_err(|error| error.to_string())?;
+        if features == Some(Features::FORWARDED) {
+            self.negotiate(secret, Features::EXTENDED, timeout)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn read(&mut self, buffer: &mut [u8], patience: &mut Patience) -> Result<usize, String> {

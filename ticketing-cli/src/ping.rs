@@ -22,8 +22,8 @@ use ticketing_proto::wire::extended::Features;
 use self::answer::Answer;
 use crate::arguments::PingArgs;
 use crate::connection::transport::Patience;
-use crate::connection::{Connection, Failed, Step, current_secret, first_responsive, resolve};
-use crate::exit::{Failure, say};
+use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
+use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::tls;
 
 /// How long the lock of a ping lasts if its release gets lost.
@@ -51,7 +51,7 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         let key = Key::new(format!("{prefix}ticketing-ping-{random:016x}").as_bytes())
             .map_err(|error| Failure::usage(format_args!("--key-prefix makes an invalid key: {error}")))?;
         let secret = current_secret(&secret, args.client.secret_path().as_deref());
-        match ping_one(&address, tls.as_ref(), &secret, &key, args.timeout) {
+        match ping_one(&address, tls.as_ref(), &secret, &key, args) {
             Ok(Pong { laps, leader, offers_extension }) => {
                 let mut said: Vec<String> = laps
                     .iter()
@@ -74,7 +74,9 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         }
     }
     if code == 0 && !has_granted {
-        say(format_args!("none of these servers is the leader; add the leader's address to --server"));
+        say(format_args!(
+            "none of these servers is the leader; add the leader's address to --server, or pass --forward"
+        ));
         code = Step::Acquire.exit_code();
     }
     Ok(code)
@@ -85,7 +87,7 @@ fn ping_one(
     tls: Option<&ClientTls>,
     secret: &Secret,
     key: &Key,
-    timeout: Duration,
+    &PingArgs { timeout, forward, .. }: &PingArgs,
 ) -> Result<Pong, Failed> {
     let mut last = Instant::now();
     let mut lap = |step, end: Instant| (step, end.duration_since(std::mem::replace(&mut last, end)));
@@ -98,7 +100,12 @@ fn ping_one(
             wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
             steps.push((Step::Tls, Instant::now()));
         }
-        wire.negotiate(secret, Features::EXTENDED, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
+        let wanted = if forward { Features::FORWARDED } else { Features::EXTENDED };
+        wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
+            WRONG_SECRET => Answer::WrongSecret.explain(secret, key),
+            NOT_FORWARDED => Failed(Step::Acquire, why),
+            _ => Failed(Step::Authenticate, why),
+        })?;
         steps.push((Step::Authenticate, Instant::now()));
         Ok((wire, steps))
     })?;

@@ -3,6 +3,7 @@
 mod http;
 mod node;
 mod reload;
+mod tunnels;
 
 use std::cell::Cell;
 use std::env;

@@ -10,6 +10,7 @@
 
 mod addresses;
 mod compat;
+mod forward;
 mod handle;
 mod lead;
 mod listen;

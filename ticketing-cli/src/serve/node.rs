@@ -25,7 +25,7 @@ use tracing::{error, info, warn};
 
 use super::http::{self, LocalBackend};
 use super::reload::Hooks;
-use super::until_the_end;
+use super::{tunnels, until_the_end};
 use crate::exit::{self, Failure};
 
 /// How long a node that ends waits until its disk has all of the log. One that hangs would keep it for ever.
@@ -37,7 +37,9 @@ const STORAGE_DESCRIPTORS: usize = 32;
 /// Descriptors for unauthenticated peer connections, which the node limits to this number.
 const HANDSHAKE_DESCRIPTORS: usize = 32;
 /// Descriptors for the long-lived connections to and from one peer.
-const PEER_DESCRIPTORS: usize = 4;
+const PEER_DESCRIPTORS: usize = 5;
+/// Descriptors for forwarding clients to a leader of an older release, which needs a connection for each.
+const FORWARDING_DESCRIPTORS: usize = 64;
 
 /// Which node of which cluster a server is to be.
 pub(super) struct Place {
@@ -108,7 +110,9 @@ impl Place {
         let nodes = self.cluster.nodes.len() + 1;
         // Every node forwards its status requests to the leader, which then connects to every member.
         let requests = CLUSTER_REQUESTS * nodes * nodes;
-        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + PEER_DESCRIPTORS * nodes + requests) as u64
+        let forwarding = if self.cluster.nodes.len() > 1 { FORWARDING_DESCRIPTORS } else { 0 };
+        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + forwarding + PEER_DESCRIPTORS * nodes + requests)
+            as u64
     }
 
     /// Checks what can be checked without serving, the node's log included.
@@ -264,6 +268,7 @@ pub(super) async fn serve(
         certificate_end,
     });
     hooks.node = Some(shown);
+    tunnels::attach(node.handle(), &handle, &lead);
     http::start(http, settings, LocalBackend::for_node(handle.clone(), node.handle()), &mut hooks)?;
     let (leave, leaves) = oneshot::channel::<()>();
     let driver = runtime.spawn({

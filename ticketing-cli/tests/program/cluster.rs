@@ -216,10 +216,20 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
         let status = ask(follower, "status", &[]);
         status.status.success() && stdout(&status).contains("another node is the leader")
     });
-    let redirected = ticketing("acquire")
-        .args(["-s", &cluster.address(follower), "-w", "3", "k"])
-        .output()
-        .expect("it starts");
+    let through_follower = |subcommand: &str, arguments: &[&str]| {
+        ticketing(subcommand)
+            .args(["-s", &cluster.address(follower)])
+            .args(arguments)
+            .output()
+            .expect("it starts")
+    };
+    for forwarded in
+        [through_follower("acquire", &["-w", "20", "k"]), through_follower("ping", &["--forward"])]
+    {
+        assert!(forwarded.status.success(), "{forwarded:?}");
+    }
+    assert_eq!(through_follower("ping", &[]).status.code(), Some(75));
+    let redirected = through_follower("run", &["--base-protocol", "-w", "3", "other", "--", "true"]);
     assert_eq!(redirected.status.code(), Some(69), "{redirected:?}");
     let remedy = format!("leader {}; add that address to --server", cluster.address(leader));
     assert!(stderr(&redirected).contains(&remedy), "{redirected:?}");

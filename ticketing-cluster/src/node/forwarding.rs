@@ -2,10 +2,18 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncReadExt as _, copy_bidirectional_with_sizes};
+use tokio::time::timeout;
 
 use super::steward::Steward;
 use super::{NodeHandle, Role};
 use crate::network::Stream;
+use crate::peer::{CHUNK, Purpose};
+
+/// How long a forwarded client waits for its tunnel before it has to try another node. This covers an ordinary election.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl NodeHandle {
     /// Sets the target of [`connect_to_leader`](Self::connect_to_leader) on this node.
@@ -14,7 +22,31 @@ impl NodeHandle {
     /// to 512 tunnels from its peers, and closes them when it stops.
     pub fn accept_tunnels(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
         if let Some(steward) = self.steward.upgrade() {
-            steward.outside.tunnels.set_target(Arc::new(connect));
+            steward.outside.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
+        }
+    }
+
+    /// Sets the target of [`forward_client`](Self::forward_client) on this node.
+    ///
+    /// `connect` must not block. The node does not limit these connections, so the target must close excess ones.
+    pub fn accept_forwarded(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
+        if let Some(steward) = self.steward.upgrade() {
+            steward.outside.tunnels.set_target(Purpose::Client, Arc::new(connect));
+        }
+    }
+
+    /// Copies bytes between `client` and the leader's [target](Self::accept_forwarded), which must send first.
+    ///
+    /// Returns when both have closed, when this node learns of a different leader, or after 3 s if no leader is reachable.
+    pub async fn forward_client(&self, mut client: Stream) {
+        let opened = tokio::select! {
+            biased;
+            opened = self.unless_stopped(async |steward| steward.open_client_tunnel().await) => opened,
+            // A client sends nothing before the leader's challenge, so this one has left or is faulty.
+            _ = client.read_u8() => return,
+        };
+        if let Ok(Some(mut leader)) = opened {
+            drop(copy_bidirectional_with_sizes(&mut client, &mut leader, CHUNK, CHUNK).await);
         }
     }
 
@@ -27,25 +59,36 @@ impl NodeHandle {
     /// Fails if this node has stopped, or the leader is unreachable or rejects the tunnel. The error kind is
     /// [`Unsupported`](io::ErrorKind::Unsupported) if the leader runs a release without tunnels.
     pub async fn connect_to_leader(&self) -> io::Result<Stream> {
-        self.unless_stopped(async |steward| steward.connect_to_leader().await)
+        self.unless_stopped(async |steward| steward.connect_to_leader(Purpose::Gateway).await)
             .await
             .map_err(io::Error::other)?
     }
 }
 
 impl Steward {
-    async fn connect_to_leader(&self) -> io::Result<Stream> {
+    async fn open_client_tunnel(&self) -> Option<Stream> {
+        let open = self.connect_to_leader(Purpose::Client);
+        let opened = timeout(FORWARD_TIMEOUT, open).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        if let Err(error) = &opened
+            && let Some(suppressed) = self.outside.tunnels.warnings.admit(Instant::now())
+        {
+            tracing::warn!(%error, suppressed, "failed to forward a client to the leader");
+        }
+        opened.ok()
+    }
+
+    async fn connect_to_leader(&self, purpose: Purpose) -> io::Result<Stream> {
         let mut roles = self.role.clone();
         loop {
             let role = roles.borrow_and_update().clone();
             let status = self.status();
             match (&role, status.members.iter().find(|member| Some(member.id) == status.leader)) {
-                (Role::Leading { .. }, _) => return self.outside.tunnels.connect_locally(),
+                (Role::Leading { .. }, _) => return self.outside.tunnels.connect_locally(purpose),
                 (Role::Following { .. }, Some(leader)) => tokio::select! {
                     biased;
                     // Do not wait for the handshake with a frozen leader to time out.
                     () = self.leader_changed(role.clone()) => {}
-                    tunnel = self.outside.open_tunnel(leader.id, &leader.member, self.leader_changed(role.clone())) => {
+                    tunnel = self.outside.open_tunnel(leader.id, &leader.member, purpose, self.leader_changed(role.clone())) => {
                         return tunnel;
                     }
                 },

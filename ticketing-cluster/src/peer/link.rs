@@ -20,7 +20,7 @@ use super::message::{Answer, Numbered, Request};
 use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
-use super::tunnel::{self, Tunnels};
+use super::tunnel::{self, Purpose, Tunnels};
 use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 
@@ -187,12 +187,18 @@ impl Outside {
         &self,
         id: u64,
         member: &Member,
+        purpose: Purpose,
         until: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<Stream> {
         let expected = Some(Expected { id, instance: Some(member.instance) });
-        let connected = self.connect(&member.peer_address, expected, STEP_TIMEOUT).await;
-        let (connection, _) = connected.map_err(io::Error::other)?;
-        tunnel::open(connection, id, until).await
+        let connect = async {
+            let connected = self.connect(&member.peer_address, expected, STEP_TIMEOUT).await;
+            Ok(connected.map_err(io::Error::other)?.0)
+        };
+        match purpose {
+            Purpose::Gateway => tunnel::open(connect.await?, id, until).await,
+            Purpose::Client => self.tunnels.open_for_client(connect, id, until).await,
+        }
     }
 
     /// Sends one request on a new connection to whichever node is at `address`. `within` starts once connected.

@@ -52,12 +52,15 @@ pub(crate) enum Request {
     Ages,
     /// Turns the connection into a [tunnel](super::tunnel). Since protocol 3.
     Tunnel,
+    /// Turns the connection into a [trunk](super::trunk). Since protocol 4.
+    Trunk,
 }
 
 impl Request {
     /// Returns the protocol version that introduced the request.
     pub(super) const fn protocol(&self) -> u16 {
         match self {
+            Self::Trunk => 4,
             Self::Tunnel => 3,
             Self::Ages => 2,
             _ => 1,

@@ -13,6 +13,7 @@ mod secrets;
 mod service;
 mod succession;
 mod tls;
+mod trunk;
 mod tunnel;
 mod v1;
 mod versions;
@@ -24,5 +25,7 @@ pub(crate) use self::message::{Answer, Request};
 pub(crate) use self::remote::Remotes;
 pub(crate) use self::service::{Candidate, Desk, Heard, Service};
 pub use self::tls::{PeerTls, PeerTlsError};
+pub(crate) use self::trunk::CHUNK;
+pub(crate) use self::tunnel::Purpose;
 #[cfg(test)]
 mod tests;

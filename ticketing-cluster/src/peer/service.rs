@@ -27,6 +27,7 @@ use super::handshake::{Authenticated, Frames, HandshakeError};
 use super::link::Outside;
 use super::message::{Answer, Appended, NotTransferred, Numbered, Request, decode, encode};
 use super::succession::{Callers, last_entry, succeed};
+use super::tunnel::Purpose;
 use crate::engine::{EngineVote, Types, entry_of};
 use crate::log::Log;
 use crate::network::{Listener, Stream};
@@ -217,8 +218,8 @@ impl Service {
         // A tunnel is no evidence that its sender is still the leader.
         callers.go(peer.id);
         let tunnel = secret.revoked.run_until_cancelled(async {
-            if let Some(Ok(Some((frames, number)))) = ended {
-                drop(self.outside.tunnels.serve(frames, number).await);
+            if let Some(Ok(Some((frames, number, purpose)))) = ended {
+                drop(self.outside.tunnels.serve(frames, number, purpose).await);
             }
         });
         tokio::join!(tunnel, succeed(&self.raft, &self.outside, callers, peer.id));
@@ -234,7 +235,7 @@ impl Service {
         protocol: u16,
         callers: &Callers,
         probed: impl Fn(),
-    ) -> io::Result<Option<(Frames, u64)>> {
+    ) -> io::Result<Option<(Frames, u64, Purpose)>> {
         let snapshot = &Mutex::new(Vec::new());
         let mut work = FuturesUnordered::new();
         let mut busy = interval_at(Instant::now() + BUSY_INTERVAL, BUSY_INTERVAL);
@@ -263,8 +264,8 @@ impl Service {
                 request = frames.next(), if work.len() < MAX_REQUESTS => {
                     let Some(request) = request else { return Ok(None) };
                     let Numbered { number, body } = decode(&request?).map_err(io::Error::other)?;
-                    if matches!(body, Request::Tunnel) && work.is_empty() {
-                        return Ok(Some((frames, number)));
+                    if let Some(purpose) = Purpose::of(&body) && work.is_empty() {
+                        return Ok(Some((frames, number, purpose)));
                     }
                     if matches!(body, Request::Report) && std::mem::replace(&mut has_reported, true) {
                         probed();
@@ -376,7 +377,7 @@ impl Service {
             Request::Survey => return Answer::Survey(self.desk.survey().await),
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
             Request::Ages => return Answer::Ages(self.state.ages().trusted().report()),
-            Request::Tunnel => return refuse("a tunnel needs an idle connection"),
+            Request::Tunnel | Request::Trunk => return refuse("a tunnel needs an idle connection"),
             // The conflict came from a clone that answers at the same address. A real one recurs with each heartbeat.
             Request::Relapsed if !self.has_conflict.load(Ordering::Relaxed) => {
                 return refuse("this process has not reported a conflict");

@@ -152,8 +152,8 @@ async fn a_stranger_gets_a_reason_at_most_and_no_memory() {
     let (answer, error) = say(b"\0\0\0\x10GET / HTTP/1.1\r\n").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
     assert!(answer.ends_with(NOT_A_PEER.as_bytes()));
-    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x04").await;
-    assert_eq!(error.to_string(), "peer protocol 4 is required, but node 1 supports 1 to 3; upgrade node 1");
+    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x05").await;
+    assert_eq!(error.to_string(), "peer protocol 5 is required, but node 1 supports 1 to 4; upgrade node 1");
     let (_, error) = say(b"\0\0\0\x0fticketing peer\0").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
     for length in [b"GET ", b"\0\0\x04\x01", b"\xff\xff\xff\xff"] {

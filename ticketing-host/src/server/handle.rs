@@ -9,7 +9,7 @@ use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
-use super::local::{Backlog, LocalStream};
+use super::local::{Backlog, Caller, LocalStream};
 use super::oversight::Overseen;
 use super::shared::Shared;
 
@@ -63,7 +63,15 @@ impl ServerHandle {
     /// # Errors
     /// Returns `ConnectionRefused` if the server has stopped accepting, or its backlog is full.
     pub fn connect_local(&self) -> io::Result<LocalStream> {
-        self.local.connect()
+        self.local.connect(Caller::Gateway)
+    }
+
+    /// Opens an in-process connection for a client that a follower forwards. See [`Hub::accept_forwarded`].
+    ///
+    /// # Errors
+    /// Fails like [`connect_local`](Self::connect_local).
+    pub fn connect_forwarded(&self) -> io::Result<LocalStream> {
+        self.local.connect(Caller::Follower)
     }
 
     /// Returns the lock table's usage.

@@ -8,6 +8,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::lock::{Holds, Inheritance, Leader};
 use ticketing_proto::server::Role;
 
+use super::local::LocalStream;
 use super::shared::Shared;
 
 /// Connects a server to the Raft log: sets its role, takes its proposals and reports commits. See [`Leader`].
@@ -34,6 +35,16 @@ impl LeadHandle {
             hub.with(now, |leader| leader.enable_extension(is_supported));
             hub.offer_extension(is_supported && !self.is_base_only);
         });
+    }
+
+    /// Makes the server forward clients to the leader while it is a follower, if they select that (`XP`).
+    ///
+    /// `forward` receives the plaintext of one authenticated client and must not block. It copies the stream to and from
+    /// the leader's [`connect_forwarded`](super::ServerHandle::connect_forwarded), and drops it when that fails or the
+    /// leader changes. Only the first call has an effect.
+    pub fn forward_with(&self, forward: impl Fn(LocalStream) + Send + Sync + 'static) {
+        self.shared.forwarder.get_or_init(|| Box::new(forward));
+        self.shared.call(|hub| hub.offer_forwarding(true));
     }
 
     /// Waits until [`take_entry`](Self::take_entry) may return an entry. Only one task may wait at a time.

@@ -1,4 +1,4 @@
-//! In-process connections, for gateways that run beside the server.
+//! In-process connections, for gateways and for clients that a follower forwards.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -55,7 +55,7 @@ pub struct LocalStream {
 }
 
 impl LocalStream {
-    fn pair() -> (Self, Self) {
+    pub(super) fn pair() -> (Self, Self) {
         let (input, output) = (Arc::default(), Arc::default());
         (Self { input: Arc::clone(&output), output: Arc::clone(&input) }, Self { input, output })
     }
@@ -107,18 +107,24 @@ impl fmt::Debug for LocalStream {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    Gateway,
+    Follower,
+}
+
 /// The connections that wait to be accepted.
 pub(super) struct Backlog {
     /// `None` once the listener is dropped.
-    streams: Mutex<Option<Vec<LocalStream>>>,
+    streams: Mutex<Option<Vec<(LocalStream, Caller)>>>,
     added: Signal,
 }
 
 impl Backlog {
-    pub(super) fn connect(&self) -> io::Result<LocalStream> {
+    pub(super) fn connect(&self, caller: Caller) -> io::Result<LocalStream> {
         let (client, server) = LocalStream::pair();
         match &mut *lock(&self.streams) {
-            Some(streams) if streams.len() < BACKLOG => streams.push(server),
+            Some(streams) if streams.len() < BACKLOG => streams.push((server, caller)),
             _ => return Err(ErrorKind::ConnectionRefused.into()),
         }
         self.added.notify();
@@ -154,9 +160,12 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
 ) {
     loop {
         let streams = lock(&listener.0.streams).as_mut().map(mem::take).unwrap_or_default();
-        for stream in streams {
+        for (stream, caller) in streams {
             if let Ok(nonce) = fresh_nonce()
-                && let Ok(connection) = shared.call(|hub| hub.accept_local(shared.clock.now(), nonce))
+                && let Ok(connection) = shared.call(|hub| match caller {
+                    Caller::Gateway => hub.accept_local(shared.clock.now(), nonce),
+                    Caller::Follower => hub.accept_forwarded(shared.clock.now(), nonce),
+                })
             {
                 let (shared, connection) = (Arc::clone(&shared), Some(connection));
                 let mut peer = Peer::<R, L> {

@@ -199,9 +199,10 @@ impl Log {
             CloseReason::AuthFailed
             | CloseReason::OtherCluster
             | CloseReason::Tls(TlsError::Refused { .. }) => (&self.faults, Level::WARN),
-            CloseReason::Ended | CloseReason::Disconnected | CloseReason::NotActive => {
-                (&self.ends, Level::DEBUG)
-            }
+            CloseReason::Ended
+            | CloseReason::Disconnected
+            | CloseReason::NotActive
+            | CloseReason::ForwardingEnded => (&self.ends, Level::DEBUG),
             _ => (&self.faults, Level::INFO),
         };
         let now = Instant::now();

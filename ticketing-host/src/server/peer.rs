@@ -12,6 +12,7 @@ use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::lock::{Locks, Table};
 use ticketing_proto::server::{CloseReason, Connection};
 
+use super::forward::Upstream;
 use super::shared::{Clock, Shared};
 use crate::runtime::{Alarm, Runtime, Stream as _};
 use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, set_fast_keepalive, unacknowledged};
@@ -46,6 +47,8 @@ struct Peer<R: Runtime> {
     alarm: Option<Alarm<R::Timer>>,
     /// The waker that the hub knows.
     waker: Option<Waker>,
+    /// Only for a forwarded connection.
+    upstream: Option<Box<Upstream>>,
 }
 
 impl<R: Runtime, L: Locks> Task<R, L> {
@@ -55,7 +58,10 @@ impl<R: Runtime, L: Locks> Task<R, L> {
         stream: R::Stream,
         address: SocketAddr,
     ) -> Self {
-        Self { shared, peer: Some(Peer { connection, stream, address, alarm: None, waker: None }) }
+        Self {
+            shared,
+            peer: Some(Peer { connection, stream, address, alarm: None, waker: None, upstream: None }),
+        }
     }
 }
 
@@ -108,10 +114,12 @@ impl<R: Runtime> Peer<R> {
                 shared.call(|hub| hub.update(now, &mut self.connection));
             }
             is_to_ask = false;
+            let has_forwarded = self.connection.is_forwarded() && self.forward(shared, context);
             if read == Poll::Ready(READ_BUFFER_LEN) && !round.is_multiple_of(READS_PER_WRITE) {
                 // There is more: a second look costs nothing, and makes the writes fewer.
                 continue;
             }
+            let had_output = self.upstream.is_some() && self.connection.owed() > 0;
             self.flush(shared, context)?;
             if let Some(is_enabled) = self.connection.poll_fast_keepalive() {
                 // On failure the previous setting stays, which only detects a dead host later.
@@ -124,13 +132,23 @@ impl<R: Runtime> Peer<R> {
                 return Poll::Ready(Ok(()));
             }
             let reads_again = self.connection.wants_read() && !wanted_read;
-            if !is_read && !reads_again && !self.connection.wants_update() {
+            let forwards_again = has_forwarded || had_output && self.connection.wants_leader_data();
+            if !is_read && !reads_again && !forwards_again && !self.connection.wants_update() {
                 ready!(self.poll_timer(shared.clock, context));
                 self.judge(shared)?;
             }
         }
         R::give_way(context);
         Poll::Pending
+    }
+
+    /// Exchanges bytes with the leader, and returns whether that changed the connection.
+    fn forward(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> bool {
+        if self.upstream.is_none() && self.connection.is_open() {
+            self.upstream = Some(Box::new(Upstream::open(shared.forwarder.get())));
+        }
+        let Some(upstream) = &mut self.upstream else { return false };
+        upstream.exchange(&mut self.connection, shared.clock, context)
     }
 
     fn register(&mut self, shared: &Shared<impl Locks>, context: &Context<'_>) {

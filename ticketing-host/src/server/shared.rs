@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{OnceLock, PoisonError};
 use std::task::Waker;
 use std::thread;
 
@@ -15,6 +15,7 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::addresses::Addresses;
+use super::forward::Forwarder;
 use super::log::Log;
 use crate::runtime::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
@@ -41,6 +42,7 @@ pub(super) struct Shared<L = Table> {
     core: Mutex<Core<L>>,
     /// Where connections come from, if an operator wants to know.
     pub(super) addresses: Addresses,
+    pub(super) forwarder: OnceLock<Forwarder>,
     /// Whether somebody serves.
     pub(super) is_serving: AtomicBool,
     /// The connections are to end at once.
@@ -72,6 +74,7 @@ impl<L: Locks> Shared<L> {
             log: Log::new(),
             core: Mutex::new(Core { hub, wakers: BTreeMap::new(), armed: None, low_water }),
             addresses: Addresses::default(),
+            forwarder: OnceLock::new(),
             is_serving: AtomicBool::new(false),
             is_cut: AtomicBool::new(false),
             deadline_moved: Signal::default(),

@@ -312,7 +312,7 @@ impl Broker {
     pub fn handle_connected(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
         let Some(link) = self.machines.links.find(connection) else { return };
-        if let Err(failure) = self.machines.links.greet(link) {
+        if let Err(failure) = self.machines.links.greet(now, link) {
             self.machines.end_session(now, link, failure);
             self.machines.dispatch(now);
         }

@@ -7,7 +7,7 @@ use super::frame_id::FrameId;
 use crate::id::{Owner, Token};
 use crate::wire::auth::{BadChallenge, LineDecoder, Secret, parse_challenge, respond};
 use crate::wire::extended::{self, Features};
-use crate::wire::{Decoder, FromServer, Reply, Request};
+use crate::wire::{Decoder, FromServer, Reason, Reply, Request};
 
 /// A release with token 0. It matches no hold, so a leader replies `N` and changes nothing (`OP-5`).
 const PROBE: &[u8] = b"R\0\0\0\0\0\0\0\0probe\n";
@@ -25,7 +25,11 @@ pub(super) fn probe(is_extended: bool) -> Vec<u8> {
 /// What a server sent.
 #[derive(Debug)]
 pub(super) enum Incoming<'a> {
-    /// The first thing that comes, and only that. This is what goes out before any request.
+    /// A follower's challenge, with the response that selects forwarding. The leader's challenge follows (`XP-2`).
+    Forwarding {
+        response: Vec<u8>,
+    },
+    /// The challenge of the node that executes requests, with the response that must precede them.
     Greeting {
         response: Vec<u8>,
         is_extended: bool,
@@ -46,14 +50,16 @@ pub(super) struct Reader {
     is_greeted: bool,
     challenge: LineDecoder,
     frames: Decoder<FromServer>,
-    allows_extension: bool,
+    /// The features to select if they are offered.
+    wanted: Features,
+    is_forwarded: bool,
     /// Replaces `frames` once the extension is selected.
     extended: Option<extended::Decoder<FromServer>>,
 }
 
 impl Reader {
-    pub(super) fn new(allows_extension: bool) -> Self {
-        Self { allows_extension, ..Self::default() }
+    pub(super) fn new(wanted: Features) -> Self {
+        Self { wanted, ..Self::default() }
     }
 
     /// Takes bytes from the front of `input`; `None` when all are taken.
@@ -66,10 +72,23 @@ impl Reader {
             let Some(line) = self.challenge.next(input).map_err(|_| BadChallenge::TooLong)? else {
                 return Ok(None);
             };
-            self.is_greeted = true;
+            if self.is_forwarded
+                && let Some(reason) = forwarding_error(line)
+            {
+                return Ok(Some(Incoming::Reply(Reply::Error(reason))));
+            }
             let nonce = parse_challenge(line)?;
             let mut response = respond(secret, nonce).to_vec();
-            let is_extended = self.allows_extension && extended::offered(nonce).contains(Features::EXTENDED);
+            let selects =
+                |features| self.wanted.contains(features) && extended::offered(nonce).contains(features);
+            if !self.is_forwarded && selects(Features::FORWARDED) {
+                self.is_forwarded = true;
+                extended::encode_selection(Features::FORWARDED, &mut response);
+                response.push(b'\n');
+                return Ok(Some(Incoming::Forwarding { response }));
+            }
+            self.is_greeted = true;
+            let is_extended = selects(Features::EXTENDED);
             if is_extended {
                 extended::encode_selection(Features::EXTENDED, &mut response);
                 self.extended = Some(extended::Decoder::new());
@@ -90,6 +109,15 @@ impl Reader {
                 None => Err(error.into()),
             },
         }
+    }
+}
+
+/// Parses the error that a follower sends in place of the leader's challenge (`XP-2`).
+fn forwarding_error(line: &[u8]) -> Option<Reason> {
+    match line {
+        b"Eauth_failed" => Some(Reason::AuthFailed),
+        b"Eno_leader" => Some(Reason::NoLeader),
+        _ => None,
     }
 }
 

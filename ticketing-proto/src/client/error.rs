@@ -344,4 +344,7 @@ pub enum Failure {
     /// The client closed an idle connection to negotiate the extended protocol on a new one (`XN-3`).
     #[error("the connection was replaced to renegotiate the protocol")]
     Replaced,
+    /// A connection to a shared address got no challenge promptly, so the client tries a new one (`CC-8`).
+    #[error("the server accepted no connection or sent no challenge in time")]
+    Stalled,
 }

@@ -52,6 +52,10 @@ pub(super) struct Link {
     pub(super) next_address: usize,
     /// Whether this session negotiated the extension.
     pub(super) is_extended: bool,
+    /// Whether this session selected forwarding.
+    pub(super) is_forwarded: bool,
+    /// When the current step of the handshake started.
+    pub(super) step_started_at: Instant,
     pub(super) stamp: u32,
     pub(super) role: Role,
     /// When the client decided to replace this session as soon as it is idle.
@@ -128,6 +132,8 @@ impl Link {
             probe: Probe::default(),
             next_address: address,
             is_extended: false,
+            is_forwarded: false,
+            step_started_at: now,
             stamp: 0,
             role: Role::Unknown,
             retired_at: None,
@@ -162,6 +168,16 @@ impl Link {
         matches!(self.phase, Phase::Ready { .. })
     }
 
+    /// Returns the deadline of the handshake if no node has sent a challenge yet.
+    pub(super) const fn unanswered_until(&self) -> Option<Instant> {
+        match self.phase {
+            Phase::Connecting { until, .. } | Phase::Greeting { until, .. } if !self.is_forwarded => {
+                Some(until)
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn wants_probe(&self) -> bool {
         self.probe.is_queued() && self.is_ready()
     }
@@ -179,8 +195,9 @@ impl Link {
     /// Whether the session that ends now counts as failed (`CC-3`).
     pub(super) fn counts_as_failed(&self, now: Instant, failure: Failure) -> bool {
         match (failure, self.phase) {
+            // A follower that cannot forward must not be reconnected in a loop.
+            (Failure::Auth, _) | (Failure::Redirected, Phase::Greeting { .. }) => true,
             (Failure::Redirected | Failure::Overdue | Failure::Replaced, _) => false,
-            (Failure::Auth, _) => true,
             (_, Phase::Ready { since, .. }) => now.saturating_since(since) < PROVEN_AFTER,
             (_, Phase::Draining { is_failed, .. } | Phase::Flushing { is_failed, .. }) => is_failed,
             _ => true,
@@ -190,7 +207,7 @@ impl Link {
     /// The pause after a session that ended so. `jitter` lies in 0..1024 and adds up to half of it.
     pub(super) fn backoff(&self, failure: Failure, jitter: u32) -> Duration {
         let pause = match failure {
-            Failure::Overdue | Failure::PingTimeout => return Duration::ZERO,
+            Failure::Overdue | Failure::PingTimeout | Failure::Stalled => return Duration::ZERO,
             Failure::Auth => LONGEST_BACKOFF,
             _ => {
                 FIRST_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(5)).min(LONGEST_BACKOFF)

@@ -23,6 +23,7 @@ use crate::wire::auth::Secret;
 
 mod extended;
 mod secret;
+mod shared;
 
 pub(super) use extended::Route;
 pub(super) use secret::Reload;
@@ -150,6 +151,7 @@ impl Links {
         state.phase = phase;
         state.probe.cancel();
         self.timers.set(&mut state.timer, link, phase.deadline());
+        self.watch_handshake(link);
     }
 
     fn connect(&mut self, now: Instant, link: usize) {
@@ -162,10 +164,17 @@ impl Links {
     }
 
     /// The time is over that this connection had for what it does. Gives why its session has to end, if it has.
-    pub(super) fn due(&mut self, now: Instant, link: usize) -> Option<Failure> {
+    /// A new connection starts at `latest`.
+    pub(super) fn due(&mut self, now: Instant, latest: Instant, link: usize) -> Option<Failure> {
         match self.links[link].phase {
-            Phase::Waiting { .. } => self.connect(now, link),
-            Phase::Connecting { .. } | Phase::Greeting { .. } => return Some(Failure::HandshakeTimeout),
+            Phase::Waiting { .. } => self.connect(latest, link),
+            Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => {
+                return if until <= now {
+                    Some(Failure::HandshakeTimeout)
+                } else {
+                    self.check_stall(now, link)
+                };
+            }
             Phase::Draining { failure, .. } | Phase::Flushing { failure, .. } => return Some(failure),
             Phase::Ready { .. } => self.accept(link),
             Phase::Stopped => {}
@@ -174,11 +183,12 @@ impl Links {
     }
 
     /// The adapter has connected. Gives why the session has to end, if TLS can't even begin.
-    pub(super) fn greet(&mut self, link: usize) -> Result<(), Failure> {
+    pub(super) fn greet(&mut self, now: Instant, link: usize) -> Result<(), Failure> {
         let Phase::Connecting { id, until } = self.links[link].phase else { return Ok(()) };
         self.links[link].channel =
             Channel::client(self.tls.as_ref(), &self.addresses[self.links[link].address])?;
-        self.links[link].reader = Some(Box::new(Reader::new(self.allows_extension)));
+        self.links[link].reader = Some(Box::new(Reader::new(self.wanted_features())));
+        self.links[link].step_started_at = now;
         self.set_phase(link, Phase::Greeting { id, until });
         Ok(())
     }
@@ -340,7 +350,12 @@ impl Links {
         let state = &mut self.links[link];
         state.reader = None;
         state.channel = Channel::PLAIN;
-        state.failure = Some(failure).filter(|&failure| failure != Failure::Replaced);
+        state.failure = match failure {
+            Failure::Replaced => None,
+            // The other connection reports the cause, if there is one.
+            Failure::Stalled => state.failure,
+            _ => Some(failure),
+        };
         state.failures = if is_failed { state.failures.saturating_add(1) } else { 0 };
         self.failed_sessions += u64::from(is_failed);
         let jitter = self.jitter.next();
@@ -355,7 +370,7 @@ impl Links {
         let next = if self.is_stopping { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
         self.set_phase(link, next);
         if failure == Failure::Replaced {
-            self.due(now, link);
+            self.due(now, now, link);
         }
         self.look_for_end();
         Some(carried)
@@ -409,6 +424,7 @@ impl Links {
             .and_then(|leader| self.addresses.iter().position(|known| known.eq_ignore_ascii_case(leader)));
         self.have_routes_changed |= index.is_some() && index != self.leader;
         self.leader = index;
+        (0..self.links.len()).for_each(|link| self.watch_handshake(link));
     }
 
     fn compare_with_hint(&mut self) {
@@ -427,8 +443,7 @@ impl Links {
     /// Returns the address that nodes redirect to, if it is not configured.
     pub(super) fn unknown_leader(&self) -> Option<Arc<str>> {
         let hint = self.hint.as_ref()?;
-        let is_configured = self.addresses.iter().any(|address| address.eq_ignore_ascii_case(hint));
-        (!is_configured && self.links.iter().any(|link| link.was_moved)).then(|| Arc::clone(hint))
+        (!self.is_configured(hint) && self.links.iter().any(|link| link.was_moved)).then(|| Arc::clone(hint))
     }
 
     pub(super) fn probe(&mut self, link: usize) -> &mut Probe {

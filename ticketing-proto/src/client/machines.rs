@@ -110,7 +110,7 @@ impl Machines {
                     silent.into_iter().for_each(|link| self.drain(now, link, Failure::Overdue));
                 }
                 Timer::Link(link) => {
-                    let failure = self.links.due(latest, link);
+                    let failure = self.links.due(now, latest, link);
                     failure.into_iter().for_each(|failure| self.end_session(now, link, failure));
                 }
                 Timer::Probe(link) => {
@@ -185,6 +185,7 @@ impl Machines {
                 Ok(Some(Incoming::Greeting { response, is_extended })) => {
                     self.handle_greeting(now, link, &response, is_extended);
                 }
+                Ok(Some(Incoming::Forwarding { response })) => self.links.forward(link, &response),
                 Ok(Some(Incoming::Extended(reply))) => self.handle_extended_reply(now, link, reply),
                 Ok(Some(Incoming::Reply(reply))) => self.handle_reply(now, link, reply),
                 Ok(Some(Incoming::MalformedGrant { token, owner, error })) => {

@@ -69,7 +69,7 @@
 //! | Deadline | The client withdraws the waiter, or cancels the request ID if a copy's outcome is unknown. A reply within the grace period makes the result `Timeout`. The connection stays open. |
 //! | Silent connection | Pinged after 2 s with unanswered requests, and closed after 3 s more (`XF-4`). Sooner if a renewal is running out of time. |
 //! | Leader unreachable | Reconnects take at most 300 ms of backoff while extended requests are pending |
-//! | Redirect to an address that is not configured | The client reconnects, since a DNS name or load balancer may lead to another node |
+//! | One address, or a leader at an address that is not configured | New connections have a follower forward them to the leader (`XP-4`) |
 //! | Cancel or release | Retried in the background for 30 s, or until the client has closed |
 //!
 //! An acquire changes protocol only if no server can have executed it. Base connections are replaced when they

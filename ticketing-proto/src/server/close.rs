@@ -53,6 +53,10 @@ pub enum CloseReason {
     MalformedExtended(extended::Malformed),
     /// A reload removed the client's secret.
     CredentialRemoved,
+    /// A follower could not forward the connection to the leader (`XP-2`).
+    ForwardingFailed,
+    /// The leader closed a forwarded connection, or the leader changed (`XP-3`).
+    ForwardingEnded,
 }
 
 impl fmt::Display for CloseReason {
@@ -72,6 +76,8 @@ impl fmt::Display for CloseReason {
             Self::MalformedV3(error) => return error.fmt(f),
             Self::MalformedExtended(error) => return error.fmt(f),
             Self::CredentialRemoved => "the client's secret is no longer valid",
+            Self::ForwardingFailed => "the connection could not be forwarded to the leader",
+            Self::ForwardingEnded => "the forwarded connection to the leader closed",
             Self::ZeroOwner => "received an acquire with owner 0",
             Self::FrameTimedOut => "frame not completed within 5 s",
             Self::Ended => "the client closed the connection",

@@ -36,11 +36,12 @@ impl Handshake {
         keyring: Keyring,
         nonce: &[u8; NONCE_LEN],
         place: Place,
-        offer: Option<Session>,
+        offer: Option<(Features, Session)>,
     ) -> Self {
+        let (features, offer) = offer.unzip();
         let exchange = match wire {
-            Wire::Text if offer.is_some() => Exchange::Text(text::Handshake::new(nonce, Features::EXTENDED)),
-            Wire::Text | Wire::T2 => Exchange::Text(text::Handshake::new(nonce, Features::NONE)),
+            Wire::Text => Exchange::Text(text::Handshake::new(nonce, features.unwrap_or_default())),
+            Wire::T2 => Exchange::Text(text::Handshake::new(nonce, Features::NONE)),
             Wire::V3 => Exchange::V3(v3::Handshake::new(nonce, place)),
         };
         Self { keyring, offer, exchange }
@@ -60,6 +61,10 @@ impl Handshake {
             Exchange::Text(handshake) => handshake.read(input, &self.keyring),
             Exchange::V3(handshake) => handshake.read(input, &self.keyring),
         }
+    }
+
+    pub(super) const fn is_forwarded(&self) -> bool {
+        matches!(&self.exchange, Exchange::Text(handshake) if handshake.is_forwarded())
     }
 
     /// Takes the extended session if the client has selected it.

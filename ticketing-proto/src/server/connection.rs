@@ -19,6 +19,7 @@ use crate::tls::{Channel, End, Opening, ServerTls};
 
 mod access;
 mod ending;
+mod forwarding;
 mod leading;
 mod phase;
 mod report;
@@ -28,6 +29,7 @@ mod waiters;
 pub(super) use report::Report;
 
 use access::Forbidden;
+use forwarding::Forwarding;
 use phase::{FrameClock, Open, Phase};
 
 /// The server side of one connection: handshake, decoding, back-pressure, delivery and close.
@@ -67,8 +69,15 @@ pub struct Connection {
     known_policy: u16,
     forbidden: Forbidden,
     long_lease: LongLease,
-    /// Allocated only for a connection without a hub.
-    grant_keys: Option<Box<standalone::GrantKeys>>,
+    extras: Option<Box<Extras>>,
+}
+
+/// State that an ordinary connection does not allocate.
+#[derive(Default)]
+struct Extras {
+    /// For a connection without a hub.
+    grant_keys: standalone::GrantKeys,
+    forwarding: Option<Forwarding>,
 }
 
 /// Whether the peer has asked for a lease that is longer than the operator allows. The first one is told to the adapter.
@@ -126,7 +135,7 @@ impl Connection {
             known_policy,
             forbidden: Forbidden::Never,
             long_lease: LongLease::None,
-            grant_keys: None,
+            extras: None,
         }
     }
 
@@ -202,7 +211,9 @@ impl Connection {
         !self.peer_ended
             && match &self.phase {
                 Phase::Handshake(_) => !self.is_paused,
-                Phase::Open(open) => !self.is_paused && !open.has_shut_down(self.now),
+                Phase::Open(open) => {
+                    !self.is_paused && !open.has_shut_down(self.now) && self.forwarded_input().is_empty()
+                }
                 Phase::Flushing { .. } | Phase::Lingering { .. } => true,
                 Phase::Closed => false,
             }
@@ -262,6 +273,9 @@ impl Connection {
             match result {
                 Ok(Some(credential)) => {
                     self.is_authenticated = true;
+                    if handshake.is_forwarded() {
+                        self.extras.get_or_insert_default().forwarding = Some(Forwarding::default());
+                    }
                     let welcome = self.protocol.welcome();
                     if !welcome.is_empty() {
                         self.delivery.say(|out| out.extend_from_slice(welcome));
@@ -278,9 +292,10 @@ impl Connection {
                 Err(fault) => self.fail(now, fault),
             }
         }
-        if let Phase::Open(open) = &mut self.phase
-            && let Err(fault) = open.read(now, input, &mut self.delivery, service, refusals)
-        {
+        let Phase::Open(open) = &mut self.phase else { return };
+        if let Some(Extras { forwarding: Some(forwarding), .. }) = self.extras.as_deref_mut() {
+            forwarding.input.extend_from_slice(input);
+        } else if let Err(fault) = open.read(now, input, &mut self.delivery, service, refusals) {
             self.fail(now, fault);
         }
     }

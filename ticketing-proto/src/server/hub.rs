@@ -22,6 +22,7 @@ use crate::lock::{Asked, Locks, Notice, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::NONCE_LEN;
+use crate::wire::extended::Features;
 
 use serving::{Extension, Serving};
 
@@ -70,6 +71,14 @@ pub struct Hub<L = Table> {
     statistics: Statistics,
 }
 
+/// The source of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Socket,
+    Gateway,
+    Follower,
+}
+
 impl Hub {
     /// Creates the hub of a standalone server.
     ///
@@ -97,7 +106,7 @@ impl<L: Locks> Hub<L> {
         Ok(Self {
             now,
             keyring: Keyring::new(secret, None),
-            extension: Extension { is_offered: false, serve: None },
+            extension: Extension { is_offered: false, offers_forwarding: false, serve: None },
             policy_version: 0,
             tls,
             limits,
@@ -134,7 +143,7 @@ impl<L: Locks> Hub<L> {
         wire: Wire,
         nonce: [u8; NONCE_LEN],
     ) -> Result<Connection, Refused> {
-        self.open(now, wire, &nonce, false)
+        self.open(now, wire, &nonce, Origin::Socket)
     }
 
     /// Accepts a text-protocol connection from a gateway in the same process.
@@ -145,7 +154,17 @@ impl<L: Locks> Hub<L> {
     /// # Errors
     /// Returns [`Refused`] like [`accept`](Self::accept).
     pub fn accept_local(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<Connection, Refused> {
-        self.open(now, Wire::Text, &nonce, true)
+        self.open(now, Wire::Text, &nonce, Origin::Gateway)
+    }
+
+    /// Accepts a text-protocol connection that a follower forwards (`XP-2`).
+    ///
+    /// It never uses TLS and is not forwarded again. It authenticates and is limited like any other client.
+    ///
+    /// # Errors
+    /// Returns [`Refused`] like [`accept`](Self::accept).
+    pub fn accept_forwarded(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<Connection, Refused> {
+        self.open(now, Wire::Text, &nonce, Origin::Follower)
     }
 
     fn open(
@@ -153,7 +172,7 @@ impl<L: Locks> Hub<L> {
         now: Instant,
         wire: Wire,
         nonce: &[u8; NONCE_LEN],
-        is_local: bool,
+        origin: Origin,
     ) -> Result<Connection, Refused> {
         let now = self.advance_clock(now);
         self.admit().inspect_err(|&refused| self.statistics.count_refused(refused))?;
@@ -164,11 +183,16 @@ impl<L: Locks> Hub<L> {
         self.peers.open(id);
         let place = self.wires.place(self.address.as_deref());
         let is_offered = self.extension.is_offered && self.locks.supports_extension();
-        let offer = is_offered.then(|| Session::new(self.locks.horizon(), is_local));
+        let can_forward = self.extension.offers_forwarding
+            && origin == Origin::Socket
+            && matches!(self.role, Role::Moved { .. });
+        let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
+        let offer =
+            is_offered.then(|| (features, Session::new(self.locks.horizon(), origin == Origin::Gateway)));
         let handshake = Handshake::new(wire, self.keyring.clone(), nonce, place, offer);
         let connection = Connection::accepted(now, id, wire, handshake, self.policy_version);
         Ok(match &self.tls {
-            Some(tls) if !is_local => connection.with_tls(tls),
+            Some(tls) if origin == Origin::Socket => connection.with_tls(tls),
             _ => connection,
         })
     }

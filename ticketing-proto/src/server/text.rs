@@ -31,7 +31,12 @@ impl Handshake {
 
     /// Returns whether a well-formed response selected the extension, even with a wrong secret (`XN-2`).
     pub(super) const fn is_extended(&self) -> bool {
-        self.selected.contains(Features::EXTENDED)
+        self.selected.contains(Features::EXTENDED) && !self.is_forwarded()
+    }
+
+    /// Returns whether a well-formed response selected forwarding, whose errors are base frames (`XP-2`).
+    pub(super) const fn is_forwarded(&self) -> bool {
+        self.selected.contains(Features::FORWARDED)
     }
 
     /// Appends what the server says first (`AU-1`).

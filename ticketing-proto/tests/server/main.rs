@@ -8,6 +8,7 @@ mod delivery;
 mod errors;
 mod extended;
 mod extended_leader;
+mod forwarding;
 mod framing;
 mod handshake;
 mod hub;

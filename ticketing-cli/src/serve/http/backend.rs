@@ -1,14 +1,11 @@
 //! Connects the gateway to the leader: in process, or through a tunnel over the peer protocol.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use ticketing_cluster::NodeHandle;
 use ticketing_http::{Backend, Connecting, Transport};
 use ticketing_proto::server::NotReady;
-use ticketing_tokio::{LocalStream, ServerHandle};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use ticketing_tokio::ServerHandle;
+
+use crate::serve::tunnels::TokioStream;
 
 #[derive(Clone)]
 pub(crate) struct LocalBackend {
@@ -21,10 +18,7 @@ impl LocalBackend {
         Self { server, node: None }
     }
 
-    /// Also makes the node accept other gateways' tunnels, which it must do even if it has no gateway itself.
-    pub(crate) fn for_node(server: ServerHandle, node: NodeHandle) -> Self {
-        let local = server.clone();
-        node.accept_tunnels(move || Ok(Box::new(TokioStream(local.connect_local()?))));
+    pub(crate) const fn for_node(server: ServerHandle, node: NodeHandle) -> Self {
         Self { server, node: Some(node) }
     }
 }
@@ -47,33 +41,5 @@ impl Backend for LocalBackend {
             Ok(()) | Err(NotReady::Moved | NotReady::TooManyAcquires | NotReady::TooManyKeys) => Ok(()),
             Err(reason) => Err(reason.to_string()),
         }
-    }
-}
-
-/// Implements tokio's I/O traits for an in-process connection.
-struct TokioStream(LocalStream);
-
-impl AsyncRead for TokioStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.0.poll_read(cx, buffer.initialize_unfilled()).map_ok(|len| buffer.advance(len))
-    }
-}
-
-impl AsyncWrite for TokioStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.poll_write(cx, bytes)
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.shut_down_write();
-        Poll::Ready(Ok(()))
     }
 }

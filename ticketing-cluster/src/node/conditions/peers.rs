@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split};
 
 use super::*;
 use crate::network::Stream;
@@ -31,7 +31,7 @@ impl Cluster {
     /// Makes each node's tunnel target send the node's id and then echo.
     fn echo(&self) {
         for (&id, node) in &self.nodes {
-            node.handle().accept_tunnels(move || {
+            let echo = move || -> std::io::Result<Stream> {
                 let (near, far) = duplex(1024);
                 let (mut reader, mut writer) = split(far);
                 tokio::spawn(async move {
@@ -39,8 +39,16 @@ impl Cluster {
                     copy(&mut reader, &mut writer).await
                 });
                 Ok(Box::new(near))
-            });
+            };
+            node.handle().accept_tunnels(echo);
+            node.handle().accept_forwarded(echo);
         }
+    }
+
+    fn forward(&self, from: u64) -> DuplexStream {
+        let ((near, far), node) = (duplex(1024), self.nodes[&from].handle());
+        tokio::spawn(async move { node.forward_client(Box::new(far)).await });
+        near
     }
 
     async fn tunnel(&self, from: u64) -> Stream {
@@ -127,4 +135,74 @@ async fn a_node_is_not_stopped_for_a_conflict_that_its_clone_reported() {
     link.ask(crate::peer::Request::Relapsed).await.unwrap();
     cluster.serves().await;
     assert!(cluster.nodes[&id].status().is_ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_forwarded_clients_on_slow_links_leaves_room_for_gateways() {
+    let cluster = Cluster::start(100 * MS, MS, SECOND).await;
+    cluster.echo();
+    let leader = cluster.leader().await.0.status().id;
+    let followers = (1..=3).filter(|&id| id != leader);
+    let mut clients: Vec<_> = followers.cycle().take(2000).map(|id| cluster.forward(id)).collect();
+    for client in &mut clients {
+        assert_eq!(client.read_u64().await.unwrap(), leader);
+    }
+    cluster.tunnel(leader % 3 + 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_client_is_closed_when_the_leader_changes() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.echo();
+    let mut client = cluster.forward(3);
+    client.read_u64().await.unwrap();
+    let _isolated = cluster.isolate_leader().await;
+    assert!(client.read_u8().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_client_that_does_not_read_delays_no_other_and_loses_nothing() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.echo();
+    let follower = cluster.leader().await.0.status().id % 3 + 1;
+    let ((mut reader, mut writer), sent) = (split(cluster.forward(follower)), grants(0, 20_000));
+    reader.read_u64().await.unwrap();
+    let writing = tokio::spawn({
+        let sent = sent.clone();
+        async move { writer.write_all(&sent).await }
+    });
+    sleep(30 * SECOND).await;
+    assert!(!writing.is_finished(), "the follower buffers without a limit");
+    cluster.forward(follower).read_u64().await.unwrap();
+    let mut received = vec![0; sent.len()];
+    reader.read_exact(&mut received).await.unwrap();
+    assert!(received == sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_gets_the_last_bytes_of_a_forwarded_client_and_notices_a_silent_follower() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let (leader, (accepted, mut streams)) =
+        (cluster.leader().await.0, tokio::sync::mpsc::unbounded_channel());
+    leader.handle().accept_forwarded(move || {
+        let (near, far) = duplex(1024);
+        accepted.send(far).unwrap();
+        Ok(Box::new(near))
+    });
+    let follower = leader.status().id % 3 + 1;
+    let mut connect = async || {
+        let (mut client, mut server) = (cluster.forward(follower), streams.recv().await.unwrap());
+        server.write_u8(1).await.unwrap();
+        client.read_u8().await.unwrap();
+        (client, server)
+    };
+    let ((mut client, mut server), mut received) = (connect().await, Vec::new());
+    client.write_all(b"release").await.unwrap();
+    drop(client);
+    server.read_to_end(&mut received).await.unwrap();
+    assert_eq!(received, b"release");
+
+    let (_client, mut server) = connect().await;
+    cluster.network.isolate(peer(follower));
+    assert!(tokio::time::timeout(6 * SECOND, server.read_u8()).await.unwrap().is_err());
 }

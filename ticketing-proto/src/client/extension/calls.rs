@@ -225,10 +225,13 @@ impl Calls {
         };
         // The leader has only one connection, and the ordinary ping would outlast a short lease.
         let left = call.deadline.saturating_since(now);
-        if let (Op::Renew { .. }, Some(link)) = (&call.op, self.last_link(call))
-            && left < URGENT_BELOW
-        {
-            links.probe(link).hasten(now, left);
+        if let (Op::Renew { .. }, Some(link)) = (&call.op, self.last_link(call)) {
+            if links.is_behind_balancer() {
+                // Every connection may lead to the frozen node, and so may several new ones.
+                links.probe(link).hasten(now, left / 2);
+            } else if left < URGENT_BELOW {
+                links.probe(link).hasten(now, left);
+            }
         }
         self.schedule(id, None);
     }

@@ -132,7 +132,8 @@ impl Links {
         let rank = |&link: &usize| {
             let state = &self.links[link];
             let is_serving = self.hint.is_some() && state.role == Role::Serving;
-            (!self.is_to_leader(link), state.retired_at.is_some(), !is_serving, !state.may_serve())
+            let is_retired = state.retired_at.is_some();
+            (!self.is_to_leader(link), is_retired, !is_serving, !state.may_serve(), state.is_forwarded)
         };
         let count = self.links.len();
         let best = (0..count).map(|step| (self.turn + step) % count).filter(can_carry).min_by_key(rank)?;

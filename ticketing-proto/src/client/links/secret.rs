@@ -38,7 +38,7 @@ impl Links {
         self.secret = secret;
         for link in 0..self.links.len() {
             let state = &mut self.links[link];
-            state.has_old_secret = state.is_ready();
+            state.has_old_secret = state.is_ready() || state.is_forwarded;
             if state.failure.take_if(|failure| *failure == Failure::Auth).is_some() {
                 state.failures = 0;
                 if matches!(state.phase, Phase::Waiting { .. }) {

@@ -98,13 +98,18 @@ impl Connection {
 
     /// What the peer is told of its end for that reason.
     pub(in crate::server) fn told(&self, cause: CloseReason) -> Option<Reason> {
-        cause.error().filter(|&reason| self.protocol.ends_with(Notice::Error(reason)))
+        cause.error().filter(|&reason| self.ends_with(Notice::Error(reason)))
+    }
+
+    /// A follower must not add frames to a forwarded stream: it does not know what the leader executed (`XP-3`).
+    const fn ends_with(&self, notice: Notice<'_>) -> bool {
+        self.protocol.ends_with(notice) && !self.is_forwarded()
     }
 
     /// Tells the peer why its connection ends, if its wire says so.
     pub(super) fn say_last(&mut self, notice: Notice<'_>) {
         let protocol = self.protocol;
-        if protocol.ends_with(notice) {
+        if self.ends_with(notice) {
             self.delivery.say(|out| protocol.notify(notice, out));
         }
     }

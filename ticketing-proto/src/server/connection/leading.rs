@@ -7,7 +7,7 @@ use crate::time::Instant;
 impl Connection {
     /// Whether the peer knows of this role of the node, which counts as the `version`th, or is not to hear of it.
     pub(in crate::server) const fn knows_role(&self, version: u16) -> bool {
-        self.known_role == version || !self.is_open()
+        self.known_role == version || !self.is_open() || self.is_forwarded()
     }
 
     /// The peer hears of the node's role, unless it [knows](Self::knows_role) of it. `this` is the node itself, if it is one

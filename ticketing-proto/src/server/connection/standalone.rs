@@ -2,7 +2,6 @@
 
 #![expect(deprecated, reason = "this module implements the deprecated API")]
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 
@@ -178,9 +177,9 @@ impl Connection {
     ) {
         assert_eq!(self.wire(), Wire::Text, "other protocol variants require `Hub::receive`");
         self.handle_timeout(now);
-        let mut keys: Box<GrantKeys> = self.grant_keys.take().unwrap_or_default();
-        self.receive(now, opened, &Wires::default(), &mut Callback { serve, keys: &mut keys });
-        self.grant_keys = Some(keys);
+        let mut extras = self.extras.take().unwrap_or_default();
+        self.receive(now, opened, &Wires::default(), &mut Callback { serve, keys: &mut extras.grant_keys });
+        self.extras = Some(extras);
         // This API reports a protocol error immediately, without waiting for pending replies.
         if let Phase::Flushing { answering, last_word, .. } = &mut self.phase
             && let Some(LastWord::Error(reason)) = *last_word
@@ -208,7 +207,7 @@ impl Connection {
         let grants_to_waiter = acquire == Asked::Waiter && matches!(reply, Reply::Acquired { .. });
         let is_answering = matches!(self.phase, Phase::Flushing { answering: true, .. });
         let is_deliverable = self.is_open() || (is_answering && !grants_to_waiter);
-        let keys = self.grant_keys.get_or_insert_default();
+        let keys = &mut self.extras.get_or_insert_default().grant_keys;
         Replies { delivery: &mut self.delivery, keys }.push(reply, acquire, is_deliverable);
         self.refresh(now);
     }
@@ -258,7 +257,7 @@ impl Connection {
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn poll_withdrawn(&mut self) -> Option<(Key, Token)> {
-        let keys = self.grant_keys.as_ref()?;
+        let keys = &self.extras.as_ref()?.grant_keys;
         let token = self.delivery.pop_undelivered()?.token;
         Some((keys.0.get(&token)?.clone(), token))
     }

@@ -23,6 +23,14 @@ impl<L: Locks> Hub<L> {
         }
     }
 
+    /// Offers to forward new connections to the leader (`XP-1`). It is off by default, and is only offered together with
+    /// the extension, while the role is [`Moved`](crate::server::Role::Moved).
+    ///
+    /// The adapter must then handle [forwarded](Connection::is_forwarded) connections.
+    pub const fn offer_forwarding(&mut self, is_offered: bool) {
+        self.extension.offers_forwarding = is_offered;
+    }
+
     /// Sets the secret for new connections. Existing ones are unaffected, even if not yet authenticated.
     ///
     /// On a hub with named credentials, this acts like [`set_credentials`](Self::set_credentials) with the same set.

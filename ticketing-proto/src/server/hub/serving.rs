@@ -26,6 +26,7 @@ type ServeExtended<L> = fn(
 #[derive(Debug)]
 pub(super) struct Extension<L> {
     pub(super) is_offered: bool,
+    pub(super) offers_forwarding: bool,
     /// Set by `Hub::offer_extension`, so that the linker drops the code from a program that never calls it.
     pub(super) serve: Option<ServeExtended<L>>,
 }

@@ -1,5 +1,6 @@
 //! The extended protocol against a scripted server.
 
+mod balancer;
 mod gateway;
 mod negotiation;
 mod renewal;

@@ -230,6 +230,10 @@ impl Run {
             if !peer.was_challenge
                 && let Ok(Some(line)) = peer.challenge.next(&mut input)
             {
+                if parse_challenge(line).is_ok_and(|nonce| offered(nonce).contains(Features::FORWARDED)) {
+                    // The model has only one handshake per connection.
+                    return self.broker.handle_disconnected(self.now, id);
+                }
                 peer.was_challenge = true;
                 let is_offered =
                     parse_challenge(line).is_ok_and(|nonce| offered(nonce).contains(Features::EXTENDED));
