@@ -212,8 +212,9 @@ class Broker:
     def handle_data(self, now: float, link: Link, data: bytes) -> None:
         try:
             link.receive(data)
-            if link.state is State.GREETING:
-                link.greet(now, self.config)
+            if link.state is State.GREETING and (reason := link.greet(now, self.config)):
+                self._handle_error(now, link, reason)
+                return
             if link.is_extended:
                 while frame := take_frame(link.input):
                     if frame.op == "E" and not frame.id:

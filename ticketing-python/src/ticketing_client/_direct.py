@@ -225,7 +225,8 @@ class Direct:
                     return
                 with ForkGuard():
                     connection.receive()
-                    link.greet(now(), config)
+                    if link.greet(now(), config):
+                        return
             connection.flush()
             # The server does not acknowledge a secret, so a ping tells whether it accepted this one.
             reply = connection.exchange(b"P", b"", now() + HANDSHAKE_TIMEOUT) if link.is_extended else None

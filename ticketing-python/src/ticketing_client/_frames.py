@@ -11,6 +11,8 @@ from ._wire import ProtocolError, is_address
 MAX_BODY = 2304
 MAX_ATTEMPT = 65535
 SELECTION = b" AB"  # XN-2
+FORWARDING_SELECTION = b" AD"  # XP-2
+EXTENDED, FORWARDED = 0b01, 0b11  # feature masks
 
 _OFFER = re.compile(rb"sha256 Tkt-Ext_([A-Za-z0-9_-]{2})[A-Za-z0-9_-]{33}")
 _HEADER = struct.Struct(">cHQ")
@@ -35,10 +37,10 @@ class Frame:
         self.op, self.id, self.payload = op, number, payload
 
 
-def is_offered(challenge: bytes) -> bool:
-    """Returns whether the challenge offers feature bit 0 (XN-1, XN-4)."""
+def is_offered(challenge: bytes, features: int = EXTENDED) -> bool:
+    """Returns whether the challenge offers all of `features` (XN-1, XN-4)."""
     match = _OFFER.fullmatch(challenge)
-    return bool(match and base64.urlsafe_b64decode(b"AA" + match[1])[2] & 1)
+    return bool(match and base64.urlsafe_b64decode(b"AA" + match[1])[2] & features == features)
 
 
 def encode(op: bytes, number: int, payload: bytes = b"") -> bytes:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._config import Config
-from ._frames import SELECTION, encode, is_offered
+from ._frames import FORWARDED, FORWARDING_SELECTION, SELECTION, encode, is_offered
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
 
@@ -41,6 +41,7 @@ class Kind(enum.Enum):
     REDIRECTED = enum.auto()
     OVERDUE = enum.auto()
     UNRESPONSIVE = enum.auto()
+    STALLED = enum.auto()  # CC-8
 
 
 class Failure(NamedTuple):
@@ -124,6 +125,7 @@ class Link:
         self.releases: dict[Release, float] = {}  # that it owes an answer, and since when
         self._tls: _Tls | None = None
         self.last_id = 0  # not reset, so that ids are unique across sessions
+        self.wants_forwarding = False  # XP-4
         self.is_retired = False  # replaced; closes once its requests are answered
         self.clear()
 
@@ -137,6 +139,8 @@ class Link:
         self.named_leader: str | None = None  # the last address in an L on this connection
         self.probe = Probe()
         self.is_extended = False
+        self.is_forwarded = False
+        self.step_started_at = 0.0  # of the handshake
         self.is_follower = False  # it redirected a request, or another node was named as the leader
         self.stamp = 0
         self.pending: dict[int, Sent] = {}
@@ -148,7 +152,7 @@ class Link:
         """Returns a link that connects at `at` and tries this one's resolved address last."""
         link = Link(self.address, self.host, self.port, at)
         link.tried, link.unreached, link.was_moved = list(self.tried), dict(self.unreached), self.was_moved
-        link._first_byte_timeouts = dict(self._first_byte_timeouts)
+        link._first_byte_timeouts, link.wants_forwarding = dict(self._first_byte_timeouts), self.wants_forwarding
         return link
 
     def sibling(self, at: float) -> Link:
@@ -157,14 +161,21 @@ class Link:
         link.tried = [address for address in self.resolved if address != self._peer]
         return link
 
-    def greet(self, now: float, config: Config) -> None:
-        """Responds to the challenge once it is complete, and selects the extension if offered (XN-2)."""
-        line = take_line(self.input)
-        if line is not None:
-            self.is_extended = not config.base_protocol and is_offered(line)
+    def greet(self, now: float, config: Config) -> str | None:
+        """Responds to each complete challenge (XN-2, XP-2). Returns the reason if a follower refuses to forward."""
+        while (line := take_line(self.input)) is not None:
+            if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
+                return line[1:].decode()
             self.secret = config.secret.value
+            if self.wants_forwarding and not self.is_forwarded and is_offered(line, FORWARDED):
+                self.is_forwarded = True
+                self.write(response(self.secret, line, FORWARDING_SELECTION))
+                continue
+            self.is_extended = not config.base_protocol and is_offered(line)
             self.write(response(self.secret, line, SELECTION if self.is_extended else b""))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
+            break
+        return None
 
     def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
         """Buffers an extended frame, which counts as sent from now on."""
@@ -220,6 +231,11 @@ class Link:
     @property
     def is_over(self) -> bool:
         return self.state is State.CLOSED
+
+    @property
+    def awaits_challenge(self) -> bool:
+        """Whether the link is connecting and no node has sent a challenge yet."""
+        return self.state in (State.CONNECTING, State.GREETING) and not self.is_forwarded
 
     @property
     def is_secure(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator
 
 from ._config import Config, secret_hint
@@ -13,6 +14,9 @@ from ._timers import Timers
 BASE_MAX_AGE = 1.0  # XN-3
 REDIAL_PAUSE = 0.1
 URGENT_PAUSE = 0.25  # well within the second in which waiters keep their order (XA-7)
+STALL_TIMEOUT = 0.5  # CC-8
+FIRST_STALL_TIMEOUT = 2.0  # until a leader hint shows that the address belongs to a cluster
+STALLS_PER_DOUBLING = 4
 
 
 class Links:
@@ -34,7 +38,39 @@ class Links:
         is_new = address not in ("", self._hint)
         self._leader = address if any(link.address == address for link in self._links) else None
         self._hint = address or self._hint
+        if is_new:
+            for link in self._links:
+                self.watch_handshake(link)
         return is_new
+
+    @property
+    def has_shared_address(self) -> bool:
+        """Whether the client cannot choose the leader by its address, as behind a load balancer (XP-4)."""
+        is_unlisted = self._hint is not None and all(link.address != self._hint for link in self._links)
+        return len(self._config.addresses) == 1 or is_unlisted
+
+    @property
+    def is_behind_balancer(self) -> bool:
+        """Whether the shared address is known to belong to a cluster, whose nodes send leader hints."""
+        return self._hint is not None and self.has_shared_address
+
+    def stalls_at(self, link: Link) -> float:
+        """Returns when to try a new connection if `link` still has no challenge (CC-8)."""
+        if not (link.awaits_challenge and self.has_shared_address) or (self._config.base_protocol and not self._hint):
+            return math.inf
+        timeout = STALL_TIMEOUT if self._hint else FIRST_STALL_TIMEOUT
+        return link.step_started_at + timeout * (1 << min(link.failures // STALLS_PER_DOUBLING, 5))
+
+    def watch_handshake(self, link: Link) -> None:
+        if (at := self.stalls_at(link)) < math.inf:
+            self._timers.wake(at, link)
+
+    def is_foremost(self, link: Link) -> bool:
+        """Returns whether no connection is ahead of this handshake. It then keeps its full timeout (CC-8)."""
+        # A server that sent no hint is standalone, so a new connection cannot reach another node.
+        if self._hint and (self._ready() or any(it.state is State.GREETING and it.is_forwarded for it in self._links)):
+            return False
+        return link is min((it for it in self._links if it.awaits_challenge), key=lambda it: it.until or 0.0)
 
     def confirm_leader(self, link: Link) -> None:
         link.is_follower = link.was_moved = False
@@ -183,6 +219,7 @@ class Links:
         ready = [link for link in self._ready() if link not in avoided]
         ready = [link for link in ready if link.address == self._leader] or ready
         ready = [link for link in ready if not link.is_follower] or ready
+        ready = [link for link in ready if not link.is_forwarded] or ready
         free = [link for link in ready if link.takes_frames]
         self._turns += 1
         return free[self._turns % len(free)] if free else None

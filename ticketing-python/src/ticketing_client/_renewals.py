@@ -81,7 +81,9 @@ class Renewals:
         elif now >= renewal.pauses_until:
             if renewal.latest and (left := renewal.hold.remaining(now)):
                 # A short lease would expire before the regular ping detects a dead connection to the leader.
-                renewal.latest.link.ping(now, min(max(left / 2, MIN_PING_TIMEOUT), PING_TIMEOUT))
+                # Behind a load balancer, several new connections may lead to the same frozen node.
+                timeout = left / (4 if self._links.is_behind_balancer else 2)
+                renewal.latest.link.ping(now, min(max(timeout, MIN_PING_TIMEOUT), PING_TIMEOUT))
             self.due[renewal] = None
 
     def handle_reply(self, now: float, renewal: Renewal, sent: Sent, frame: Frame) -> None:

@@ -50,7 +50,9 @@ class Sessions:
         self.actions: deque[Action] = deque()
 
     def handle_connected(self, now: float, link: Link) -> None:
-        link.state = State.GREETING
+        link.state, link.step_started_at = State.GREETING, now
+        link.wants_forwarding = self._links.has_shared_address and not self._config.base_protocol
+        self._links.watch_handshake(link)
         link.expect_first_byte(now)
         if link.first_byte_until is not None:
             self._timers.wake(link.first_byte_until, link)
@@ -65,7 +67,9 @@ class Sessions:
             if link.state is State.WAITING:
                 link.session += 1
                 link.state, link.until = State.CONNECTING, now + CONNECT_TIMEOUT
+                link.step_started_at = now
                 self._timers.wake(link.until, link)
+                self._links.watch_handshake(link)
                 self.actions.append(Action(Do.CONNECT, link))
             else:
                 text = f"{link.address}: connect or handshake timed out after 10 s"
@@ -73,6 +77,12 @@ class Sessions:
         elif link.first_byte_until is not None and now >= link.first_byte_until:
             link.double_first_byte_timeout()
             self.end(now, link, Failure(Kind.HANDSHAKE, f"{link.address}: connected but received no data"))
+        elif now >= self._links.stalls_at(link):
+            if self._links.is_foremost(link):
+                link.step_started_at = now
+                self._links.watch_handshake(link)
+            else:
+                self.end(now, link, Failure(Kind.STALLED, f"{link.address}: no challenge received"))
         elif link.is_extended:
             if not link.check_liveness(now):
                 self.end(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: no reply to a ping"))
@@ -120,12 +130,17 @@ class Sessions:
             return
         # CC-3
         is_failed = failure.kind is Kind.AUTH or not (has_lived or failure.kind in (Kind.REDIRECTED, Kind.OVERDUE))
-        link.failures = min(link.failures + 1, 6) if is_failed else 0
+        is_failed |= link.state is State.GREETING  # a follower that cannot forward must not be reconnected in a loop
+        link.failures = link.failures + 1 if is_failed else 0
         if not is_failed and failure.kind not in (Kind.REDIRECTED, Kind.OVERDUE, Kind.UNRESPONSIVE):
             del link.tried[-1:]  # it was of use (CC-4)
-        pause = LONGEST_PAUSE if failure.kind is Kind.AUTH else 0.1 * 2 ** max(0, link.failures - 1)
+        pause = LONGEST_PAUSE if failure.kind is Kind.AUTH else 0.1 * 2 ** min(max(0, link.failures - 1), 5)
         link.clear()
-        link.failure, link.state = failure, State.WAITING
+        link.state = State.WAITING
+        if failure.kind is Kind.STALLED:
+            pause = 0  # the other connection reports the cause, if there is one
+        else:
+            link.failure = failure
         link.until = now + pause * (1 + self._chance() / 2)
         self._timers.wake(link.until, link)
         if self._links.are_refused:
