@@ -51,13 +51,15 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     pub(crate) relay: Relay,
     peer: Port,
-    client: Port,
-    admin: Port,
+    pub(crate) client: Port,
+    pub(crate) admin: Port,
 }
 
 pub(crate) struct Cluster {
     nodes: [Node; 3],
     directory: TempDir,
+    /// Environment variables for clients.
+    pub(crate) client_env: Vec<(&'static str, PathBuf)>,
 }
 
 impl Cluster {
@@ -72,7 +74,7 @@ impl Cluster {
             let (peer, client) = (node.relay.address, node.client.address());
             file += &format!("[[node]]\nid = {id}\npeer = '{peer}'\nclient = '{client}'\n");
         }
-        let cluster = Self { nodes, directory: tempfile::tempdir().unwrap() };
+        let cluster = Self { nodes, directory: tempfile::tempdir().unwrap(), client_env: Vec::new() };
         fs::write(cluster.path("cluster.toml"), file).unwrap();
         fs::write(cluster.path("secret"), "the peer secret of this test").unwrap();
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster_faults/slow_fsync.c");
@@ -185,7 +187,7 @@ impl Cluster {
     pub(crate) fn client_of(&self, program: &Path, arguments: &str) -> Command {
         let servers = IDS.map(|id| self.node(id).client.address().to_string()).join(",");
         let mut command = Command::new(program);
-        command.args(arguments.split(' ')).env("TICKETING_SERVERS", servers);
+        command.args(arguments.split(' ')).env("TICKETING_SERVERS", servers).envs(self.client_env.clone());
         command
     }
 
