@@ -130,21 +130,22 @@ fn a_full_queue_is_busy() {
 }
 
 #[test]
-fn a_storage_failure_is_definite_and_extends_nothing() {
+fn a_storage_failure_extends_nothing_and_denies_no_hold() {
     let files = Evidence::new();
     let (_server, api) = Api::start_in(&files, &["--state-dir", &files.text("state")]);
     let held = api.send("acquire", json!({"key": "k", "lease": 100, "request_id": ID})).ok();
     break_state(&files);
     for (operation, body) in [
         ("renew", json!({"key": "k", "token": held["token"], "request_id": ID, "lease": 250})),
-        ("acquire", json!({"key": "k", "request_id": ID, "lease": 250})),
         ("acquire", json!({"key": "free", "lease": 250})),
     ] {
         assert_eq!(api.send(operation, body).problem(503, "storage_failed")["definite"], true);
     }
+    api.await_metric("ticketing_storage_failures_total 2");
+    let repeated = api.send("acquire", json!({"key": "k", "request_id": ID, "lease": 250}));
+    assert_eq!(repeated.problem(503, "unavailable")["definite"], false, "the request holds the lock");
     let lock = api.admin("/api/locks/k").ok();
     assert!(lock["lease_left_seconds"].as_f64().unwrap() <= 100.0, "{lock}");
-    api.await_metric("ticketing_storage_failures_total 3");
 }
 
 #[test]

@@ -81,8 +81,9 @@ impl<J: Journal> Table<J> {
     ) -> Status {
         let is_renewal = confirmation == Status::Renewed;
         if self.record.refuses(lease) || self.tokens_left() == 0 {
-            // To an acquire, `Busy` would claim that the request holds nothing.
-            return self.refusal(lease, if is_renewal { Status::Busy } else { Status::Unknown });
+            let refusal = self.refusal(lease, Status::Busy);
+            // To an acquire, a definite failure would claim that the request holds nothing.
+            return if is_renewal { refusal } else { Status::Unknown };
         }
         if !self.record.covers(lease) {
             return confirmation;
@@ -201,7 +202,9 @@ impl<J: Journal> Table<J> {
                 self.take_back(now, grant);
                 self.fail_copy(request, Status::StorageFailed)
             }
-            _ => Status::StorageFailed,
+            (Status::Renewed, _) => Status::StorageFailed,
+            // The acquire found a hold, which stays.
+            _ => Status::Unknown,
         })
     }
 

@@ -94,7 +94,7 @@ fn running_out_of_tokens_after_a_failed_reservation_is_a_storage_failure() {
     assert_eq!(node.statuses(), [Status::StorageFailed]);
     let refused =
         [node.renew(1, 1, 10, "k"), node.acquire(copy(1, &["k"])), node.acquire(copy(3, &["free"]))];
-    assert_eq!(refused, [Some(Status::StorageFailed); 3]);
+    assert_eq!(refused, [Status::StorageFailed, Status::Unknown, Status::StorageFailed].map(Some));
     node.locks.extend_tokens(token(3));
     assert_eq!([(); 2].map(|()| node.renew(1, 1, 10, "k")), [Status::Renewed, Status::Busy].map(Some));
 }
@@ -146,8 +146,8 @@ fn a_failed_write_confirms_nothing_and_keeps_confirmed_holds() {
     };
     assert_eq!(send(&mut node), [None; 3]);
     node.locks.handle_not_recorded(node.now, secs(10));
-    assert_eq!(node.statuses(), [Status::StorageFailed; 3]);
-    assert_eq!(send(&mut node), [Status::StorageFailed, Status::StorageFailed, Status::Finished].map(Some));
+    assert_eq!(node.statuses(), [Status::StorageFailed, Status::Unknown, Status::StorageFailed]);
+    assert_eq!(send(&mut node), [Status::StorageFailed, Status::Unknown, Status::Finished].map(Some));
     assert_eq!(node.acquire(longer(3, "k")), Some(Status::StorageFailed));
     assert_eq!(node.hold("k").unwrap().lease_left, secs(10), "a failed renewal extends nothing");
     assert_eq!((node.locks.statistics().storage_failures, node.locks.statistics().renewals), (6, 0));
