@@ -9,10 +9,12 @@ use rustix::ioctl::{Getter, Opcode};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use ticketing_proto::limits::{MAX_BATCH, MAX_OWED, MAX_UNSENT, READ_BUFFER_LEN, SILENT_WAITER_TIMEOUT};
 
-/// The idle time before the first keepalive probe, and the time after which a silent host is dead (`TR-11`).
-const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(90));
-const FAST_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(4), SILENT_WAITER_TIMEOUT);
-const KEEPALIVE_PROBES: u32 = 3;
+/// The idle time before the first keepalive probe, the time between probes, and their number (`TR-11`).
+const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration::from_secs(10), 3);
+/// The timeout counts from the last packet received, so the idle time and the last interval both shorten the
+/// outage that a live peer survives.
+const FAST_KEEPALIVE: (Duration, Duration, u32) =
+    (Duration::from_secs(1), Duration::from_secs(1), SILENT_WAITER_TIMEOUT.as_secs() as u32 - 1);
 
 /// How many connections may wait for their accept, as far as the system allows: a burst is not to be told to
 /// come again a second later.
@@ -47,13 +49,12 @@ pub fn configure<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
 /// Returns the OS error.
 pub fn set_fast_keepalive<'a>(stream: impl Into<SockRef<'a>>, is_enabled: bool) -> io::Result<()> {
     let socket = stream.into();
-    let (idle, timeout) = if is_enabled { FAST_KEEPALIVE } else { KEEPALIVE };
-    let interval = timeout.saturating_sub(idle) / KEEPALIVE_PROBES;
+    let (idle, interval, probes) = if is_enabled { FAST_KEEPALIVE } else { KEEPALIVE };
     socket.set_tcp_keepalive(
-        &TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(KEEPALIVE_PROBES),
+        &TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(probes),
     )?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    socket.set_tcp_user_timeout(Some(timeout))?;
+    socket.set_tcp_user_timeout(Some(idle + interval * probes))?;
     Ok(())
 }
 
@@ -284,6 +285,18 @@ mod tests {
             }
             peer.read_exact(&mut [0; UNCHECKED / 2 + UNCHECKED]).expect("all is sent");
         }
+    }
+
+    /// TR-11
+    #[test]
+    fn the_fast_keepalive_probes_every_second_until_its_timeout() {
+        let (_peer, ours) = connected();
+        set_fast_keepalive(&ours, true).expect("it is connected");
+        let socket = SockRef::from(&ours);
+        assert_eq!(socket.tcp_keepalive_time().expect("a socket"), Duration::from_secs(1));
+        assert_eq!(socket.tcp_keepalive_interval().expect("a socket"), Duration::from_secs(1));
+        assert_eq!(socket.tcp_keepalive_retries().expect("a socket"), 9);
+        assert_eq!(socket.tcp_user_timeout().expect("a socket"), Some(Duration::from_secs(10)));
     }
 
     /// TR-1, TR-11

@@ -12,6 +12,7 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ticketing_host::socket::set_fast_keepalive;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -25,6 +26,8 @@ use crate::state::State;
 
 /// How often to check for a disconnect that hyper cannot see.
 const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
+/// How long a request is pending before the caller's host is probed.
+const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How long to discard input before closing. Unread input causes a reset, which can destroy the response.
 const DRAIN: Duration = Duration::from_secs(1);
 const HTTPS_REQUIRED: &[u8] =
@@ -35,10 +38,15 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
     let deadline = Instant::now() + READ_TIMEOUT;
     let (mut reader, mut writer) = stream.split();
     let socket = writer.as_ref();
+    let probe = |is_enabled| {
+        if let Err(error) = set_fast_keepalive(socket, is_enabled) {
+            debug!(%peer, %error, "failed to set the keepalive of an HTTP connection");
+        }
+    };
     let exchange = async {
         let mut transport = tokio::io::join(&mut reader, SharedWriter(socket));
         let tls = state.access.borrow().tls.clone();
-        let Some(tls) = tls else { return serve_http(&mut transport, peer, state, deadline).await };
+        let Some(tls) = tls else { return serve_http(&mut transport, peer, state, deadline, &probe).await };
         let mut first = [0];
         tokio::select! {
             peeked = timeout_at(deadline, socket.peek(&mut first)) => peeked??,
@@ -50,7 +58,7 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
         // Boxing keeps the TLS state out of every plaintext connection's task.
         let handshake = Box::pin(TlsAcceptor::from(tls).accept(transport));
         let mut transport = Box::new(timeout_at(deadline, handshake).await??);
-        serve_http(&mut transport, peer, state, deadline).await
+        serve_http(&mut transport, peer, state, deadline, &probe).await
     };
     tokio::select! {
         biased;
@@ -65,16 +73,29 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
 }
 
 /// Serves requests. The headers of the first must arrive by `deadline`.
+///
+/// The gateway pings the leader for its callers, so it must notice a dead one itself (`XF-5`). `probe` enables the
+/// fast keepalive while a request waits. Other requests and idle connections cause no system calls or probes.
 async fn serve_http(
     transport: &mut dyn Transport,
     peer: SocketAddr,
     state: &State,
     deadline: Instant,
+    probe: &(dyn Fn(bool) + Sync),
 ) -> io::Result<()> {
     let has_request = AtomicBool::new(false);
     let service = service_fn(|request| {
         has_request.store(true, Ordering::Relaxed);
-        async move { Ok::<_, Infallible>(routes::respond(state, peer, request).await) }
+        async move {
+            let mut responding = pin!(routes::respond(state, peer, request));
+            if let Ok(response) = timeout(PROBE_DELAY, &mut responding).await {
+                return Ok::<_, Infallible>(response);
+            }
+            probe(true);
+            let response = responding.await;
+            probe(false);
+            Ok(response)
+        }
     });
     let mut connection = pin!(
         http1::Builder::new()

@@ -104,10 +104,7 @@ async fn accept(listener: TcpListener, state: &Arc<State>) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                // The gateway pings for its callers, so it must notice a dead one itself (XF-5).
-                let configured = socket::configure_accepted(&stream)
-                    .and_then(|()| socket::set_fast_keepalive(&stream, true));
-                if let Err(error) = configured {
+                if let Err(error) = socket::configure_accepted(&stream) {
                     debug!(%peer, %error, "failed to set socket options on an HTTP connection");
                 }
                 let (slot, state) = (state.connections.take().await, Arc::clone(state));
