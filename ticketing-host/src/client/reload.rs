@@ -1,6 +1,6 @@
 //! Fetches a new secret after a server has refused the current one.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::path::{self, Path};
 use std::sync::Arc;
 use std::{fmt, io, thread};
@@ -14,6 +14,10 @@ use crate::input::{read_secret, reread_secret};
 /// A function that returns the current secret, and may block.
 #[derive(Clone)]
 pub struct SecretLoader(Arc<dyn Fn() -> io::Result<Secret> + Send + Sync>);
+
+// Clients and tickets contain a loader, and must stay unwind safe. Its panics never reach their callers.
+impl UnwindSafe for SecretLoader {}
+impl RefUnwindSafe for SecretLoader {}
 
 impl SecretLoader {
     /// Wraps `load`.
@@ -61,4 +65,17 @@ impl fmt::Debug for SecretLoader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SecretLoader").finish_non_exhaustive()
     }
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::*;
+    use crate::client::{Client, Ticket};
+
+    /// A released program may use clients and tickets inside `catch_unwind`.
+    const _: () = {
+        const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+        is_unwind_safe::<Client>();
+        is_unwind_safe::<Ticket>();
+    };
 }
