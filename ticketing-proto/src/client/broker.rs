@@ -90,7 +90,8 @@ impl Broker {
     /// Supplies the current secret, or `None` if it cannot be read. Call this after each
     /// [`Event::SecretRefused`], or whenever the secret changes.
     ///
-    /// If the secret is new, refused connections are reopened immediately. Open connections stay.
+    /// If the secret is new, refused connections are reopened immediately, up to three times in 3.2 s. Open
+    /// connections stay.
     pub fn handle_secret(&mut self, now: Instant, secret: Option<Secret>) {
         let now = self.advance(now);
         self.machines.links.replace_secret(now, secret);

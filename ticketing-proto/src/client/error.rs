@@ -59,6 +59,8 @@ pub enum AcquireError {
     #[error("no usable connection: {0}; nothing was sent")]
     Protocol(ProtocolError),
     /// The lock may have been granted. If so, it is freed when the lease expires.
+    ///
+    /// The client's `last_failure` gives the cause if it persists, such as a revoked secret.
     #[error("unknown whether the lock was acquired; it may stay held until its lease expires")]
     Indeterminate,
     /// The acquire requires the extended protocol, which is not available (`XN-3`). Nothing is held.

@@ -12,7 +12,7 @@ use self::holds::{Holds, Renewal};
 use self::ids::HoldId;
 use self::resumables::{Context, Resumables};
 use super::acquires::{Acquires, Handoff};
-use super::error::{CallError, ProtocolError};
+use super::error::{AcquireError, CallError, ProtocolError};
 use super::event::{CallId, Event, Stats};
 use super::frame_id::FrameId;
 use super::links::Links;
@@ -209,14 +209,16 @@ impl Extension {
     /// Fails the unsent requests after every connection was refused (`CC-3`).
     pub(super) fn fail_unauthenticated(&mut self, now: Instant, acquires: &mut Acquires, links: &mut Links) {
         self.calls.fail_unauthenticated(links);
-        self.resumables.fail_unauthenticated(&mut Context { now, acquires, calls: &mut self.calls, links });
+        self.resumables
+            .fail_all(&AcquireError::Auth, &mut Context { now, acquires, calls: &mut self.calls, links });
     }
 
     /// Stops acquiring and renewing. Cancels continue.
     pub(super) fn close(&mut self, now: Instant, acquires: &mut Acquires, links: &mut Links) {
         self.is_closing = true;
         self.calls.close(links);
-        self.resumables.close(&mut Context { now, acquires, calls: &mut self.calls, links });
+        self.resumables
+            .fail_all(&AcquireError::Closed, &mut Context { now, acquires, calls: &mut self.calls, links });
     }
 
     /// Moves requests to the leader after the routes have changed.

@@ -12,7 +12,7 @@ use crate::tls::Channel;
 /// The pause before the first reconnect (`CC-3`).
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest pause (`CC-3`), before jitter.
-const LONGEST_BACKOFF: Duration = Duration::from_millis(3200);
+pub(super) const LONGEST_BACKOFF: Duration = Duration::from_millis(3200);
 /// The pause before a reconnect that extended requests are waiting for, before jitter.
 const URGENT_BACKOFF: Duration = Duration::from_millis(200);
 /// A session that lived less counts as failed (`CC-3`).

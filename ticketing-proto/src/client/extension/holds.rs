@@ -222,8 +222,10 @@ impl Holds {
 
     /// Records that no automatic renewal can be sent, because the secret is refused.
     pub(in crate::client) fn note_locked_out(&mut self) {
-        let automatic =
-            self.holds.iter_mut().filter(|(_, hold)| hold.renewal.is_some_and(|it| it.is_automatic));
+        let automatic = self
+            .holds
+            .iter_mut()
+            .filter(|(_, hold)| hold.renewal.is_some_and(|it| it.is_automatic) && !hold.is_at_limit());
         self.events.extend(automatic.filter_map(|(&id, hold)| hold.refuse(id, CallError::Auth)));
     }
 

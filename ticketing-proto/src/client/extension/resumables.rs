@@ -354,16 +354,11 @@ impl Resumables {
         Some(renewal)
     }
 
-    pub(super) fn fail_unauthenticated(&mut self, cx: &mut Context<'_>) {
-        for owner in self.select(|acquire| acquire.stage.is_active() && acquire.holds_nothing()) {
-            self.give_up(owner, Ending::Fail(AcquireError::Auth), cx);
-        }
-    }
-
-    /// Ends every pending acquire for its caller (`CC-6`).
-    pub(super) fn close(&mut self, cx: &mut Context<'_>) {
+    /// Ends every pending acquire for its caller (`CC-3`, `CC-6`): with `error` if it is known to hold nothing, and
+    /// otherwise as indeterminate, while its cancel continues in the background.
+    pub(super) fn fail_all(&mut self, error: &AcquireError, cx: &mut Context<'_>) {
         for owner in self.select(|acquire| acquire.stage.is_active()) {
-            self.give_up(owner, Ending::Fail(AcquireError::Closed), cx);
+            self.give_up(owner, Ending::Fail(error.clone()), cx);
         }
         for owner in self.select(|acquire| acquire.has_caller) {
             self.report(owner, AcquireError::Indeterminate, cx);

@@ -3,7 +3,7 @@
 use super::Links;
 use crate::client::error::Failure;
 use crate::client::event::Event;
-use crate::client::link::Phase;
+use crate::client::link::{LONGEST_BACKOFF, Phase};
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
@@ -14,6 +14,27 @@ pub(in crate::client) enum Reload {
     Enabled,
     /// The adapter has been asked, and no request fails until it responds.
     Requested,
+}
+
+/// How many new secrets skip the backoff within one backoff period. A half-written file can take more than one.
+const MAX_RETRIES: u8 = 3;
+
+/// Keeps a source that never returns the same secret from causing a reconnect loop.
+#[derive(Default, Debug)]
+pub(super) struct RetryBudget {
+    left: u8,
+    refill_at: Option<Instant>,
+}
+
+impl RetryBudget {
+    fn take(&mut self, now: Instant) -> bool {
+        if self.refill_at.is_none_or(|at| at <= now) {
+            *self = Self { left: MAX_RETRIES, refill_at: Some(now + LONGEST_BACKOFF) };
+        }
+        let is_available = self.left > 0;
+        self.left -= u8::from(is_available);
+        is_available
+    }
 }
 
 impl Links {
@@ -36,6 +57,9 @@ impl Links {
         }
         let Some(secret) = secret.filter(|secret| *secret != self.secret) else { return };
         self.secret = secret;
+        if !self.secret_retries.take(now) {
+            return;
+        }
         for link in 0..self.links.len() {
             let state = &mut self.links[link];
             state.has_old_secret = state.is_ready() || state.is_forwarded;

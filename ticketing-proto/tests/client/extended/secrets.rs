@@ -1,6 +1,6 @@
 //! Refused secrets, and their replacement (`CC-3`).
 
-use ticketing_proto::client::CallError;
+use ticketing_proto::client::{CallError, Failure};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Reason;
 
@@ -86,4 +86,49 @@ fn a_holder_learns_once_why_it_cannot_renew() {
     rig.pass(secs(15));
     assert_eq!(rig.renewal_errors(), [CallError::Forbidden, CallError::Auth]);
     assert_eq!(rig.losses(), [(1, Loss::Expired)]);
+}
+
+#[test]
+fn a_ticket_that_reaches_its_maximum_hold_does_not_blame_the_secret() {
+    let (mut rig, a) = Rig::standalone();
+    rig.hold(a, &options(0).lease(secs(30)).auto_renew().max_hold(secs(20)), 1);
+    rig.answer(a, REFUSAL);
+    assert_eq!(rig.renewal_errors(), []);
+}
+
+#[test]
+fn a_refused_waiter_that_may_hold_the_lock_ends_promptly_and_is_cancelled_later() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &options(200));
+    let b = rig.peers[1].id;
+    rig.eof(a);
+    rig.pass(millis(200));
+    for connection in [b, rig.newest(0)] {
+        rig.offer(connection);
+        rig.answer(connection, REFUSAL);
+    }
+    assert_eq!(
+        (rig.error(id), rig.broker.last_failure()),
+        (AcquireError::Indeterminate, Some(Failure::Auth))
+    );
+    rig.pass(secs(5));
+    let accepted = rig.offer(rig.newest(0));
+    assert_eq!(rig.only(accepted, 'C').request, copy.request);
+}
+
+#[test]
+fn secrets_that_keep_changing_do_not_escape_the_backoff() {
+    let (mut rig, id) = refused();
+    for secret in ["1", "2", "3"] {
+        let known = rig.peers.len();
+        rig.supply(Some(secret));
+        for connection in [rig.peers[known].id, rig.peers[known + 1].id] {
+            rig.peer(connection).extended = Some(Vec::new());
+            rig.broker.handle_connected(rig.now, connection);
+            rig.data(connection, OFFER);
+            rig.answer(connection, REFUSAL);
+        }
+    }
+    rig.supply(Some("4"));
+    assert_eq!((rig.error(id), rig.open()), (AcquireError::Auth, 0));
 }
