@@ -153,6 +153,20 @@ class Resuming(unittest.TestCase):
         self.assertEqual(net.closed, [])
         self.assertEqual(net.take("A", after=0.2).link.host, "b")
 
+    def test_waiter_pings_while_it_only_receives(self) -> None:
+        net = Network()
+        busy, pings = [net.queue() for _ in range(20)], [0.0]
+        net.queue()
+        reply = net.reply
+        net.reply = lambda request, op: (op == "P" and pings.append(net.now), reply(request, op))
+        for request in busy:
+            net.advance(net.now + 1)
+            net.reply(request, "B")
+        gaps = [later - earlier for earlier, later in zip(pings, [*pings[1:], net.now])]
+        self.assertLess(max(gaps), 5, "the server withholds its replies after 5 s")
+        self.assertGreaterEqual(min(gaps[:-1]), 2)
+        self.assertEqual(net.closed, [])
+
     def test_contended_timeout_needs_no_cancel_and_closes_nothing(self) -> None:
         net = Network()
         request = net.queue()

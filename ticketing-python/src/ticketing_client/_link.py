@@ -144,7 +144,7 @@ class Link:
         self.is_follower = False  # it redirected a request, or another node was named as the leader
         self.stamp = 0
         self.pending: dict[int, Sent] = {}
-        self.heard_at = 0.0
+        self.heard_at = self.sent_at = 0.0
         self.pong_due: float | None = None
         self.check_at: float | None = None  # the pending timer for `check_liveness`
 
@@ -181,13 +181,17 @@ class Link:
         """Buffers an extended frame, which counts as sent from now on."""
         if not self.pending:
             self.heard_at = now
-        self.last_id += 1
+        self._send(now, op, payload)
         sent = self.pending[self.last_id] = Sent(self, request, op, now)
-        self.write(encode(op, self.last_id, payload))
         return sent
 
+    def _send(self, now: float, op: bytes, payload: bytes = b"") -> None:
+        self.last_id += 1
+        self.sent_at = now
+        self.write(encode(op, self.last_id, payload))
+
     def check_liveness(self, now: float) -> bool:
-        """Pings a silent connection. Returns false if the ping has timed out (XF-4)."""
+        """Pings a connection on which either side is silent. Returns false if the ping has timed out (XF-4)."""
         if self.check_at is None or now < self.check_at:
             return True
         self.check_at = None
@@ -195,13 +199,14 @@ class Link:
             return now < self.next_check()
         if self.pending and now >= self.next_check():
             self.ping(now, PING_TIMEOUT)
+        elif self.pending and now >= self.sent_at + PING_DELAY:
+            self._send(now, b"P")  # only the server has been sending, so it would take this client for dead (XF-5)
         return True
 
     def ping(self, now: float, timeout: float) -> None:
         """Requires a sign of life within `timeout`, unless an earlier ping is due sooner."""
         if self.pong_due is None:
-            self.last_id += 1
-            self.write(encode(b"P", self.last_id))
+            self._send(now, b"P")
         if self.pong_due is None or now + timeout < self.pong_due:
             self.pong_due, self.check_at = now + timeout, None
 
