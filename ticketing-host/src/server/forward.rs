@@ -1,5 +1,6 @@
 //! Copies the bytes of a forwarded connection to and from the leader (`XP`).
 
+use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll};
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
@@ -8,8 +9,9 @@ use ticketing_proto::server::Connection;
 use super::local::LocalStream;
 use super::shared::Clock;
 
-/// Connects the given stream to the leader, or drops it.
-pub(super) type Forwarder = Box<dyn Fn(LocalStream) + Send + Sync>;
+/// Connects the given stream to the leader, or drops it. Only connection tasks call it, so the handles that share it
+/// stay unwind safe.
+pub(super) type Forwarder = AssertUnwindSafe<Box<dyn Fn(LocalStream) + Send + Sync>>;
 
 /// The server's end of the stream to the leader.
 #[derive(Debug)]
@@ -18,7 +20,7 @@ pub(super) struct Upstream(LocalStream);
 impl Upstream {
     pub(super) fn open(forwarder: Option<&Forwarder>) -> Self {
         let (near, far) = LocalStream::pair();
-        if let Some(forwarder) = forwarder {
+        if let Some(AssertUnwindSafe(forwarder)) = forwarder {
             forwarder(far);
         }
         Self(near)

@@ -1,6 +1,7 @@
 //! What a node of a cluster tells its server, and gets from it.
 
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ impl LeadHandle {
     /// the leader's [`connect_forwarded`](super::ServerHandle::connect_forwarded), and drops it when that fails or the
     /// leader changes. Only the first call has an effect.
     pub fn forward_with(&self, forward: impl Fn(LocalStream) + Send + Sync + 'static) {
-        self.shared.forwarder.get_or_init(|| Box::new(forward));
+        self.shared.forwarder.get_or_init(|| AssertUnwindSafe(Box::new(forward)));
         self.shared.call(|hub| hub.offer_forwarding(true));
     }
 
@@ -119,4 +120,15 @@ impl fmt::Debug for LeadHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LeadHandle").finish_non_exhaustive()
     }
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    /// A released program may use the handle inside `catch_unwind`.
+    const _: () = {
+        const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+        is_unwind_safe::<super::LeadHandle>();
+    };
 }
