@@ -188,6 +188,10 @@ fn tls_and_scoped_credentials_apply_through_a_follower() {
         let output = run.env("TICKETING_SECRET_FILE", cluster.path(secret)).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");
     }
+    wait_until("the leader logs the forbidden request", || {
+        let logs = IDS.map(|id| cluster.log(id)).concat();
+        logs.lines().any(|line| line.contains("outside the credential's prefixes") && line.contains("jobs"))
+    });
     let balancer = Balancer::start(&cluster, "leastconn", Checks::OverTls);
     let jobs = Jobs::start(&cluster, &balancer);
     freeze_leader(&mut cluster);

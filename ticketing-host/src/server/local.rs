@@ -107,7 +107,7 @@ impl fmt::Debug for LocalStream {
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caller {
     Gateway,
     Follower,
@@ -172,6 +172,7 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
                     shared,
                     connection,
                     stream,
+                    caller,
                     alarm: Alarm::new(),
                     batch: Vec::new(),
                     waker: None,
@@ -189,6 +190,7 @@ struct Peer<R: Runtime, L: Locks> {
     /// Taken on drop.
     connection: Option<Connection>,
     stream: LocalStream,
+    caller: Caller,
     alarm: Alarm<R::Timer>,
     batch: Vec<u8>,
     /// The waker that is registered with the hub.
@@ -198,7 +200,7 @@ struct Peer<R: Runtime, L: Locks> {
 impl<R: Runtime, L: Locks> Peer<R, L> {
     /// Runs one bounded turn: input, output, then timeouts.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { shared, connection: Some(connection), stream, alarm, batch, waker } = self else {
+        let Self { shared, connection: Some(connection), stream, caller, alarm, batch, waker } = self else {
             return Poll::Ready(Ok(()));
         };
         if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
@@ -220,6 +222,10 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
                 Poll::Ready(0) => shared.call(|hub| hub.receive_eof(clock.now(), connection)),
                 Poll::Ready(len) => shared.call(|hub| hub.receive(clock.now(), connection, &space[..len])),
             }
+        }
+        // A follower does not decode the requests that it forwards, so only the leader can log this.
+        if *caller == Caller::Follower && connection.poll_forbidden() {
+            shared.log.forbidden_from(&"forwarded", connection.credential());
         }
         shared.call(|hub| hub.update(clock.now(), connection));
         while connection.poll_transmit(batch) {

@@ -115,6 +115,11 @@ impl Log {
 
     /// Logs a connection's first request for a key that its credential does not cover.
     pub fn forbidden(&self, peer: SocketAddr, credential: Option<&Credential>) {
+        self.forbidden_from(&peer, credential);
+    }
+
+    /// Like [`forbidden`](Self::forbidden), for a client whose address may be unknown.
+    pub(super) fn forbidden_from(&self, peer: &dyn fmt::Display, credential: Option<&Credential>) {
         if let Some(suppressed) = self.forbidden.admit(Instant::now()) {
             let credential = credential.map_or("", Credential::name);
             warn!(%peer, credential, suppressed, "request rejected: the key is outside the credential's prefixes");
