@@ -12,7 +12,8 @@ use super::{NodeHandle, Role};
 use crate::network::Stream;
 use crate::peer::{CHUNK, Purpose};
 
-/// How long a forwarded client waits for its tunnel before it has to try another node. This covers an ordinary election.
+/// The shortest time that a forwarded client waits for its tunnel before it has to try another node. This covers an
+/// ordinary election.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl NodeHandle {
@@ -37,7 +38,8 @@ impl NodeHandle {
 
     /// Copies bytes between `client` and the leader's [target](Self::accept_forwarded), which must send first.
     ///
-    /// Returns when both have closed, when this node learns of a different leader, or after 3 s if no leader is reachable.
+    /// Returns when both have closed, when this node learns of a different leader, or if no leader is reachable within 3 s
+    /// (longer with a raised election timeout).
     pub async fn forward_client(&self, mut client: Stream) {
         let opened = tokio::select! {
             biased;
@@ -68,7 +70,9 @@ impl NodeHandle {
 impl Steward {
     async fn open_client_tunnel(&self) -> Option<Stream> {
         let open = self.connect_to_leader(Purpose::Client);
-        let opened = timeout(FORWARD_TIMEOUT, open).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        // Opening a trunk takes five round trips, each of up to a third of the election timeout.
+        let limit = FORWARD_TIMEOUT.max(3 * self.timing.lease());
+        let opened = timeout(limit, open).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         if let Err(error) = &opened
             && let Some(suppressed) = self.outside.tunnels.warnings.admit(Instant::now())
         {

@@ -151,6 +151,14 @@ async fn a_burst_of_forwarded_clients_on_slow_links_leaves_room_for_gateways() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_is_forwarded_over_the_slowest_supported_link() {
+    let cluster = Cluster::start(SECOND, MS, 4 * SECOND).await;
+    cluster.echo();
+    let leader = cluster.leader().await.0.status().id;
+    assert_eq!(cluster.forward(leader % 3 + 1).read_u64().await.unwrap(), leader);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_forwarded_client_is_closed_when_the_leader_changes() {
     let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
     cluster.echo();
