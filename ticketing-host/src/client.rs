@@ -12,6 +12,7 @@ mod call;
 mod compat;
 mod connect;
 mod driver;
+mod failures;
 mod handle;
 mod leases;
 mod loss;

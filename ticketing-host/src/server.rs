@@ -24,6 +24,7 @@ mod peer;
 mod record;
 mod serve;
 mod shared;
+mod stream;
 mod upkeep;
 
 use std::fmt;
@@ -44,11 +45,11 @@ pub use compat::*;
 pub use handle::ServerHandle;
 pub use lead::LeadHandle;
 pub use listening::Listening;
-pub use local::LocalStream;
 pub use log::{Limiter, Log};
 pub use oversight::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 pub use record::{Entry, Record, Recorded, Recorder};
 pub use serve::Server;
+pub use stream::LocalStream;
 
 /// What is known about holds granted before a restart (`FI-8`).
 #[derive(Debug)]

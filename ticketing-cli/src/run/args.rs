@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::Args;
 use ticketing_program::Escaped;
 
+use super::search::find;
 use super::slips::{self, FORM};
-use super::start::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
 use crate::values::seconds;

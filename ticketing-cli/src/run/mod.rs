@@ -58,6 +58,7 @@ mod reaper;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod rules;
+mod search;
 pub(crate) mod signals;
 mod slips;
 pub(crate) mod start;

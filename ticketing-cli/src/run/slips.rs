@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::unistd::{AccessFlags, access};
 use ticketing_program::Escaped;
 
-use super::start::find;
+use super::search::find;
 
 pub(super) const FORM: &str = "use `ticketing run KEY -- COMMAND`";
 

@@ -4,14 +4,13 @@
 //! the command only when both supervisors know the pid. The process then takes the terminal, checks the clock and
 //! that `run` is alive, and calls `exec`.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, PipeWriter, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -21,6 +20,7 @@ use ticketing_program::Escaped;
 use super::dispositions::{become_command, set_mask, was_ignored};
 use super::give_back::{put, take};
 use super::lease::Ends;
+use super::search::find;
 use super::terminal::Terminal;
 use super::{linux, pipe};
 use crate::clock::{from_argument, to_argument};
@@ -130,13 +130,6 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
             NOT_FOUND
         }
     }
-}
-
-/// The file that a command's name stands for.
-pub(super) fn find(command: &OsStr) -> Option<PathBuf> {
-    let is_path = command.as_bytes().contains(&b'/');
-    let path = if is_path { OsString::new() } else { env::var_os("PATH").unwrap_or_default() };
-    env::split_paths(&path).map(|directory| directory.join(command)).find(|file| file.is_file())
 }
 
 /// What the first line of a script names to be run by.

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::{fmt, io, thread};
 
 use ticketing_proto::wire::auth::Secret;
-use tracing::warn;
 
-use super::shared::Shared;
 use crate::input::{read_secret, reread_secret};
 
 /// A function that returns the current secret, and may block.
@@ -39,26 +37,17 @@ impl SecretLoader {
         Ok((secret, Self::new(move || reread_secret(&path).map_err(|error| name(&path, error)))))
     }
 
-    /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals.
-    pub(super) fn start(&self, shared: &Arc<Shared>) {
-        let (Self(load), client) = (self.clone(), Arc::clone(shared));
+    /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals. Calls `finish` once.
+    pub(super) fn start(&self, finish: impl FnOnce(io::Result<Secret>) + Clone + Send + 'static) {
+        let (Self(load), fail) = (self.clone(), finish.clone());
         let thread = thread::Builder::new().name("ticketing-secret".into()).spawn(move || {
             let loaded = catch_unwind(AssertUnwindSafe(|| load()));
-            finish(&client, loaded.unwrap_or_else(|_| Err(io::Error::other("the loader panicked"))));
+            finish(loaded.unwrap_or_else(|_| Err(io::Error::other("the loader panicked"))));
         });
         if let Err(error) = thread {
-            finish(shared, Err(error));
+            fail(Err(error));
         }
     }
-}
-
-fn finish(shared: &Shared, loaded: io::Result<Secret>) {
-    if let Err(error) = &loaded
-        && shared.warnings.reload.is_due()
-    {
-        warn!(%error, "cannot reload the refused secret");
-    }
-    shared.call(|broker, now| broker.handle_secret(now, loaded.ok()));
 }
 
 impl fmt::Debug for SecretLoader {

@@ -161,9 +161,15 @@ impl Shared {
 
     /// For the driver: handles [`Event::SecretRefused`].
     pub fn reload_secret(self: &Arc<Self>) {
-        if let Some(loader) = self.secret_loader.get() {
-            loader.start(self);
-        }
+        let (Some(loader), shared) = (self.secret_loader.get(), Arc::clone(self)) else { return };
+        loader.start(move |loaded| {
+            if let Err(error) = &loaded
+                && shared.warnings.reload.is_due()
+            {
+                warn!(%error, "cannot reload the refused secret");
+            }
+            shared.call(|broker, now| broker.handle_secret(now, loaded.ok()));
+        });
     }
 
     /// Returns whether the caller must start a timer in place of the stopped driver.

@@ -6,12 +6,8 @@ use std::task::{Context, Poll};
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::Connection;
 
-use super::local::LocalStream;
 use super::shared::Clock;
-
-/// Connects the given stream to the leader, or drops it. Only connection tasks call it, so the handles that share it
-/// stay unwind safe.
-pub(super) type Forwarder = AssertUnwindSafe<Box<dyn Fn(LocalStream) + Send + Sync>>;
+use super::stream::{Forwarder, LocalStream};
 
 /// The server's end of the stream to the leader.
 #[derive(Debug)]

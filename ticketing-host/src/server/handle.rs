@@ -9,9 +9,10 @@ use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
-use super::local::{Backlog, Caller, LocalStream};
+use super::local::{Backlog, Caller};
 use super::oversight::Overseen;
 use super::shared::Shared;
+use super::stream::LocalStream;
 
 /// A handle to shut down, reload and inspect a server from any thread. It is cheap to clone, needs no runtime
 /// and may outlive the server.

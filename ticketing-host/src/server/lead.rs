@@ -9,8 +9,8 @@ use ticketing_proto::id::Token;
 use ticketing_proto::lock::{Holds, Inheritance, Leader};
 use ticketing_proto::server::Role;
 
-use super::local::LocalStream;
 use super::shared::Shared;
+use super::stream::LocalStream;
 
 /// Connects a server to the Raft log: sets its role, takes its proposals and reports commits. See [`Leader`].
 ///

@@ -1,111 +1,22 @@
 //! In-process connections, for gateways and for clients that a follower forwards.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::{self, ErrorKind, Read as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::io::{self, ErrorKind};
+use std::mem;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
-use std::{fmt, mem};
 
-use ticketing_proto::limits::{MAX_UNSENT, READ_BUFFER_LEN};
+use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::lock::Locks;
 use ticketing_proto::server::Connection;
 
 use super::fresh_nonce;
 use super::shared::Shared;
+use super::stream::{CAPACITY, LocalStream, lock};
 use crate::runtime::{Alarm, Runtime, Signal};
 
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: usize = 1024;
-/// The bytes buffered in each direction. As in a socket, buffered grants count as delivered (`OP-7`).
-const CAPACITY: usize = MAX_UNSENT;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// One direction of a connection.
-#[derive(Default)]
-struct Pipe {
-    bytes: VecDeque<u8>,
-    is_closed: bool,
-    /// The reader of an empty pipe, or the writer of a full one.
-    blocked: Option<Waker>,
-}
-
-fn unlock_and_wake(mut pipe: MutexGuard<'_, Pipe>) {
-    let blocked = pipe.blocked.take();
-    drop(pipe);
-    if let Some(waker) = blocked {
-        waker.wake();
-    }
-}
-
-fn close(pipe: &Mutex<Pipe>) {
-    let mut pipe = lock(pipe);
-    pipe.is_closed = true;
-    unlock_and_wake(pipe);
-}
-
-/// A byte stream from [`ServerHandle::connect_local`](super::ServerHandle::connect_local). It works on any
-/// runtime, and dropping it closes the connection.
-pub struct LocalStream {
-    input: Arc<Mutex<Pipe>>,
-    output: Arc<Mutex<Pipe>>,
-}
-
-impl LocalStream {
-    pub(super) fn pair() -> (Self, Self) {
-        let (input, output) = (Arc::default(), Arc::default());
-        (Self { input: Arc::clone(&output), output: Arc::clone(&input) }, Self { input, output })
-    }
-
-    /// Reads once and returns the number of bytes read, or 0 at end of stream.
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut pipe = lock(&self.input);
-        if pipe.bytes.is_empty() && !pipe.is_closed {
-            pipe.blocked = Some(cx.waker().clone());
-            return Poll::Pending;
-        }
-        let read = pipe.bytes.read(space);
-        unlock_and_wake(pipe);
-        Poll::Ready(read)
-    }
-
-    /// Writes once and returns the number of bytes written, or `BrokenPipe` after a close.
-    pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut pipe = lock(&self.output);
-        if pipe.is_closed {
-            return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
-        }
-        if pipe.bytes.len() == CAPACITY {
-            pipe.blocked = Some(cx.waker().clone());
-            return Poll::Pending;
-        }
-        let len = bytes.len().min(CAPACITY - pipe.bytes.len());
-        pipe.bytes.extend(&bytes[..len]);
-        unlock_and_wake(pipe);
-        Poll::Ready(Ok(len))
-    }
-
-    /// Closes the write half. The other side reads the buffered bytes and then end of stream.
-    pub fn shut_down_write(&mut self) {
-        close(&self.output);
-    }
-}
-
-impl Drop for LocalStream {
-    fn drop(&mut self) {
-        close(&self.input);
-        close(&self.output);
-    }
-}
-
-impl fmt::Debug for LocalStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalStream").finish_non_exhaustive()
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caller {

@@ -15,8 +15,8 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::addresses::Addresses;
-use super::forward::Forwarder;
 use super::log::Log;
+use super::stream::Forwarder;
 use crate::runtime::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 

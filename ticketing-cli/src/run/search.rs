@@ -1,0 +1,13 @@
+//! Looks up commands in `PATH`.
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
+
+/// Returns the file that `command` names.
+pub(super) fn find(command: &OsStr) -> Option<PathBuf> {
+    let is_path = command.as_bytes().contains(&b'/');
+    let path = if is_path { OsString::new() } else { env::var_os("PATH").unwrap_or_default() };
+    env::split_paths(&path).map(|directory| directory.join(command)).find(|file| file.is_file())
+}
