@@ -52,18 +52,24 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
 static TURN: Mutex<()> = Mutex::new(());
 
 fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let closed = Port::reserve();
-    let address = closed.address().to_string();
+    assert_logs_once(adapter, &closed.address().to_string(), "refused");
+    // A TLS server also sends nothing until the client does.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    assert_logs_once(adapter, &silent.local_addr().unwrap().to_string(), "requires TLS");
+}
+
+fn assert_logs_once(adapter: Adapter, address: &str, cause: &str) {
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let warnings = || {
         let log = String::from_utf8_lossy(&LOG.0.lock().unwrap()).into_owned();
         log.lines()
-            .filter(|line| line.contains("WARN") && line.contains(&address))
+            .filter(|line| line.contains("WARN") && line.contains(address))
             .map(String::from)
             .collect::<Vec<_>>()
     };
     LOG.0.lock().unwrap().clear();
-    let client = Client::builder(adapter).address(&*address).build().unwrap();
+    let client = Client::builder(adapter).address(address).build().unwrap();
     let _waiting = client.acquire_with(&["k"], &LockOptions::new(Duration::ZERO).wait(PATIENCE));
     let wait_until = |is_done: &dyn Fn() -> bool| {
         let start = Instant::now();
@@ -75,7 +81,7 @@ fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
     wait_until(&|| !warnings().is_empty());
     let failed = client.stats().failed_sessions;
     wait_until(&|| client.stats().failed_sessions > failed + 1);
-    assert!(matches!(&warnings()[..], [line] if line.contains("refused")), "{:?}", warnings());
+    assert!(matches!(&warnings()[..], [line] if line.contains(cause)), "{:?}", warnings());
     block_on(client.close());
 }
 

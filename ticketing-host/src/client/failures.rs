@@ -30,7 +30,9 @@ impl Shared {
         {
             let cause = match self.connect_error() {
                 Some(error) => error.to_string(),
-                None if is_timeout => format!("{address}: {failure}; if the server requires TLS, enable it"),
+                None if is_timeout || failure == Failure::Stalled => {
+                    format!("{address}: {failure}; if the server requires TLS, enable it")
+                }
                 None => format!("{address}: {failure}"),
             };
             warn!(%cause, "no server available; still trying");
