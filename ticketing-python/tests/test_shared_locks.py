@@ -112,6 +112,37 @@ class SharedLocks(ServerTest):
             self.assertRaises(Timeout, run, in_generator, lock)
             leave()
 
+    def test_next_job_on_the_holders_thread_does_not_get_its_ticket(self) -> None:
+        for run in (lambda *call: self.threads[0].submit(*call).result(), lambda *c: contextvars.Context().run(*c)):
+            for enter in (in_generator, in_wrapped_generator, in_exit_stack):
+                _, leave = run(enter, self.lock)
+                self.assertRaisesRegex(RuntimeError, "as ticket", run, lambda: self.lock.ticket)
+                run(leave)
+
+    def test_function_called_in_another_context_gets_the_blocks_ticket(self) -> None:
+        def read():
+            return contextvars.Context().run(lambda: self.lock.ticket)
+
+        with self.lock as ticket:
+            self.assertIs(read(), ticket)
+        self.assertGreater(self.lock(read)().token, ticket.token)
+
+    def test_later_call_of_the_entering_coroutine_does_not_get_the_ticket(self) -> None:
+        async def call(function):
+            return function()
+
+        def run(function):
+            try:
+                contextvars.Context().run(call(function).send, None)
+            except StopIteration as stop:
+                return stop.value
+
+        with contextlib.ExitStack() as stack:
+            run(lambda: stack.enter_context(self.lock))
+            for _ in range(100):  # a frame may reuse the address of the one that entered
+                with self.assertRaisesRegex(RuntimeError, "as ticket"):
+                    run(lambda: self.lock.ticket)
+
     def test_reentry_that_would_deadlock_is_refused(self) -> None:
         async def enter():
             return in_generator(self.lock)

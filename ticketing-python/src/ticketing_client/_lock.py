@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
+import traceback
 import weakref
 from contextvars import ContextVar
 from functools import partial
@@ -22,7 +23,8 @@ from ._terms import Terms
 
 K = TypeVar("K", bound=BaseTicket)
 
-_SUSPENDABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
+_GENERATOR = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+_SUSPENDABLE = _GENERATOR | inspect.CO_COROUTINE
 
 # The blocks entered in the current context. Thread pools such as AnyIO's give each job its own context.
 _entered: ContextVar[tuple[weakref.ref[Block[Any]], ...]] = ContextVar("ticketing_blocks", default=())
@@ -30,7 +32,7 @@ _entered: ContextVar[tuple[weakref.ref[Block[Any]], ...]] = ContextVar("ticketin
 _lookups: weakref.WeakValueDictionary[int, Lookup] = weakref.WeakValueDictionary()
 
 
-def _generators() -> list[tuple[int, CodeType]]:
+def _generators(kinds: int = _SUSPENDABLE) -> list[tuple[int, CodeType]]:
     """Identifies the caller's generators and coroutines, innermost first, without keeping them alive."""
     loop = asyncio._get_running_loop()
     task = asyncio.current_task(loop) if loop else None
@@ -38,7 +40,7 @@ def _generators() -> list[tuple[int, CodeType]]:
     found = []
     frame: FrameType | None = sys._getframe(1)
     while frame:
-        if frame.f_code.co_flags & _SUSPENDABLE:
+        if frame.f_code.co_flags & kinds:
             found.append((id(frame), frame.f_code))
         frame = None if frame is outermost else frame.f_back  # all tasks share the frames that run the event loop
     return found
@@ -66,6 +68,7 @@ class Lookup:
 
     def __init__(self, lock: object, frame: FrameType) -> None:
         self.lock, self.code, self.instruction = lock, frame.f_code, frame.f_lasti
+        self.frame_id = id(frame)
         self.block: Block[Any] | None = None
 
 
@@ -98,12 +101,23 @@ class BaseLock(Handle, Generic[K]):
     def ticket(self) -> K:
         """The ticket of the caller's block. A decorated function reads its fencing token here."""
         blocks = list(self._blocks.copy())
-        own = self._in_same_generator(blocks) or self._in_same_job(blocks)
-        if not own and len(blocks) == 1:  # a pool thread may have entered the only block in an earlier job
-            own = self._of_same_owner(blocks)
+        # A coroutine that entered a block may have returned, and another task may reuse its frame id.
+        own = self._in_same_generator(blocks, _GENERATOR) or self._in_same_job(blocks) or self._enclosing(blocks)
         if not own:
-            raise RuntimeError(f"this thread or task does not hold the lock {self._terms.key.decode()!r}")
+            raise RuntimeError(
+                f"this thread or task does not hold the lock {self._terms.key.decode()!r}; "
+                "use the ticket from `with ... as ticket`"
+            )
         return own[-1].ticket
+
+    def _enclosing(self, blocks: list[Block[K]]) -> list[Block[K]]:
+        """Returns the blocks whose `with` statement is on the caller's stack, even if the context has changed."""
+        stack = {(id(frame), frame.f_code) for frame, _ in traceback.walk_stack(sys._getframe())}
+        return [
+            block
+            for block in self._of_same_owner(blocks)
+            if (lookup := block.lookup()) and lookup.lock is self and (lookup.frame_id, lookup.code) in stack
+        ]
 
     def _of_same_owner(self, blocks: list[Block[K]]) -> list[Block[K]]:
         caller = self._current_owner()
@@ -114,8 +128,8 @@ class BaseLock(Handle, Generic[K]):
         return [block for block in self._of_same_owner(blocks) if block in entered and block.job == current_job()]
 
     @staticmethod
-    def _in_same_generator(blocks: list[Block[K]]) -> list[Block[K]]:
-        for generator in _generators():
+    def _in_same_generator(blocks: list[Block[K]], kinds: int = _SUSPENDABLE) -> list[Block[K]]:
+        for generator in _generators(kinds):
             if found := [block for block in blocks if generator in block.generators]:
                 return found
         return []
