@@ -111,7 +111,7 @@ class ExitFromCallback(ServerTest):
         import threading
         from support import *
         from ticketing_client import _exit
-        _exit.DELIVERY_TIMEOUT = {PATIENCE}
+        _exit.DELIVERY_TIMEOUT = _exit.THREAD_TIMEOUT = {PATIENCE}
         client = Client.from_env()
 
         def acquire(key="k", status=3):
@@ -161,6 +161,43 @@ class ExitFromCallback(ServerTest):
         """
         for ending in (blocked, returned):
             self.check(program + ending, 3, "flushed\n")
+
+    def test_process_exits_if_other_threads_keep_working(self) -> None:
+        program = """
+            import asyncio
+            from concurrent.futures import ThreadPoolExecutor
+            from ticketing_client import AsyncClient
+            _exit.THREAD_TIMEOUT = 0.1
+
+            async def stop(_):
+                sys.exit(3)
+
+            async def main(callback):
+                client, has_started = AsyncClient.from_env(), threading.Event()
+                ticket = await client.acquire("k", **TERMS)
+                ticket.on_lost(callback)
+                job = asyncio.create_task(asyncio.to_thread(lambda: (has_started.set(), time.sleep(LEASE))))
+                await asyncio.to_thread(has_started.wait)
+                await client.release("k", ticket.token)
+                await job
+        """
+        for ending in (
+            "threading.Thread(target=time.sleep, args=[LEASE]).start(); lose(acquire()); until(lambda: False)",
+            "with ThreadPoolExecutor() as pool: pool.submit(time.sleep, LEASE); lose(acquire()); until(lambda: False)",
+            "asyncio.run(main(lambda _: sys.exit(3)))",
+            "asyncio.new_event_loop().run_until_complete(main(stop))",
+        ):
+            with self.subTest(ending):
+                self.check(textwrap.dedent(program) + ending, 3, "")
+
+    def test_atexit_runs_if_other_threads_finish_in_time(self) -> None:
+        program = """
+            import atexit
+            atexit.register(print, "atexit")
+            threading.Thread(target=threading.main_thread().join).start()
+            work()
+        """
+        self.check(program, 3, "cleaned up\natexit\n")
 
     def test_finalizer_does_not_swallow_the_exit(self) -> None:
         program = """

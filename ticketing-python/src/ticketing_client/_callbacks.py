@@ -6,10 +6,11 @@ import asyncio
 import inspect
 import os
 import threading
+from collections.abc import Awaitable
 from functools import partial
 from typing import Any, Callable
 
-from ._exit import exit_program
+from ._exit import exit_program, limit_thread_wait
 from ._holds import Hold
 from ._results import Loss
 from ._runtime import SpareThread, active_gevent, blocked_signals, log, pause_until, set_blocked_signals
@@ -62,13 +63,15 @@ class LossCallback:
         try:
             result = self._callback(loss)
             if self._loop and inspect.iscoroutine(result):
-                self._task = self._loop.create_task(result)
+                self._task = self._loop.create_task(self._await(result, loss))
+                self._task.add_done_callback(lambda _: result.close())  # a cancelled task may never await it
                 self._task.add_done_callback(self._task_ended)
             elif inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 log.error("%s returned a %s, whose code will not run", self._name, type(result).__name__)
         except BaseException as error:
             log.error("%s raised %r", self._name, error)
             if not (isinstance(error, SystemExit) and self._uses_thread):
+                self._supervise_exit(error, loss)
                 raise  # for `threading.excepthook`, the loop or the hub; the last two also act on SystemExit
             if loss is not Loss.CLOSED:  # a normal exit closes the client, and must keep its status
                 exit_program(error, None if self._hold.is_released else self._hold.owner)
@@ -76,11 +79,23 @@ class LossCallback:
             if self._task is None:
                 _unfinished.discard(self)
 
+    async def _await(self, result: Awaitable[object], loss: Loss) -> None:
+        try:
+            await result
+        except SystemExit as error:
+            log.error("%s raised %r", self._name, error)  # the loop stops, so `_task_ended` may never run
+            self._supervise_exit(error, loss)
+            raise
+
+    def _supervise_exit(self, error: BaseException, loss: Loss) -> None:
+        if isinstance(error, SystemExit) and loss is not Loss.CLOSED:
+            limit_thread_wait(error, threading.current_thread() if self._loop else threading.main_thread())
+
     def _task_ended(self, task: asyncio.Future[Any]) -> None:
         _unfinished.discard(self)
         if task.cancelled():
             log.error("%s was cancelled", self._name)
-        elif error := task.exception():
+        elif (error := task.exception()) and not isinstance(error, SystemExit):
             log.error("%s raised %r", self._name, error, exc_info=error)
 
 

@@ -8,9 +8,10 @@ import threading
 import weakref
 from contextlib import suppress
 
-from ._runtime import log, pause_until
+from ._runtime import log, pause_until, start_thread
 
 DELIVERY_TIMEOUT = 2.0
+THREAD_TIMEOUT = 2.0
 
 _interrupted: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
@@ -54,6 +55,29 @@ def exit_program(error: SystemExit, holder: object) -> None:
         pause_until(lambda: pending.is_delivered, DELIVERY_TIMEOUT)
     if not pending.is_delivered:
         _exit_now(error, "the main thread is blocked or has returned")
+    limit_thread_wait(error, threading.main_thread())
+
+
+def limit_thread_wait(error: SystemExit, exiting: threading.Thread) -> None:
+    """Exits without cleanup if a non-daemon thread other than `exiting` outlasts `THREAD_TIMEOUT`.
+
+    The interpreter, executors and `asyncio.run` all wait for such threads, which would keep working without the lock.
+    """
+
+    def has_workers() -> bool:
+        return any(not thread.daemon and thread is not exiting for thread in threading.enumerate())
+
+    def watch() -> None:
+        pause_until(lambda: not has_workers(), THREAD_TIMEOUT)
+        if has_workers():
+            _exit_now(error, "other threads are still running")
+
+    try:
+        start_thread(watch)
+    except RuntimeError:  # no more threads, or Python 3.12 after the main thread has returned
+        if threading.current_thread() is exiting and has_workers():
+            _exit_now(error, "no thread is available to supervise the exit")
+        watch()
 
 
 def _exit_now(error: SystemExit, reason: str) -> None:
