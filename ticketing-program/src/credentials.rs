@@ -190,9 +190,9 @@ impl Credentials {
             (READ_TOKEN, &access.admin_read_token, self.admin_read_token.describe()),
         ] {
             if may_be_placeholder(secret.expose()) {
-                loaded
-                    .warnings
-                    .push(format!("the {what} from {source} may be a placeholder; use a random value"));
+                loaded.warnings.push(format!(
+                    "the {what} from {source} may be a placeholder or a reference; use a random value"
+                ));
             }
         }
         self.read_tls(&mut loaded)?;

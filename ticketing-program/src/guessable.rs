@@ -10,6 +10,10 @@ const DECORATIONS: [(&str, &str); 7] =
 /// The starts of references to a secret that is stored elsewhere.
 const REFERENCES: [&str; 11] =
     ["/etc/", "/run/", "/var/", "/home/", "/mnt/", "file:", "env:", "$env:", "op://", "vault:", "ref+"];
+/// Like [`REFERENCES`], but a chosen secret could also start with these. `ENC` marks an encrypted value.
+const POSSIBLE_REFERENCES: [&str; 7] = ["./", "../", "~/", ".\\", "..\\", "ENC[", "ENC("];
+/// The extensions of files that hold secrets.
+const EXTENSIONS: [&str; 9] = ["secret", "token", "key", "txt", "pem", "env", "json", "yaml", "yml"];
 
 /// Returns why `secret` cannot be meant as a secret, such as "is blank". The result does not quote it.
 pub(crate) fn guessable(secret: &[u8]) -> Option<&'static str> {
@@ -30,12 +34,27 @@ pub(crate) fn guessable(secret: &[u8]) -> Option<&'static str> {
     })
 }
 
-/// Returns whether `secret` may be a placeholder, but may also be meant as it is.
+/// Returns whether `secret` may be a placeholder or a reference, but may also be meant as it is.
 pub(crate) fn may_be_placeholder(secret: &[u8]) -> bool {
     let text = String::from_utf8_lossy(secret);
     let letters = text.to_ascii_lowercase().replace(['-', '_', ' '], "");
     ["changeme", "replaceme", "placeholder"].iter().any(|word| letters.contains(word))
         || (is_enclosed(text.trim(), &DECORATIONS) && !looks_random(&text))
+        || may_be_reference(text.trim().trim_matches(['"', '\'']))
+        || is_one_repeated_character(&letters)
+}
+
+/// Returns whether `text` looks like a path, a file name, a variable name or an encrypted value.
+fn may_be_reference(text: &str) -> bool {
+    POSSIBLE_REFERENCES.iter().any(|start| text.starts_with(start))
+        || text.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
+        || (text.starts_with('/') && !looks_random(text) && !text.contains(char::is_uppercase))
+        || (text.contains('_') && is_variable_name(text))
+}
+
+fn is_one_repeated_character(text: &str) -> bool {
+    let mut characters = text.trim().chars();
+    characters.next().is_some_and(|first| characters.all(|other| other == first))
 }
 
 fn is_placeholder(text: &str) -> bool {
@@ -139,10 +158,30 @@ mod tests {
 
     #[test]
     fn ambiguous_values_are_only_suspected() {
-        for text in ["$billing_access_key", "<fill in before use>", "CHANGE_ME_BEFORE_USE"] {
+        for text in [
+            "$billing_access_key",
+            "<fill in before use>",
+            "CHANGE_ME_BEFORE_USE",
+            "./secrets/billing.txt",
+            "../secrets/billing",
+            "~/secrets/billing",
+            "/opt/secrets/billing",
+            "billing-prod.secret",
+            "BILLING_SERVICE_SECRET",
+            "xxxxxxxxxxxxxxxxxxxx",
+            "XXXX-XXXX-XXXX-XXXX",
+            "ENC[AES256_GCM,data:abcd]",
+        ] {
             assert!(guessable(text.as_bytes()).is_none() && may_be_placeholder(text.as_bytes()), "{text}");
         }
-        for text in ["", "correct horse battery staple", "$Xk9mQ2vL7pR4tZw"] {
+        for text in [
+            "",
+            "correct horse battery staple",
+            "$Xk9mQ2vL7pR4tZw",
+            "correct.horse.battery.staple",
+            "/n4bQgYhMfWWaL+qgxVrQFaO/TxsrC4I",
+            "9F86D081884C7D659A2FEAA0C55AD015",
+        ] {
             assert!(!may_be_placeholder(text.as_bytes()), "{text}");
         }
     }

@@ -274,6 +274,9 @@ mod tests {
             ("HEX BASE64 b/", None),
             ("svc-HEX hunter2-hunter2-1 b/", Some("swapped")),
             ("b $hunter2_hunter2_1 b/", Some("placeholder")),
+            ("b hunter2-prod.secret b/", Some("reference")),
+            ("-b hunter2-hunter2-1 b/", Some("diff")),
+            ("+b HEX b/", Some("diff")),
             ("b hunter2/invoices/eu b/", Some("missing")),
         ] {
             let Parsed { listing, warnings, .. } = second_line(line).expect(line);

@@ -55,8 +55,12 @@ pub(super) fn check_identity(name: &str, secret: &str, prefixes: &[&str]) -> Res
 
 /// Returns a warning about the first two fields, if they passed [`check_identity`].
 pub(super) fn identity_warning(name: &str, secret: &str) -> Option<&'static str> {
-    if may_be_placeholder(secret.as_bytes()) {
-        Some("the secret may be a placeholder; use a random value")
+    if name.starts_with(['-', '+']) {
+        Some(
+            "the name starts like a line of a diff, but the credential is valid; remove the line or the sign",
+        )
+    } else if may_be_placeholder(secret.as_bytes()) {
+        Some("the secret may be a placeholder or a reference; use a random value")
     } else if name_may_be_secret(name) && is_words(secret) {
         Some("the name and the secret may be swapped; use a random secret")
     } else if secret.contains('/') && is_words(secret) {
