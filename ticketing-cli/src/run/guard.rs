@@ -7,6 +7,7 @@
 
 mod handle;
 mod message;
+mod witness;
 
 use std::collections::VecDeque;
 use std::env;
@@ -28,16 +29,19 @@ use ticketing_tokio::{Instant, now};
 
 pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Message as _, Order};
+use self::witness::Witness;
 use super::give_back::{GiveBack, take};
 use super::lease::{Act, Ends, Watch};
 use super::linux::{self, SignalQueue};
+use super::signals::Hangup;
 use super::target::{Scope, Target};
+use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
 
 /// The first argument that makes the program a guard.
 pub(crate) const GUARD: &str = "__guard";
-/// The first argument of the short-lived process that creates a process group for the guard.
+/// The first argument of an idle process: the one that creates a process group for the guard, or a [`Witness`].
 pub(crate) const REFUGE: &str = "__refuge";
 
 /// The guard's process name. It must not match `pkill -f ticketing`, which would kill both supervisors.
@@ -84,6 +88,9 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         unsent: VecDeque::new(),
         signals,
         status: None,
+        // The command can run without one.
+        witness: Terminal::open().and_then(|_| Witness::start(getpid()).ok()),
+        hangup: Hangup::default(),
         was_interrupted: false,
         has_signalled: false,
         is_childless: false,
@@ -131,7 +138,10 @@ struct Supervisor {
     unsent: VecDeque<Event>,
     signals: SignalQueue,
     status: Option<ExitStatus>,
-    /// `run` asked the command to exit.
+    /// Only on a terminal, and until the command exits.
+    witness: Option<Witness>,
+    hangup: Hangup,
+    /// `run` or the terminal asked the command to exit.
     was_interrupted: bool,
     /// The guard did so.
     has_signalled: bool,
@@ -176,6 +186,8 @@ impl Supervisor {
                 }
                 Ok(Some(Order::Stop)) => self.watch.end_now(now),
                 Ok(Some(Order::Interrupted)) => self.was_interrupted = true,
+                Ok(Some(Order::Hangup)) if self.status.is_some() => self.was_interrupted = true,
+                Ok(Some(Order::Hangup)) => self.hangup.record(now),
                 Ok(Some(Order::Exit)) => return false,
                 Err(_) => {
                     self.orders = None;
@@ -209,9 +221,9 @@ impl Supervisor {
                 Ok(Some((child, status))) => {
                     // Report first: if the guard dies in between, `run` inherits the zombie.
                     if child == self.target.command() && self.status.is_none() {
-                        self.status = Some(status);
-                        self.report(Event::Exited(status));
+                        self.note_exit(status);
                     }
+                    self.witness.take_if(|witness| witness.pid() == child);
                     reaper::reap(child);
                 }
                 Err(Errno::ECHILD) if !self.is_childless => {
@@ -224,6 +236,16 @@ impl Supervisor {
         if let Some(status) = self.status {
             self.target.scope = Scope::after(status, self.was_interrupted || self.has_signalled);
         }
+    }
+
+    fn note_exit(&mut self, status: ExitStatus) {
+        // The witness goes first, so that `run` does not take it for a leftover process.
+        if self.witness.take().is_some_and(Witness::finish) || self.hangup.explains_exit(now()) {
+            self.was_interrupted = true;
+            self.report(Event::Interrupted);
+        }
+        self.status = Some(status);
+        self.report(Event::Exited(status));
     }
 
     fn enforce(&mut self, act: Act) {

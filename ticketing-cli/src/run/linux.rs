@@ -64,8 +64,17 @@ pub(super) fn kill_on_close(ends: &[OwnedFd; 2], group: Pid) -> nix::Result<()> 
 
 /// Returns the ignored signals, with bit 0 for signal 1.
 pub(super) fn ignored_signals() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    signal_mask("/proc/self/status", "SigIgn:")
+}
+
+/// Returns the signals that are pending for `process`, with bit 0 for signal 1.
+pub(super) fn pending_signals(process: Pid) -> Option<u64> {
+    ProcessTable::open().and_then(|_| signal_mask(&format!("/proc/{process}/status"), "ShdPnd:"))
+}
+
+fn signal_mask(path: &str, field: &str) -> Option<u64> {
+    let status = fs::read_to_string(path).ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix(field))?;
     u64::from_str_radix(mask.trim(), 16).ok()
 }
 

@@ -41,12 +41,31 @@ const JOB_CONTROL: [Name; 4] = [Name::SIGTSTP, Name::SIGTTIN, Name::SIGTTOU, Nam
 /// A signal that reaches both `run` and the guard within this time was sent to both, and counts once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
+/// A command that runs for this long after SIGHUP took it as a request to reload, not to exit.
+const RELOAD_AFTER: Duration = Duration::from_secs(30);
+
+/// The time of the last forwarded SIGHUP.
+#[derive(Default, Debug)]
+pub(super) struct Hangup(Option<Instant>);
+
+impl Hangup {
+    pub(super) const fn record(&mut self, now: Instant) {
+        self.0 = Some(now);
+    }
+
+    /// Returns whether a command that exits at `now` counts as interrupted.
+    pub(super) fn explains_exit(&self, now: Instant) -> bool {
+        self.0.is_some_and(|at| now < at + RELOAD_AFTER)
+    }
+}
+
 /// A forwarded signal. Unlike the type in nix, it can be a real-time signal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Signal(i32);
 
 impl Signal {
     pub(super) const INT: Self = Self(Name::SIGINT as i32);
+    pub(super) const HUP: Self = Self(Name::SIGHUP as i32);
 
     pub(crate) const fn number(self) -> i32 {
         self.0
@@ -235,6 +254,17 @@ fn take<T: Copy + Into<Signal>>(names: impl IntoIterator<Item = T>) -> io::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_exit_soon_after_the_last_sighup_counts_as_interrupted() {
+        let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
+        let mut hangup = Hangup::default();
+        assert!(!hangup.explains_exit(at(0)));
+        for sent in [100, 200] {
+            hangup.record(at(sent));
+            assert_eq!([0, 29, 30].map(|later| hangup.explains_exit(at(sent + later))), [true, true, false]);
+        }
+    }
 
     #[test]
     fn a_signal_sent_to_both_run_and_the_guard_counts_once() {

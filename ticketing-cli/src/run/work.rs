@@ -18,7 +18,7 @@ use super::guard::{Guard, State};
 use super::lease::{Act, Watch};
 use super::lock::Held;
 use super::reaper::Reaper;
-use super::signals::{self, Came, Signals};
+use super::signals::{self, Came, Hangup, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
 
@@ -87,6 +87,7 @@ pub(crate) struct Work<'a> {
     is_stop_passed_on: bool,
     /// The command was asked to exit.
     was_interrupted: bool,
+    hangup: Hangup,
     /// No work is left.
     finished: bool,
 }
@@ -133,6 +134,7 @@ impl<'a> Work<'a> {
             out_of_reach: false,
             is_stop_passed_on: false,
             was_interrupted: false,
+            hangup: Hangup::default(),
             finished: false,
         }
     }
@@ -150,6 +152,7 @@ impl<'a> Work<'a> {
         // Whatever came until now was for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
+        self.was_interrupted |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
         self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
         let foreground = self.terminal.as_ref().and_then(Terminal::holder);
         self.take_terminal_back(foreground, status);
@@ -283,6 +286,9 @@ impl<'a> Work<'a> {
         }
         if signal.is_exit_request() {
             self.note_interrupt();
+        } else if signal == signals::Signal::HUP {
+            self.hangup.record(now());
+            self.guard.note_hangup();
         }
         self.send(signal);
     }

@@ -9,7 +9,9 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
-use crate::support::{Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, stop};
+use crate::support::{
+    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, reset_signals, stop,
+};
 
 /// Runs as long as the test's directory exists. `$1` names the worker, and `$2` is its trap for SIGTERM.
 const WORKER: &str = r#"
@@ -33,7 +35,7 @@ setsid sh worker session 'echo term > handled; exit' &
 setsid sh worker stubborn '' &
 setsid sh worker stopped 'echo term > resumed; exit' &
 setsid sh worker forking 'sh hopper; exit' &
-trap 'exit 0' TERM
+trap 'exit 0' TERM HUP
 echo $TICKETING_FENCE > token
 read code
 exit $code
@@ -77,6 +79,7 @@ impl Job {
         }
         let run = server.run(&[options, &["--grace", "2", "k", "--", "sh", "job"]].concat());
         let mut command = Command::new("sh");
+        reset_signals(&mut command);
         command.args(["-c", &format!("{prelude}\nexec \"$@\""), "sh"]);
         command.arg(run.get_program()).args(run.get_args());
         command.current_dir(evidence.path("")).process_group(0).stdin(Stdio::piped());
@@ -152,7 +155,7 @@ fn a_failed_command_leaves_nothing_and_its_descendants_get_sigterm_first() {
 
 #[test]
 fn an_interrupted_command_leaves_nothing_even_if_it_exits_0() {
-    for (signal, code) in [(Signal::SIGTERM, 0), (Signal::SIGUSR1, 138)] {
+    for (signal, code) in [(Signal::SIGTERM, 0), (Signal::SIGHUP, 0), (Signal::SIGUSR1, 138)] {
         let mut job = Job::start(&[]);
         job.run.signal(signal);
         job.assert_stopped_before_the_next_grant();

@@ -13,7 +13,9 @@ use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::frames::Frames;
 use crate::operate::Operated;
-use crate::support::{PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop};
+use crate::support::{
+    Evidence, PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop,
+};
 
 /// A program on a terminal of its own, as the leader of its session.
 struct Session {
@@ -154,6 +156,50 @@ fn an_interrupt_that_the_command_handles_is_its_own_affair() {
     session.wait_for("up");
     session.type_in("\x03");
     session.wait_for("rc=3");
+}
+
+/// Lets `end` end a command that always exits 0, and returns whether its daemon outlives the lock.
+///
+/// The session leader is a shell that does not forward signals. `prelude` is its first command.
+fn daemon_survives(prelude: &str, end: impl FnOnce(&mut Session, &Evidence)) -> bool {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    evidence.write("daemon", "echo $$ > up; while [ -e daemon ]; do sleep 0.2; done");
+    evidence.write(
+        "job",
+        "trap 'exit 0' INT QUIT HUP; setsid sh daemon & while [ -e job ]; do sleep 0.05; done; exit 0",
+    );
+    let script = format!("{prelude}; ulimit -c 0; cd '{}'; run k -- sh job; sleep 1", evidence.text(""));
+    let mut session = Session::script(&script, &server);
+    let daemon = Pid::from_raw(evidence.line("up").parse().expect("a pid"));
+    end(&mut session, &evidence);
+    let mut waiter = Wire::connect(&server.address(), b"");
+    waiter.acquire(60, 1, 1, "k");
+    assert_eq!(waiter.acquired("k").0, b'A');
+    !matches!(process_state(daemon), None | Some('Z' | 'X'))
+}
+
+/// Ends the session, so that the kernel sends SIGHUP to the foreground process group alone.
+fn hang_up(session: &mut Session) {
+    session.child.kill().expect("the leader exists");
+    session.child.wait().expect("it exits");
+}
+
+#[test]
+fn a_command_that_the_terminal_interrupts_leaves_no_daemon_even_if_it_exits_0() {
+    for key in ["\x03", "\x1c"] {
+        assert!(!daemon_survives(":", |session, _| session.type_in(key)), "{key:?}");
+    }
+    assert!(!daemon_survives(":", |session, _| hang_up(session)));
+}
+
+#[test]
+fn a_command_that_succeeds_on_a_terminal_or_under_nohup_may_leave_a_daemon() {
+    let succeed = |evidence: &Evidence| std::fs::remove_file(evidence.path("job")).expect("it exists");
+    assert!(daemon_survives(":", |_, evidence| succeed(evidence)));
+    assert!(daemon_survives("trap '' HUP", |session, evidence| {
+        hang_up(session);
+        succeed(evidence);
+    }));
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub(in crate::run) enum State {
 pub(in crate::run) struct Observed {
     /// The guard signalled the command before it exited.
     pub(in crate::run) was_terminated: bool,
+    /// The command exited after a hangup or an interrupt from the terminal.
+    pub(in crate::run) was_interrupted: bool,
     /// The signal that has stopped the command.
     pub(in crate::run) suspended: Option<Signal>,
     pub(in crate::run) status: Option<ExitStatus>,
@@ -127,6 +129,7 @@ impl Guard {
         while let Some(events) = &self.events {
             match Event::read(events) {
                 Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
+                Ok(Some(Event::Interrupted)) => self.observed.was_interrupted = true,
                 Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
                 Ok(Some(Event::Signalled(signal))) => signals.push(signal),
                 Ok(Some(Event::Exited(status))) => self.observed.status = Some(status),
@@ -179,6 +182,11 @@ impl Guard {
     /// Reports that `run` is about to ask the command to exit.
     pub(in crate::run) fn note_interrupt(&self) {
         drop(Order::Interrupted.write(&self.orders));
+    }
+
+    /// Reports that `run` is about to forward SIGHUP.
+    pub(in crate::run) fn note_hangup(&self) {
+        drop(Order::Hangup.write(&self.orders));
     }
 
     /// Tells the guard to exit, and reaps it.

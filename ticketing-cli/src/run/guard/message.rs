@@ -23,6 +23,8 @@ pub(super) enum Order {
     Stop,
     /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
     Interrupted,
+    /// `run` is about to forward SIGHUP.
+    Hangup,
     /// Nothing is left to do.
     Exit,
 }
@@ -38,6 +40,8 @@ pub(super) enum Event {
     Suspended(Option<Signal>),
     /// The guard received this signal.
     Signalled(i32),
+    /// The exit that is reported next follows a hangup or an interrupt from the terminal.
+    Interrupted,
     Exited(ExitStatus),
     /// The command and all its descendants have exited.
     Childless,
@@ -73,6 +77,7 @@ impl Message for Order {
             Self::Stop => (1, 0),
             Self::Interrupted => (2, 0),
             Self::Exit => (3, 0),
+            Self::Hangup => (4, 0),
         }
     }
 
@@ -82,6 +87,7 @@ impl Message for Order {
             1 => Self::Stop,
             2 => Self::Interrupted,
             3 => Self::Exit,
+            4 => Self::Hangup,
             _ => return None,
         })
     }
@@ -96,6 +102,7 @@ impl Message for Event {
             Self::Signalled(signal) => (3, signal),
             Self::Exited(status) => (4, status.into_raw()),
             Self::Childless => (5, 0),
+            Self::Interrupted => (6, 0),
         };
         (tag, value.into())
     }
@@ -109,6 +116,7 @@ impl Message for Event {
             3 => Self::Signalled(value),
             4 => Self::Exited(ExitStatus::from_raw(value)),
             5 => Self::Childless,
+            6 => Self::Interrupted,
             _ => return None,
         })
     }
