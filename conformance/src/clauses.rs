@@ -14,7 +14,7 @@ const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends 
 /// Clauses that cannot be seen from outside, and why.
 const UNSEEN: &[(&str, &str)] = &[
     ("TR-1", "the peer's socket options and default port are not observable"),
-    ("TR-11", "these socket options take effect only after a minute of network failure"),
+    ("TR-11", "these socket options take effect only during a network failure"),
     ("AU-9", "specifies command-line behavior, not the protocol"),
     ("FR-11", "not observable on the wire"),
     ("FI-7", "restricts what documentation may claim"),
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn the_clauses_are_those_of_the_document() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 140));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 146));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WA-1", "W3-9", "W2-7"]
                 .iter()

@@ -111,13 +111,13 @@ pub(crate) struct PingArgs {
     pub(crate) timeout: Duration,
 
     /// Prefix for the random key, if the secret is limited to key prefixes
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", help_heading = "Request")]
     pub(crate) key_prefix: Option<String>,
 
     /// Have a follower forward the ping to the leader
     ///
     /// This is the path of a client behind a load balancer.
-    #[arg(long)]
+    #[arg(long, help_heading = "Request")]
     pub(crate) forward: bool,
 
     /// Also print which protocol each server offers

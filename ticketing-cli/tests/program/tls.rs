@@ -213,6 +213,7 @@ fn files_that_are_open_to_others_are_warned_of() {
         let mut command = ticketing("serve");
         // Avoids a warning on hosts with a low open file limit.
         command.arg("--max-connections=100");
+        command.args(["--state-dir", &set.evidence.path("state").to_string_lossy()]);
         let output = output(command.args(["--check-config", "--secret-file", &secret]).args(set.arguments()));
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         stderr(&output)
