@@ -100,6 +100,12 @@ impl Session {
         self.confirm(&format!("{whom} will become the leader{now}."))?;
         self.order(Order::Transfer { to })?;
         let (leader, _) = self.led()?;
+        if to.map_or(self.cluster.leader == Some(leader), |to| to != leader) {
+            let why = format!(
+                "the transfer did not last: node {leader} is the leader; see `ticketing cluster status`"
+            );
+            return Err(Failure::new(NOT_ACQUIRED, why));
+        }
         output(format_args!("node {leader} leads\n"))
     }
 

@@ -85,10 +85,22 @@ fn a_leader_that_cannot_open_connections_is_replaced() {
         cluster.node(id).relay.link().refused = Some(broken);
     }
     let transfer = cluster.admin(leader, &format!("cluster transfer {broken} --yes"));
-    assert!(transfer.status.success(), "{transfer:?}");
+    assert_eq!(transfer.status.code(), Some(75), "{transfer:?}");
     cluster.acquire("served", 60);
     assert_ne!(cluster.leader(), broken);
     for cause in ["failed to open a replication connection", "resigning as the leader"] {
         assert!(cluster.log(broken).contains(cause), "{cause}");
     }
+
+    // As a follower, the node replicates but cannot forward clients.
+    wait_until("the status names the cause", || {
+        let status = cluster.admin(leader, "cluster status");
+        status.status.code() == Some(75)
+            && String::from_utf8_lossy(&status.stdout).contains("cannot connect to the leader")
+    });
+    assert_eq!(cluster.status(broken)["node"]["is_ready"], false);
+    for id in IDS {
+        cluster.node(id).relay.link().refused = None;
+    }
+    cluster.wait_until_healthy();
 }

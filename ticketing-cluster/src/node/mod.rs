@@ -1,5 +1,6 @@
 //! One node of a cluster, from its start to its end.
 
+mod clock;
 #[cfg(test)]
 mod conditions;
 mod forwarding;
@@ -8,6 +9,7 @@ mod leadership;
 mod members;
 mod monitor;
 mod proposals;
+mod reachability;
 mod retention;
 mod stall;
 mod status;
@@ -170,6 +172,8 @@ impl Node {
             stopped: CancellationToken::new(),
             leaders_seen: Arc::clone(&leaders_seen),
             handovers: wanted,
+            drifts: Default::default(),
+            reachability: Default::default(),
             turn: tokio::sync::Mutex::new(()),
         });
         let candidate = Arc::new(Candidate {
@@ -209,7 +213,8 @@ impl Node {
                     steward.raise_level(),
                     steward.bound_log(),
                     steward.resign_when_stalled(),
-                    steward.discount_clock_jumps()
+                    steward.discount_clock_jumps(),
+                    steward.check_reachability()
                 );
             }
         });

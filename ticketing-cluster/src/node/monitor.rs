@@ -1,4 +1,4 @@
-//! Keeps in contact with every member, to measure round trips and to learn hold ages.
+//! Keeps in contact with every member, to measure round trips and clock drift, and to learn hold ages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use futures_util::future::{join_all, pending};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Role;
 use super::steward::Steward;
 use crate::peer::{Answer, Link, Request};
 
@@ -16,35 +15,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a restarted leader stays disconnected, so that its followers notice the exit and replace it promptly.
 const SUCCESSION_DELAY: Duration = Duration::from_millis(500);
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A longer gap between two checks may be a jump of the clock.
-const MAX_CLOCK_STEP: Duration = Duration::from_millis(500);
-/// Shorter gaps are common on a busy machine, and are not logged.
-const LOGGED_CLOCK_STEP: Duration = Duration::from_secs(10);
 
 impl Steward {
-    /// Keeps jumps of this node's clock out of its hold ages, which would shorten leases once it becomes the leader.
-    /// Runs until it is dropped.
-    ///
-    /// A pause of the process looks the same. In that case the peers' reports restore the discounted time.
-    pub(super) async fn discount_clock_jumps(&self) {
-        let mut checked_at = Instant::now();
-        loop {
-            sleep(CLOCK_CHECK_INTERVAL).await;
-            let now = Instant::now();
-            let step = now - std::mem::replace(&mut checked_at, now);
-            if step > MAX_CLOCK_STEP && !matches!(*self.role.borrow(), Role::Leading { .. }) {
-                self.state.ages().discount(step);
-            }
-            if step >= LOGGED_CLOCK_STEP {
-                tracing::warn!(
-                    "the monotonic clock jumped or the process was paused for {} s",
-                    step.as_secs()
-                );
-            }
-        }
-    }
-
     /// Returns the links to all other members, by id.
     pub(super) fn links(&self) -> BTreeMap<u64, Arc<Link>> {
         let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
@@ -100,6 +72,7 @@ impl Steward {
             if is_fresh && is_leader {
                 self.state.ages().trust(id);
             }
+            drop(timeout(PROBE_INTERVAL, self.compare_clocks(id, link, is_leader)).await);
             if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
                 && let Some(warning) = self.timing.link_warning(id, link.round_trip())
             {

@@ -24,7 +24,8 @@ pub struct Status {
     /// This node's role.
     pub role: Role,
     /// Whether the node knows a leader and has applied an entry of that leader's term in the last 5 seconds
-    /// (`CL-13`). An idle leader periodically appends an empty entry.
+    /// (`CL-13`). An idle leader periodically appends an empty entry. A follower must also be able to connect to
+    /// the leader.
     pub is_ready: bool,
     /// The Raft term.
     pub term: u64,
@@ -92,7 +93,8 @@ impl Steward {
         let links = self.outside.round_trips().into_iter();
         let disk = self.timing.disk_warning(self.log.sync_latency(), self.outside.longest_round_trip());
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
-        self.outside.clones.warnings().into_iter().chain(slow).collect()
+        let faults = self.outside.clones.warnings().into_iter().chain(self.drifts.warnings());
+        faults.chain(self.reachability.warning()).chain(slow).collect()
     }
 
     /// What this node knows of the cluster.
@@ -123,7 +125,7 @@ impl Steward {
         Status {
             id: metrics.id,
             role,
-            is_ready: is_led && is_current,
+            is_ready: is_led && is_current && self.reachability.warning().is_none(),
             term: metrics.current_term,
             // The engine goes on naming one of whom nobody has heard for long.
             leader: metrics.current_leader.filter(|_| is_led),

@@ -11,7 +11,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::clock::Drifts;
 use super::proposals::Proposals;
+use super::reachability::Reachability;
 use super::timers::Timing;
 use super::{MemberStatus, Role, Status};
 use crate::config::{ClusterConfig, ClusterConfigError, Security};
@@ -46,6 +48,8 @@ pub(super) struct Steward {
     pub(super) limit: Duration,
     pub(super) log: Log,
     pub(super) timing: Timing,
+    pub(super) drifts: Drifts,
+    pub(super) reachability: Reachability,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,

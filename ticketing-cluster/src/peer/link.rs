@@ -241,6 +241,11 @@ impl Link {
         lock(&self.snapshot_progress).is_some_and(|at| at.elapsed() < SNAPSHOT_PART_TIMEOUT)
     }
 
+    /// Checks that a new connection to the peer can be opened.
+    pub(crate) async fn check(&self) -> Result<(), HandshakeError> {
+        self.route.connect(STALL_TIMEOUT).await.map(drop)
+    }
+
     /// Opens a connection for entries or a snapshot.
     ///
     /// Logs a failure if the control connection works, because nothing else would report it.

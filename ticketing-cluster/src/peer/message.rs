@@ -3,6 +3,8 @@
 //! The encoding is positional, and includes the types that the messages contain. Never change or reorder a released
 //! variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`] does.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -54,13 +56,15 @@ pub(crate) enum Request {
     Tunnel,
     /// Turns the connection into a [trunk](super::trunk). Since protocol 4.
     Trunk,
+    /// Requests a reading of the monotonic clock. Since protocol 4.
+    Clock,
 }
 
 impl Request {
     /// Returns the protocol version that introduced the request.
     pub(super) const fn protocol(&self) -> u16 {
         match self {
-            Self::Trunk => 4,
+            Self::Trunk | Self::Clock => 4,
             Self::Tunnel => 3,
             Self::Ages => 2,
             _ => 1,
@@ -101,6 +105,9 @@ pub(crate) enum Answer {
     // Since protocol 3:
     /// The tunnel is open.
     Tunnel,
+    // Since protocol 4:
+    /// The time since the node started.
+    Clock(Duration),
 }
 
 impl Answer {

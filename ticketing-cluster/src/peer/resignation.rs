@@ -22,6 +22,13 @@ impl Resignation {
         *self.state() = Some((term, Instant::now() + lasts));
     }
 
+    /// Lets the other voters campaign first, as after a resignation, without holding back any append.
+    pub(crate) fn defer(&self) {
+        if !self.is_recent() {
+            self.begin(0, Duration::ZERO);
+        }
+    }
+
     /// Records that this node has served as the leader since.
     pub(crate) fn clear(&self) {
         *self.state() = None;

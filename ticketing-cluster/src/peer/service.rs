@@ -376,6 +376,7 @@ impl Service {
             Request::Report => return Answer::Report(self.desk.report()),
             Request::Survey => return Answer::Survey(self.desk.survey().await),
             Request::Order(order) => return Answer::Order(self.desk.carry_out(order).await),
+            Request::Clock => return Answer::Clock(self.candidate.started.elapsed()),
             Request::Ages => return Answer::Ages(self.state.ages().trusted().report()),
             Request::Tunnel | Request::Trunk => return refuse("a tunnel needs an idle connection"),
             // The conflict came from a clone that answers at the same address. A real one recurs with each heartbeat.

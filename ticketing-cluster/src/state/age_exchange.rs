@@ -16,7 +16,7 @@ pub(crate) struct AgeExchange {
     trusted: Arc<Ages>,
     /// The latest report of each member.
     reports: BTreeMap<u64, Ages>,
-    /// How often time was discounted. The peers' reports can restore it.
+    /// How many possible jumps were discounted. The peers' reports can restore that time.
     pub(crate) discounts: u64,
 }
 
@@ -57,10 +57,15 @@ impl AgeExchange {
         self.reports.retain(|&id, _| is_member(id));
     }
 
-    /// Removes the last `span` from all ages, because this node's clock may have jumped over it.
+    /// Lowers all ages by `span`, which this node's clock has counted in error.
     pub(crate) fn discount(&mut self, span: Duration) {
         Arc::make_mut(&mut self.trusted).discount(span);
         self.reports.clear();
+    }
+
+    /// Like [`discount`](Self::discount), for a span that may also have been a real pause.
+    pub(crate) fn discount_jump(&mut self, span: Duration) {
+        self.discount(span);
         self.discounts += 1;
     }
 }

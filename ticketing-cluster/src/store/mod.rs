@@ -94,8 +94,9 @@ fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)
         }
         let message = format!(
             "{error}. To replace this node, give it a new id in the cluster file, start it with an empty state \
-             directory, and run `ticketing cluster replace {} NEW-ID`. If no quorum remains, bootstrap a new \
-             cluster with a first token above all earlier tokens",
+             directory, and run `ticketing cluster replace {} NEW-ID`. If no quorum remains, stop all \
+             nodes and wait 250 s (or --t2-max-lease) for their leases to expire. Then bootstrap a cluster with a new \
+             name and a first token above all earlier tokens",
             config.id
         );
         io::Error::new(ErrorKind::InvalidData, message)

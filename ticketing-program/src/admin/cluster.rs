@@ -199,7 +199,7 @@ pub(super) fn readiness(server: Result<(), NotReady>, node: Option<&NodeView>) -
     let is_served = matches!(server, Ok(()) | Err(NotReady::Moved));
     match node {
         Some(node) if is_served && !node.status.is_ready => {
-            (false, Some("no recent commit from a leader".to_owned()))
+            (false, Some("no recent commit from a leader, or no connection to it".to_owned()))
         }
         _ => (is_served, server.err().map(|why| why.to_string())),
     }

@@ -26,7 +26,11 @@ fn a_node_that_lost_synced_entries_forms_no_quorum_with_an_outdated_one() {
 
 /// The first job takes a 30 s lease at 5 s, and the second waits for it. Leadership moves to node 2 at 12 s.
 fn assert_lease_is_exact(fault: Fault) {
-    let faults = vec![(ms(6000), fault), (ms(12_000), Fault::Transfer { to: 2 })];
+    assert_lease_is_exact_after(vec![(ms(6000), fault)]);
+}
+
+fn assert_lease_is_exact_after(mut faults: Vec<(Duration, Fault)>) {
+    faults.push((ms(12_000), Fault::Transfer { to: 2 }));
     let jobs = vec![Job { releases: false, ..job(5000, 30, 9000) }, job(7000, 30, 0)];
     let granted = last_grant(&Plan { jobs, faults, ..Plan::quiet(ms(20_000)) });
     assert!((ms(35_000)..ms(36_000)).contains(&granted), "granted at {granted:?}");
@@ -41,6 +45,13 @@ fn a_bad_clock_on_another_member_does_not_shorten_a_lease() {
 #[test]
 fn a_clock_jump_before_a_node_becomes_the_leader_does_not_shorten_a_lease() {
     assert_lease_is_exact(Fault::ClockJump { node: 2, by: ms(100_000) });
+}
+
+/// Each step is too small to be taken for a jump.
+#[test]
+fn a_fast_clock_before_a_node_becomes_the_leader_does_not_shorten_a_lease() {
+    let step = |n: u64| (ms(6000 + 100 * n), Fault::ClockJump { node: 2, by: ms(200) });
+    assert_lease_is_exact_after((0..30).map(step).collect());
 }
 
 #[test]

@@ -105,12 +105,23 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "the hold ages of any one peer are trusted",
         SEEDS,
-        &[edit("node/monitor.rs", "if is_fresh && is_leader", "if is_fresh && (PLANTED || is_leader)")],
+        &[
+            edit("node/monitor.rs", "if is_fresh && is_leader", "if is_fresh && (PLANTED || is_leader)"),
+            edit("node/clock.rs", "!gain.is_zero() {", "!gain.is_zero() && !PLANTED {"),
+        ],
     ),
     mutant(
-        "a follower counts a jump of its clock",
+        "a follower counts jumps and drift of its clock",
         SEEDS,
-        &[edit("node/monitor.rs", "if step > MAX_CLOCK_STEP", "if !PLANTED && step > MAX_CLOCK_STEP")],
+        &[
+            edit("node/clock.rs", "if step > MAX_STEP", "if !PLANTED && step > MAX_STEP"),
+            edit("node/clock.rs", "if is_leader &&", "if is_leader && !PLANTED &&"),
+        ],
+    ),
+    mutant(
+        "a follower counts what its clock gains on the leader's",
+        "defects::a_fast_clock_before_a_node_becomes_the_leader_does_not_shorten_a_lease",
+        &[edit("node/clock.rs", "discount(gain)", "discount(if PLANTED { Duration::ZERO } else { gain })")],
     ),
     mutant(
         "a stalled leader does not resign",

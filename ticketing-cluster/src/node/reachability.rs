@@ -1,0 +1,61 @@
+//! Checks that a follower can open connections to the leader.
+//!
+//! The leader connects to its followers, so a follower that cannot resolve names still replicates. It cannot forward
+//! clients or take over, however, and a load balancer must learn that from its readiness.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::sleep;
+
+use super::Role;
+use super::steward::Steward;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How many attempts in a row must fail. Fewer are normal when the leader has just exited.
+const ATTEMPTS: u32 = 3;
+
+/// Why this node cannot connect to the leader, if that is so.
+#[derive(Default)]
+pub(super) struct Reachability(Mutex<Option<String>>);
+
+impl Reachability {
+    pub(super) fn warning(&self) -> Option<String> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.lock().expect("not poisoned")
+    }
+}
+
+impl Steward {
+    /// Connects to the leader periodically. Runs until it is dropped.
+    pub(super) async fn check_reachability(&self) {
+        let mut failures = 0_u32;
+        loop {
+            sleep(if failures == 0 { CHECK_INTERVAL } else { RETRY_INTERVAL }).await;
+            let leader = self.raft.server_metrics().borrow_watched().current_leader;
+            let link = leader.and_then(|id| Some((id, self.links().remove(&id)?)));
+            let role = self.role.borrow().clone();
+            let outcome = match (role, link) {
+                (Role::Following { .. }, Some((id, link))) => link.check().await.map_err(|error| (id, error)),
+                (Role::Leading { .. }, _) => Ok(()),
+                _ => continue,
+            };
+            failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
+            let warning = outcome.err().filter(|_| failures >= ATTEMPTS).map(|(id, error)| {
+                format!(
+                    "cannot connect to the leader, node {id}: {error}; this node cannot forward clients, so check \
+                     its name resolution and firewall"
+                )
+            });
+            if let Some(warning) = warning.as_ref().filter(|_| failures == ATTEMPTS) {
+                tracing::warn!("{warning}");
+            }
+            *self.reachability.lock() = warning;
+        }
+    }
+}
