@@ -71,6 +71,7 @@ impl<J: Journal> Table<J> {
     ///
     /// A lease that is not persisted yet changes nothing, because the write may fail (`XR-2`). The caller withholds
     /// the confirmation, and [`confirm_recorded`](Self::confirm_recorded) applies the renewal.
+    #[inline(always)]
     pub(super) fn extend_lease(
         &mut self,
         now: Instant,
@@ -79,7 +80,7 @@ impl<J: Journal> Table<J> {
         lease: LeaseSecs,
         confirmation: Status,
     ) -> Status {
-        let is_renewal = confirmation == Status::Renewed;
+        let is_renewal = matches!(confirmation, Status::Renewed);
         if self.record.refuses(lease) || self.tokens_left() == 0 {
             let refusal = self.refusal(lease, Status::Busy);
             // To an acquire, a definite failure would claim that the request holds nothing.
