@@ -93,7 +93,8 @@ class Credentials(ServerTest):
                     self.assertIs(ticket.wait_lost(PATIENCE), Loss.EXPIRED)
                 self.assertIsInstance(ticket.renewal_error, kind)
                 self.assertIsInstance(raised.exception.renewal_error, kind)
-                for what in ("cannot renew", "cannot release"):
+                # Once the server has expired the hold, its remaining key is allowed, and the release finds nothing.
+                for what in ("cannot renew", "cannot release") if kind is Auth else ("cannot renew",):
                     until(lambda what=what: any(what in line for line in logs.output))
                 self.assertNotIn(OLD, "".join(logs.output))
 

@@ -227,10 +227,12 @@ fn a_misplaced_or_endless_token_is_explained() {
 
 #[test]
 #[ignore = "slow: waits for the release timeout"]
-fn release_names_an_unlisted_leader() {
+fn release_is_forwarded_or_names_an_unlisted_leader() {
     let cluster = Cluster::start();
     let leader = cluster.leader() + 1;
-    let output = release(&cluster.address(leader % 3 + 1), "7", &["k"]);
+    let follower = cluster.address(leader % 3 + 1);
+    assert_eq!(release(&follower, "7", &["k"]).status.code(), Some(80));
+    let output = release(&follower, "7", &["--base-protocol", "k"]);
     assert_eq!(output.status.code(), Some(76));
     assert!(stderr(&output).contains(&format!("leader {}", cluster.address(leader))), "{output:?}");
 }

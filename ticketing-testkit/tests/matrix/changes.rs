@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ticketing_testkit::adapter::Adapter;
 use ticketing_tokio::tls::ClientTls;
@@ -131,10 +131,13 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
             witnesses.push(seen);
             threads.push(scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
+                    let start = Instant::now();
                     let client = Client::connect(kind, address, SECRET, Some(tls.clone()));
                     let ticket = client.acquire(&format!("k{number}"), OPTIONS).expect("it is free");
                     assert_eq!(ticket.release(), Ok(Released::Released));
-                    assert_eq!(client.failed_sessions(), 0, "{:?}", client.last_failure());
+                    // A client replaces a connection whose handshake takes 2 s (`CC-8`).
+                    let may_have_stalled = start.elapsed() >= Duration::from_secs(2);
+                    assert!(client.failed_sessions() == 0 || may_have_stalled, "{:?}", client.last_failure());
                     client.close();
                 }
             }));
