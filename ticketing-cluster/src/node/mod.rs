@@ -3,6 +3,7 @@
 mod clock;
 #[cfg(test)]
 mod conditions;
+mod drift;
 mod forwarding;
 mod founding;
 mod leadership;
@@ -173,7 +174,7 @@ impl Node {
             leaders_seen: Arc::clone(&leaders_seen),
             handovers: wanted,
             drifts: Default::default(),
-            reachability: Default::default(),
+            connect_failure: Default::default(),
             turn: tokio::sync::Mutex::new(()),
         });
         let candidate = Arc::new(Candidate {

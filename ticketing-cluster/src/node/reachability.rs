@@ -3,7 +3,6 @@
 //! The leader connects to its followers, so a follower that cannot resolve names still replicates. It cannot forward
 //! clients or take over, however, and a load balancer must learn that from its readiness.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -17,21 +16,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How many attempts in a row must fail. Fewer are normal when the leader has just exited.
 const ATTEMPTS: u32 = 3;
 
-/// Why this node cannot connect to the leader, if that is so.
-#[derive(Default)]
-pub(super) struct Reachability(Mutex<Option<String>>);
-
-impl Reachability {
-    pub(super) fn warning(&self) -> Option<String> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.0.lock().expect("not poisoned")
-    }
-}
-
 impl Steward {
+    /// Returns why this node cannot connect to the leader, if that is so.
+    pub(super) fn connect_failure(&self) -> Option<String> {
+        self.connect_failure.lock().expect("not poisoned").clone()
+    }
+
     /// Connects to the leader periodically. Runs until it is dropped.
     pub(super) async fn check_reachability(&self) {
         let mut failures = 0_u32;
@@ -55,7 +45,7 @@ impl Steward {
             if let Some(warning) = warning.as_ref().filter(|_| failures == ATTEMPTS) {
                 tracing::warn!("{warning}");
             }
-            *self.reachability.lock() = warning;
+            *self.connect_failure.lock().expect("not poisoned") = warning;
         }
     }
 }

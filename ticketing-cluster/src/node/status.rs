@@ -94,7 +94,7 @@ impl Steward {
         let disk = self.timing.disk_warning(self.log.sync_latency(), self.outside.longest_round_trip());
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
         let faults = self.outside.clones.warnings().into_iter().chain(self.drifts.warnings());
-        faults.chain(self.reachability.warning()).chain(slow).collect()
+        faults.chain(self.connect_failure()).chain(slow).collect()
     }
 
     /// What this node knows of the cluster.
@@ -125,7 +125,7 @@ impl Steward {
         Status {
             id: metrics.id,
             role,
-            is_ready: is_led && is_current && self.reachability.warning().is_none(),
+            is_ready: is_led && is_current && self.connect_failure().is_none(),
             term: metrics.current_term,
             // The engine goes on naming one of whom nobody has heard for long.
             leader: metrics.current_leader.filter(|_| is_led),

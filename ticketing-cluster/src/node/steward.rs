@@ -11,9 +11,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::clock::Drifts;
+use super::drift::Drifts;
 use super::proposals::Proposals;
-use super::reachability::Reachability;
 use super::timers::Timing;
 use super::{MemberStatus, Role, Status};
 use crate::config::{ClusterConfig, ClusterConfigError, Security};
@@ -49,7 +48,8 @@ pub(super) struct Steward {
     pub(super) log: Log,
     pub(super) timing: Timing,
     pub(super) drifts: Drifts,
-    pub(super) reachability: Reachability,
+    /// The warning about a leader that this node cannot connect to.
+    pub(super) connect_failure: std::sync::Mutex<Option<String>>,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,
