@@ -153,7 +153,8 @@ impl Disk {
     /// Makes the last `changes` synced changes unreadable, and all unsynced ones. The node must be down.
     pub(crate) fn damage(&self, changes: usize) {
         let platter = &mut *self.lock();
-        platter.intact = Some(platter.history.len().saturating_sub(changes));
+        let synced = platter.history.len();
+        platter.intact = (synced > 0).then_some(synced.saturating_sub(changes));
     }
 
     /// Makes the damaged data readable again.

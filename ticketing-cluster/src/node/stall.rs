@@ -23,8 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 struct Stall {
     /// Counted in checks, so that a pause of this process is not blamed on replication.
     duration: Duration,
-    /// Whether entries of its term commit, although too slowly to serve.
-    has_committed: bool,
+    /// The part of `duration` since an entry of its term last committed, even if too late to serve.
+    since_commit: Duration,
 }
 
 impl Steward {
@@ -57,9 +57,10 @@ impl Steward {
                 stall = Stall::default();
             } else if self.has_majority() && !self.waits_for_snapshot() {
                 stall.duration += CHECK_INTERVAL;
-                stall.has_committed |= has_committed;
+                stall.since_commit =
+                    if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
             }
-            if stall.duration >= limit.saturating_mul(1 + u32::from(stall.has_committed)) {
+            if stall.since_commit.max(stall.duration / 2) >= limit {
                 tracing::warn!(
                     "heartbeats reach a quorum, but entries have not committed in time for {} s; resigning as the \
                      leader. Check name resolution, the firewall and the MTU on this node, and the other nodes' disks",

@@ -71,6 +71,12 @@ fn few_seeds() {
     assert!(total.grants > 0 && total.crashes > 0, "{total:?}");
 }
 
+/// In this seed, a leader commits the start of its epoch before replication is blocked.
+#[test]
+fn an_earlier_commit_does_not_delay_a_resignation() {
+    run_seeds(76, 1);
+}
+
 #[test]
 #[ignore = "runs 60 seeds"]
 fn many_seeds() {

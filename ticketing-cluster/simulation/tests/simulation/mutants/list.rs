@@ -126,7 +126,7 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "a stalled leader does not resign",
         SEEDS,
-        &[edit("node/stall.rs", "if stall.duration >=", "if !PLANTED && stall.duration >=")],
+        &[edit("node/stall.rs", "if stall.since_commit", "if !PLANTED && stall.since_commit")],
     ),
     mutant(
         "a node that has resigned campaigns first",
