@@ -1,4 +1,5 @@
-//! Which connections carry a release, and what they may be blamed for (`CR-1`, `CR-2`).
+//! Connection selection for releases, and when an unanswered release counts against a connection (`CR-1`,
+//! `CR-2`).
 
 use ticketing_proto::client::{Grant, Released};
 use ticketing_proto::id::ConnectionId;
@@ -18,7 +19,7 @@ fn release(token: u64) -> Seen {
     Seen::Release { token, key: "k".into() }
 }
 
-/// Acquires until the request goes over this connection, and grants that one.
+/// Acquires until a request is routed to `on`, and grants that request.
 fn granted(rig: &mut Rig, on: ConnectionId, token: u64) -> Grant {
     loop {
         let id = rig.acquire("k", wait(secs(20)));
@@ -54,7 +55,7 @@ fn a_release_goes_over_the_connection_that_granted() {
     }
 }
 
-/// CR-2, CR-3: also a grant that nobody wants.
+/// CR-2, CR-3: the release of an unwanted grant also prefers the granting connection.
 #[test]
 fn a_compensation_goes_over_the_connection_that_granted() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -70,7 +71,7 @@ fn a_compensation_goes_over_the_connection_that_granted() {
     assert_eq!((rig.peer(first).failure, rig.peer(second).failure), (None, None));
 }
 
-/// CR-2: so also where the transport does not take it, and then it is withdrawn there.
+/// CR-2: a release stuck on a blocked transport moves to another connection and is withdrawn from the first.
 #[test]
 fn a_release_does_not_wait_for_a_transport_that_takes_nothing() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -87,7 +88,7 @@ fn a_release_does_not_wait_for_a_transport_that_takes_nothing() {
     assert_eq!(rig.broker.poll_timeout(), None, "nobody is to blame");
 }
 
-/// CR-2: between a poll and its report a release may be answered over another connection.
+/// CR-2: another connection may answer a release between `poll_transmit` and `handle_transmitted`.
 #[test]
 fn a_release_that_is_over_before_its_bytes_were_taken_leaves_nothing() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -105,7 +106,8 @@ fn a_release_that_is_over_before_its_bytes_were_taken_leaves_nothing() {
     assert!(!rig.broker.wants_transmit(first));
 }
 
-/// CR-2: each second without an answer one more, none twice; a carrier that is lost is replaced at once.
+/// CR-2: an unanswered release is sent on one more connection each second, and never twice on the same one.
+/// If one of them is lost, its replacement gets the release immediately.
 #[test]
 fn no_connection_has_a_release_twice() {
     let mut rig = Rig::new(&["a:1", "b:1", "c:1"]);
@@ -129,7 +131,7 @@ fn no_connection_has_a_release_twice() {
     assert_eq!(rig.claim_release(id), Some(Ok(Released::Released)));
 }
 
-/// CR-2: what an earlier release of this token left unanswered answers the later one.
+/// CR-2: a late reply to an earlier release of the same token completes the later release.
 #[test]
 fn a_late_answer_counts_for_the_next_release_of_the_token() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -145,8 +147,8 @@ fn a_late_answer_counts_for_the_next_release_of_the_token() {
     assert_eq!((rig.peer(first).failure, rig.peer(second).failure), (None, None));
 }
 
-/// OP-7: a server that was frozen may read an acquire when its client has closed. Only a reset tells it that nobody is there
-/// for the grant; but it could cost a release that is still on its way.
+/// OP-7: a frozen server may read an acquire after its client has closed. Only a reset tells it that the
+/// grant cannot be delivered, but a reset could discard a release that is still in transit.
 #[test]
 fn a_connection_is_reset_where_acquires_alone_are_unanswered() {
     for (name, wants_reset) in [("nothing", false), ("an acquire", true), ("a release, too", false)] {

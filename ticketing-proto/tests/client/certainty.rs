@@ -1,5 +1,4 @@
-//! What may have been sent, what is certain, and what happens to requests that nobody waits for
-//! (`CA-3`, `CA-8` to `CA-11`, `CA-13`, `CO-1`).
+//! Definite and indeterminate outcomes, and abandoned requests (`CA-3`, `CA-8` to `CA-11`, `CA-13`, `CO-1`).
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use ticketing_proto::wire::{Reason, Reply};
 
 use crate::rig::{CHALLENGE, Rig, Seen, key, millis, secs, token, wait};
 
-/// C06: lost after the send, by reset or by an end of stream: unknown, and never sent again.
+/// C06: a reset or EOF after the send makes the acquire indeterminate.
 #[test]
 fn an_acquire_that_may_have_been_sent_is_never_sent_again() {
     for by_reset in [true, false] {
@@ -29,7 +28,7 @@ fn an_acquire_that_may_have_been_sent_is_never_sent_again() {
     }
 }
 
-/// C06: a connection that freezes: unknown at the deadline, and that connection is closed.
+/// C06: an acquire on a frozen connection is indeterminate at its deadline, which closes the connection.
 #[test]
 fn a_frozen_connection_is_given_up_at_the_deadline() {
     let (mut rig, first, _) = Rig::both_ready();
@@ -41,7 +40,7 @@ fn a_frozen_connection_is_given_up_at_the_deadline() {
     assert_eq!(rig.seen().len(), 1);
 }
 
-/// CA-3: the boundary is the first byte.
+/// CA-3
 #[test]
 fn one_byte_handed_out_makes_a_request_sent() {
     for taken in [0, 1, 5, 12, 13] {
@@ -61,7 +60,7 @@ fn one_byte_handed_out_makes_a_request_sent() {
     }
 }
 
-/// CA-3: between the poll and the word of how much was taken, a request may have been sent.
+/// CA-3: between `poll_transmit` and `handle_transmitted`, a request may have been sent.
 #[test]
 fn a_loss_before_the_report_of_a_write_leaves_it_unknown() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -73,7 +72,7 @@ fn a_loss_before_the_report_of_a_write_leaves_it_unknown() {
     assert!(rig.peer(second).seen.is_empty());
 }
 
-/// CA-9, N16: after a failed write, answers that have come are read first.
+/// CA-9, N16
 #[test]
 fn a_failed_write_does_not_hide_what_can_still_be_read() {
     let (mut rig, first) = Rig::ready();
@@ -117,7 +116,7 @@ fn an_unsent_acquire_that_is_cancelled_is_dropped() {
     assert_eq!(rig.broker.outstanding(), 0);
 }
 
-/// CA-11: cancelled between poll and report: the bytes may be out, so it is a ghost; or not, so it is gone.
+/// CA-11: an acquire cancelled during a write is abandoned if any byte was written, and dropped otherwise.
 #[test]
 fn a_cancel_during_a_write_is_decided_by_what_was_taken() {
     for taken in [0, 13] {
@@ -137,7 +136,7 @@ fn a_cancel_during_a_write_is_decided_by_what_was_taken() {
     }
 }
 
-/// CC-6: closed between poll and report, and nothing was taken: there is nothing to wait for.
+/// CC-6: a close during a write completes immediately if no byte was written.
 #[test]
 fn a_close_during_a_write_is_decided_by_what_was_taken() {
     for taken in [0, 13] {
@@ -189,7 +188,7 @@ fn ghosts_count_in_flight_and_the_rest_is_held_back() {
     assert_eq!(rig.claim(held_back), None);
 }
 
-/// C10, CA-5: what comes after the 2 s is not looked at, and a new connection is another one.
+/// C10, CA-5: input after the 2 s drain is ignored, and does not affect the replacement connection.
 #[test]
 fn late_bytes_of_an_old_connection_touch_nothing() {
     let (mut rig, first) = Rig::ready();
@@ -270,8 +269,8 @@ fn a_grant_that_fits_no_request_ends_the_connection_and_is_released() {
     }
 }
 
-/// CA-13: an `A` whose key is none ends its connection, and its token is released with the key of the request that its
-/// owner names, if there is one.
+/// CA-13: an `A` with an invalid key closes the connection. If its owner matches a request, the token is
+/// released with that request's key.
 #[test]
 fn the_token_of_a_grant_with_a_broken_key_is_released() {
     for is_ours in [true, false] {
@@ -286,7 +285,7 @@ fn the_token_of_a_grant_with_a_broken_key_is_released() {
     }
 }
 
-/// CA-13: but never a token that a live ticket has, claimed or not.
+/// CA-13: an unmatched grant is not released if a live ticket, claimed or not, has its token.
 #[test]
 fn a_replayed_grant_does_not_release_a_live_ticket() {
     for is_claimed in [true, false] {
@@ -302,7 +301,7 @@ fn a_replayed_grant_does_not_release_a_live_ticket() {
     }
 }
 
-/// CA-10: ghosts and overdue requests are not sent again after a redirect; who is in its grace has timed out.
+/// CA-10: a redirect does not resend abandoned or overdue acquires. One in its grace period times out.
 #[test]
 fn after_a_redirect_only_requests_with_a_caller_and_time_go_elsewhere() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -336,7 +335,7 @@ fn after_a_redirect_only_requests_with_a_caller_and_time_go_elsewhere() {
     assert_eq!((again[0].owner(), again[0].wait()), (alive.owner(), 17));
 }
 
-/// C16: the places for compensations are bounded, and each one given up is counted.
+/// C16: the number of compensating releases is bounded, and each dropped one is counted.
 #[test]
 fn compensations_are_bounded_and_counted() {
     let (mut rig, first) = Rig::ready();
@@ -357,8 +356,8 @@ fn compensations_are_bounded_and_counted() {
     assert_eq!(rig.broker.stats().compensations_expired, MAX_COMPENSATIONS as u64);
 }
 
-/// CA-11, CR-3: a frozen server may grant all that was in flight at once, when nobody wants it any more. What finds no place
-/// among the compensations waits for one, and counts as in flight until then.
+/// CA-11, CR-3: a frozen server may resume and grant every abandoned acquire in a burst. Grants beyond the
+/// compensation limit wait for a slot, and count as in flight until then.
 #[test]
 fn grants_of_all_that_was_in_flight_are_released() {
     let (mut rig, first) = Rig::ready();
@@ -385,7 +384,7 @@ fn grants_of_all_that_was_in_flight_are_released() {
     assert_eq!(rig.broker.stats().compensations_overflowed, 0);
 }
 
-/// C16: cancelled acquires of a frozen server: bounded in flight, and nothing is left once it thaws.
+/// C16: cancelled acquires on a frozen server stay within the in-flight limit, and are freed when it resumes.
 #[test]
 fn ten_thousand_cancelled_acquires_leave_nothing_behind() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -427,7 +426,7 @@ fn replies_may_come_byte_by_byte_and_many_at_once() {
     assert_eq!(rig.peer(second).failure, None);
 }
 
-/// A request that waits for a connection times out with certainty, whatever becomes of the connections.
+/// A request that is still waiting for a connection was never sent, so its timeout is definite.
 #[test]
 fn no_server_is_a_certain_timeout() {
     let mut rig = Rig::new(&["a:1"]);

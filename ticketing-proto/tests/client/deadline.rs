@@ -1,4 +1,4 @@
-//! Durations and the one deadline (`CD`, `CA-1` to `CA-8`, `CA-12`).
+//! Durations and the acquire deadline (`CD`, `CA-1` to `CA-8`, `CA-12`).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ticketing_proto::wire::{Reason, Reply};
 
 use crate::rig::{Rig, key, millis, secs, token, wait};
 
-/// T03: the remaining time is rounded up at the send, and with nothing left nothing is sent.
+/// T03: the remaining wait is rounded up when the request is sent.
 #[test]
 fn the_wait_on_the_wire_is_what_remains_rounded_up() {
     for (left, byte) in [(1, 1), (999, 1), (1000, 1), (1001, 2), (2000, 2)] {
@@ -48,7 +48,7 @@ fn a_late_connection_does_not_restart_the_wait() {
     assert_eq!(rig.peers[0].seen[0].wait(), 2);
 }
 
-/// CA-2: a frame that was offered and not taken is stamped anew.
+/// CA-2: a frame that the transport did not accept is re-encoded with the wait that then remains.
 #[test]
 fn a_frame_that_waits_for_the_transport_is_stamped_at_each_poll() {
     let (mut rig, first) = Rig::ready();
@@ -124,7 +124,7 @@ fn at_the_deadline_a_sent_acquire_is_indeterminate_and_its_connection_is_shut() 
     assert_eq!(rig.open(), 2, "a close of our own is no failure: no backoff");
 }
 
-/// CA-5: the drain lasts 2 s at most, and reconnecting waits for it (no more sockets than connections: C18).
+/// CA-5, C18: the drain lasts at most 2 s. The reconnect waits for it, which bounds the number of sockets.
 #[test]
 fn a_shut_connection_is_read_for_2_s_at_most() {
     let (mut rig, first, _) = Rig::both_ready();
@@ -151,7 +151,7 @@ fn a_grant_that_was_under_way_at_the_deadline_is_released_elsewhere() {
     assert_eq!(rig.peer(second).seen.len(), 1);
 }
 
-/// C08 (b): another acquire on that connection gets what was under way for it, else `Indeterminate`.
+/// C08 (b): other acquires on that connection get replies that are in transit, or else `Indeterminate`.
 #[test]
 fn the_overdue_request_takes_others_with_it_only_where_nothing_came() {
     let (mut rig, first) = Rig::ready();
@@ -166,7 +166,7 @@ fn the_overdue_request_takes_others_with_it_only_where_nothing_came() {
     assert_eq!(rig.error(unlucky), AcquireError::Indeterminate);
 }
 
-/// CA-5: what was not sent when the connection was shut goes over another one.
+/// CA-5
 #[test]
 fn unsent_requests_leave_a_connection_that_is_shut() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -181,7 +181,7 @@ fn unsent_requests_leave_a_connection_that_is_shut() {
     assert!(ids.iter().all(|id| owners.contains(&id.owner())));
 }
 
-/// CA-12: who says no grace has the client's, and one that is said counts, also 0.
+/// CA-12: an acquire inherits the client's response grace unless it sets its own, which may be zero.
 #[test]
 fn an_acquire_without_a_grace_of_its_own_has_the_clients() {
     let strict = BrokerConfig::new(["a:1"], 7);
@@ -203,7 +203,7 @@ fn an_acquire_without_a_grace_of_its_own_has_the_clients() {
     }
 }
 
-/// C08 (c), CA-12: grace gives a definite answer, never a ticket after the deadline.
+/// C08 (c), CA-12: the grace period can yield a definite result, but never a ticket after the deadline.
 #[test]
 fn grace_waits_for_a_certain_answer_but_never_delivers_late() {
     let (mut rig, first) = Rig::ready();
@@ -227,7 +227,7 @@ fn grace_waits_for_a_certain_answer_but_never_delivers_late() {
     assert!(rig.peer(first).is_write_shut);
 }
 
-/// CA-7: the caller's gate is where a grant is judged.
+/// CA-7: the deadline is checked when the caller claims the grant.
 #[test]
 fn a_grant_in_time_that_is_claimed_late_is_released() {
     let (mut rig, first) = Rig::ready();
@@ -240,7 +240,7 @@ fn a_grant_in_time_that_is_claimed_late_is_released() {
     assert!(!rig.peer(first).is_write_shut);
 }
 
-/// CA-7: a caller who never comes does not keep the lock.
+/// CA-7: a caller that never claims its grant does not keep the lock.
 #[test]
 fn a_grant_that_nobody_claims_is_released_at_the_deadline() {
     let (mut rig, first) = Rig::ready();
@@ -253,7 +253,7 @@ fn a_grant_that_nobody_claims_is_released_at_the_deadline() {
     assert_eq!(rig.error(id), AcquireError::Indeterminate);
 }
 
-/// CA-7: bytes that are there are used, although the deadline is due in the same turn.
+/// CA-7: available input is processed even if the deadline is due in the same turn.
 #[test]
 fn a_refusal_that_arrives_with_the_deadline_counts() {
     let (mut rig, first) = Rig::ready();
@@ -265,7 +265,7 @@ fn a_refusal_that_arrives_with_the_deadline_counts() {
     assert!(!rig.peer(first).is_write_shut);
 }
 
-/// CD-3, L19: counted from just before the first byte, less 1000 ppm.
+/// CD-3, L19: validity counts from just before the first byte is sent, minus 1000 ppm for clock drift.
 #[test]
 fn the_ticket_is_over_before_the_servers_deadline() {
     let (mut rig, first) = Rig::ready();
@@ -302,7 +302,7 @@ fn a_grant_with_too_little_lease_left_is_released() {
     assert_eq!(rig.releases_of(5), 1);
 }
 
-/// CD-3: with a budget of zero too, what is over is no ticket.
+/// CD-3: this also holds with a work budget of zero.
 #[test]
 fn a_grant_whose_lease_is_over_is_no_ticket() {
     let (mut rig, first) = Rig::ready();
@@ -337,7 +337,7 @@ fn connections_that_end_before_the_challenge_do_not_move_the_deadline() {
     assert_eq!(rig.now, start + secs(2));
 }
 
-/// C21 (b), CA-10: after each redirect the frame carries what then remains.
+/// C21 (b), CA-10
 #[test]
 fn each_retry_after_a_redirect_carries_the_time_that_remains() {
     let (mut rig, mut at, _) = Rig::both_ready();
@@ -377,7 +377,7 @@ fn each_retry_after_a_redirect_carries_the_time_that_remains() {
     assert!(owners.iter().all(|&owner| owner == id.owner()), "a retry keeps its owner");
 }
 
-/// T05 for configuration: nothing overflows at the ends of the clock.
+/// T05: deadlines do not overflow at the maximum `Instant`.
 #[test]
 fn a_clock_at_its_end_does_not_panic() {
     let last = Instant::ORIGIN + Duration::MAX;
@@ -390,7 +390,7 @@ fn a_clock_at_its_end_does_not_panic() {
     );
 }
 
-/// A time that goes back is the latest seen.
+/// A `now` that goes backwards is clamped to the latest value seen.
 #[test]
 fn time_that_goes_back_is_clamped() {
     let (mut rig, first) = Rig::ready();
@@ -405,7 +405,8 @@ fn time_that_goes_back_is_clamped() {
     assert_eq!(rig.error(id), AcquireError::Busy);
 }
 
-/// A pause between the last read and the judgement is one as well: what became due behind that read is not judged by it.
+/// The process may pause between its last read and `handle_timeout`. A deadline that passes during that pause
+/// does not count against the server.
 #[test]
 fn a_server_is_judged_by_the_time_from_before_it_was_read() {
     let (mut rig, first) = Rig::ready();

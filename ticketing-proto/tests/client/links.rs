@@ -1,4 +1,4 @@
-//! Connections: handshake, backoff, routing, servers that talk nonsense (`CC`, `AU-7`, `FR-10`, `RD`).
+//! Connection handling: handshake, backoff, routing and malformed replies (`CC`, `AU-7`, `FR-10`, `RD`).
 
 use ticketing_proto::client::{AcquireError, Broker, BrokerConfig, Failure, ProtocolError, Unreached};
 use ticketing_proto::id::Owner;
@@ -8,7 +8,7 @@ use ticketing_proto::wire::{Reason, Reply};
 
 use crate::rig::{CHALLENGE, Rig, key, millis, secs, token, wait};
 
-/// AU-2, A05: the control.
+/// AU-2, A05: the control for the invalid challenges below.
 #[test]
 fn a_good_challenge_is_answered_with_the_vector() {
     let config = BrokerConfig { secret: Secret::new(*b"secret"), ..BrokerConfig::new(["a:1"], 0) };
@@ -57,7 +57,7 @@ fn a_bad_challenge_is_not_answered() {
     }
 }
 
-/// F23, FR-10: the connection ends there and then, and what was sent is unknown.
+/// F23, FR-10: the connection closes immediately, and sent requests become indeterminate.
 #[test]
 fn a_server_that_talks_nonsense_is_left_at_once() {
     let mut too_long = vec![b'M'];
@@ -79,7 +79,7 @@ fn a_server_that_talks_nonsense_is_left_at_once() {
         rig.data(first, nonsense);
         assert!(matches!(rig.peer(first).failure, Some(Failure::Protocol(_))), "{}", nonsense.escape_ascii());
         assert_eq!(rig.error(id), AcquireError::Indeterminate);
-        // What comes after it is not looked at.
+        // Further input is ignored.
         rig.data(first, &[b'x'; 4096]);
     }
 }
@@ -118,7 +118,7 @@ fn reconnects_back_off() {
     }
 }
 
-/// CC-4: a name may have a better address.
+/// CC-4: `was_useful` tells the adapter whether to try another address of the same host name.
 #[test]
 fn only_a_session_of_1_s_that_no_redirect_ended_was_of_use() {
     for (lived, reason, was_useful) in
@@ -157,7 +157,7 @@ fn only_a_session_of_1_s_resets_the_backoff() {
     }
 }
 
-/// C05: clients that lost their server at one moment do not come back at one moment.
+/// C05: clients that lose their server simultaneously do not reconnect simultaneously.
 #[test]
 fn jitter_spreads_many_clients() {
     let mut slots = std::collections::BTreeMap::new();
@@ -201,7 +201,7 @@ fn a_refused_secret_fails_acquires_once_no_connection_can_carry_them() {
     rig.acquire_on(newest, "k", wait(secs(20)));
 }
 
-/// CC-3: also where the other node can't be reached.
+/// CC-3: the acquire reports the refused secret even if the other node is unreachable.
 #[test]
 fn a_refused_secret_is_the_answer_when_no_other_connection_comes_up() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
@@ -216,8 +216,8 @@ fn a_refused_secret_is_the_answer_when_no_other_connection_comes_up() {
     assert_eq!(rig.error(id), AcquireError::Auth);
 }
 
-/// AU-3: success is silent, so a refusal is what is known of a connection until the server has accepted the next
-/// session, by an answer or by 1 s without a refusal.
+/// AU-3: successful authentication has no reply. A refusal therefore remains the connection's last failure
+/// until the next session gets a reply or lasts 1 s.
 #[test]
 fn a_refusal_is_known_while_the_client_tries_again() {
     for is_answered in [true, false] {
@@ -243,11 +243,11 @@ fn a_refusal_is_known_while_the_client_tries_again() {
     }
 }
 
-/// The error of an acquire for which no server could be reached carries the last error of a connection.
+/// If no server was reached, the timeout carries the last connection error.
 #[test]
 fn a_timeout_tells_whether_a_server_was_reached() {
     let refused = "a:1: connection refused";
-    // None has failed yet, then one has, then the system has said why.
+    // No failure yet, then a failure, then a failure with an OS error.
     let mut rig = Rig::new(&["a:1"]);
     for (connect_error, failure, text) in [
         (None, None, "no response yet"),
@@ -268,7 +268,7 @@ fn a_timeout_tells_whether_a_server_was_reached() {
         assert_eq!(error.to_string(), expected);
         assert!(error.is_certain());
     }
-    // One that waits for its turn behind those knows as much.
+    // An acquire held back by the in-flight limit reports the same.
     let config = BrokerConfig { max_in_flight: 1, ..BrokerConfig::new(["a:1"], 7) };
     let mut rig = Rig::with(config);
     let ids = [rig.acquire("k", wait(secs(1))), rig.acquire("k", wait(secs(1)))];
@@ -318,7 +318,7 @@ fn requests_go_round_the_usable_connections() {
     assert_eq!((rig.peer(first).seen.len(), rig.peer(second).seen.len()), (5, 5));
 }
 
-/// CC-2, RD-3: `L` and `M` name the leader, as text, case folded.
+/// CC-2, RD-3: the leader's address in `L` and `M` is compared as text, ignoring case.
 #[test]
 fn requests_go_to_the_known_leader() {
     let mut rig = Rig::new(&["a:1", "b:1", "c:1"]);
@@ -340,8 +340,8 @@ fn requests_go_to_the_known_leader() {
     assert_eq!(rig.peer(c).failure, None);
 }
 
-/// CC-2: a leader that is only being connected to is waited for a tenth of what remains of the wait, 250 ms at most, and
-/// not at all by an immediate attempt; then the usable ones serve.
+/// CC-2: an acquire waits for a pending connection to the leader for a tenth of its remaining wait, up to 250
+/// ms, and then uses another connection. An acquire with a zero wait is not delayed.
 #[test]
 fn a_leader_that_is_only_being_connected_to_is_not_waited_for_for_long() {
     for (wait_of, patience) in
@@ -358,11 +358,11 @@ fn a_leader_that_is_only_being_connected_to_is_not_waited_for_for_long() {
             rig.pass(millis(1));
         }
         assert_eq!(rig.seen().len(), 1, "a usable one serves");
-        // Who does not wait is not held up by those who do.
+        // A zero-wait acquire does not queue behind delayed ones.
         rig.acquire("l", wait(secs(20)));
         rig.acquire("m", wait(secs(0)));
         assert_eq!(rig.seen().len(), 2);
-        // No release waits for it.
+        // Releases are not delayed.
         rig.broker.release(rig.now, &key("k").to_key(), token(7));
         rig.pump();
         assert_eq!(rig.releases_of(7), 1);
@@ -382,7 +382,7 @@ fn a_leader_that_is_connected_to_in_time_gets_what_waited_for_it() {
     assert_eq!((rig.peer(a).seen.len(), rig.peer(b).seen.len()), (0, 1));
 }
 
-/// CC-2: nobody waits for a leader that can't be reached.
+/// CC-2
 #[test]
 fn a_leader_that_cannot_be_reached_does_not_stop_requests() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
@@ -396,7 +396,7 @@ fn a_leader_that_cannot_be_reached_does_not_stop_requests() {
     assert_eq!(rig.peer(a).seen.len(), 2);
 }
 
-/// A node that redirects without being asked is not reconnected to in a tight loop.
+/// The client does not reconnect in a tight loop to a node that sends unsolicited redirects.
 #[test]
 fn unasked_redirects_do_not_make_a_storm() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
@@ -431,7 +431,7 @@ fn debug_output_shows_no_secret() {
     assert!(!text.contains("hunter2") && !text.contains("104, 117, 110"), "{text}");
 }
 
-/// Whatever a server sends, split anyhow, nothing panics and every acquire ends by its deadline.
+/// With arbitrary server input, the broker does not panic and every acquire completes by its deadline.
 #[test]
 fn random_bytes_never_panic_and_every_acquire_ends() {
     let mut state = 42_u64;

@@ -1,4 +1,4 @@
-//! The broker against a scripted server, in virtual time: what it sends, when, and what its callers learn.
+//! Tests of the broker against a scripted server in virtual time.
 
 mod carriers;
 mod certainty;

@@ -1,4 +1,4 @@
-//! Releases and the end of a client (`CR`, `CC-6`).
+//! Releases and client shutdown (`CR`, `CC-6`).
 
 use ticketing_proto::client::{AcquireError, Grant, MAX_COMPENSATIONS, ReleaseError, Released};
 use ticketing_proto::id::ConnectionId;
@@ -45,7 +45,7 @@ fn a_release_is_sent_again_over_another_connection() {
     assert_eq!(rig.claim_release(id), Some(Ok(Released::Over)), "perhaps by the first try");
 }
 
-/// CR-2: a node that sends its clients elsewhere has executed nothing that it has not answered.
+/// CR-2: a node that redirects has not executed any unanswered request.
 #[test]
 fn a_release_that_was_sent_elsewhere_has_ended_nothing() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -57,7 +57,8 @@ fn a_release_that_was_sent_elsewhere_has_ended_nothing() {
     assert_eq!(rig.claim_release(id), Some(Ok(Released::NotHeld)));
 }
 
-/// CR-2: the connection that granted is the first choice; without an answer for 1 s the same `R` goes over another, too.
+/// CR-2: the granting connection is tried first. After 1 s without a reply, the same `R` is also sent on
+/// another.
 #[test]
 fn a_release_that_is_not_answered_goes_over_another_connection_after_1_s() {
     for answers_first in [true, false] {
@@ -71,14 +72,15 @@ fn a_release_that_is_not_answered_goes_over_another_connection_after_1_s() {
         let (one, other) = if answers_first { (first, second) } else { (second, first) };
         rig.reply(one, released(7, "k"));
         assert_eq!(rig.claim_release(id), Some(Ok(Released::Released)));
-        // The other answer is to the same request, and is no fault.
+        // The second reply to the same release is not a protocol violation.
         rig.reply(other, Reply::NotHeld { token: 7, key: key("k") });
         assert_eq!((rig.open(), rig.releases_of(7), rig.broker.outstanding()), (2, 2, 0));
     }
 }
 
-/// CR-2: `N` says nothing of a release that is out elsewhere, too: that one may have ended the hold, and its answer tells.
-/// Without one, nobody knows, unless it was sent elsewhere: then it has ended nothing.
+/// CR-2: `N` is inconclusive while another copy of the release is in flight, because that copy may have ended
+/// the hold. Its reply decides the result. A redirect means that it was not executed, and no reply gives
+/// `Over`.
 #[test]
 fn the_answers_to_a_release_that_was_sent_twice_are_one_answer() {
     for (name, outcome) in [
@@ -111,8 +113,8 @@ fn the_answers_to_a_release_that_was_sent_twice_are_one_answer() {
     }
 }
 
-/// CR-2: a connection that comes while others are silent is tried, too, and a silent one is given up 5 s after it was
-/// sent the release.
+/// CR-2: an unanswered release is also sent on a new connection. A silent connection is closed 5 s after the
+/// release was sent on it.
 #[test]
 fn a_half_dead_connection_costs_no_release_and_is_given_up() {
     let (mut rig, dead) = Rig::ready();
@@ -133,7 +135,8 @@ fn a_half_dead_connection_costs_no_release_and_is_given_up() {
     assert_eq!(rig.broker.outstanding(), 0);
 }
 
-/// CR-2: a release that is sent late ends in time and says nothing of the connection that had no time to answer it.
+/// CR-2: a release sent just before its deadline still times out on schedule, but does not count against the
+/// connection.
 #[test]
 fn a_release_that_was_sent_late_condemns_no_connection() {
     let (mut rig, first, second) = Rig::both_ready();
@@ -149,7 +152,7 @@ fn a_release_that_was_sent_late_condemns_no_connection() {
     rig.pass(millis(50));
     assert_eq!(rig.claim_release(id), Some(Err(ReleaseError::Unconfirmed)));
     assert!(!rig.peer(third).is_write_shut);
-    // The answer still comes, and is no fault.
+    // The late reply is not a protocol violation.
     rig.pass(secs(1));
     rig.reply(third, released(7, "k"));
     rig.pass(secs(10));
@@ -157,8 +160,8 @@ fn a_release_that_was_sent_late_condemns_no_connection() {
     assert_eq!(rig.claim(other).expect("it has ended").expect("granted").token, crate::rig::token(8));
 }
 
-/// CR-3: a claim that was refused at once is nobody who waits, so forgetting it makes no compensation of the release that
-/// another lock has under the same token.
+/// CR-3: a release that reuses a pending token with another key fails immediately. Forgetting it must not
+/// count the pending release as a second compensation.
 #[test]
 fn a_token_that_a_server_gave_twice_is_one_compensation() {
     let mut rig = Rig::new(&["a:1"]);
@@ -170,14 +173,14 @@ fn a_token_that_a_server_gave_twice_is_one_compensation() {
         let id = rig.broker.release(rig.now, &other, crate::rig::token(7));
         rig.broker.forget_release(rig.now, id);
     }
-    // There is room for all but one of these.
+    // All but one of these fit.
     for value in 0..MAX_COMPENSATIONS as u64 {
         rig.broker.discard(rig.now, one.clone(), crate::rig::token(100 + value));
     }
     assert_eq!(rig.broker.stats().compensations_overflowed, 1);
 }
 
-/// CR-3: a call that names another key than the token's says nothing of the ticket.
+/// CR-3: a release with the wrong key does not affect the ticket that has the token.
 #[test]
 fn a_ticket_is_released_whatever_is_asked_of_its_token_under_another_key() {
     let (mut rig, first) = Rig::ready();
@@ -189,7 +192,7 @@ fn a_ticket_is_released_whatever_is_asked_of_its_token_under_another_key() {
     assert_eq!(rig.claim_release(wrong), Some(Err(ReleaseError::Unconfirmed)));
 }
 
-/// C04, CR-1: 5 s from the call, reconnects included, then the connection that did not answer is given up.
+/// C04, CR-1: the 5 s count from the call and include reconnects. The silent connection is then closed.
 #[test]
 fn a_release_without_an_answer_is_unconfirmed_after_5_s() {
     let (mut rig, first) = Rig::ready();
@@ -241,7 +244,7 @@ fn releases_of_one_token_are_one_request() {
     assert_eq!(rig.broker.stats().compensations_expired, 0);
 }
 
-/// CR-1: who joins a release that is under way has 5 s of its own.
+/// CR-1: a call that joins a pending release has its own 5 s deadline.
 #[test]
 fn a_release_that_joins_another_has_its_own_5_s() {
     let (mut rig, first) = Rig::ready();
@@ -272,7 +275,7 @@ fn releases_pass_before_acquires() {
     assert_eq!(rig.peer(first).seen[1], Seen::Release { token: 7, key: "k".into() });
 }
 
-/// A forgotten release goes on as a compensation.
+/// A forgotten release continues as a compensation.
 #[test]
 fn a_forgotten_release_is_still_sent() {
     let mut rig = Rig::new(&["a:1"]);
@@ -286,7 +289,7 @@ fn a_forgotten_release_is_still_sent() {
     assert_eq!(rig.broker.outstanding(), 0);
 }
 
-/// FR-10: an answer to a release that was not made, or with another key.
+/// FR-10: the reply matches no release, or has the wrong key.
 #[test]
 fn an_answer_to_no_release_ends_the_connection() {
     for name in ["k", "other"] {
@@ -345,8 +348,8 @@ fn closing_ends_each_request_in_its_way() {
     assert_eq!(rig.broker.poll_timeout(), None);
 }
 
-/// CC-6, CR-3: a grant that has come and was not claimed before the close is served by the close's 5 s: its caller gets
-/// the lock and can give it back, or the client gives it back for a caller that is gone.
+/// CC-6, CR-3: an unclaimed grant stays available during the 5 s of a close. The caller can claim and release
+/// it. If the caller cancels, the client releases it.
 #[test]
 fn a_close_serves_a_grant_that_was_not_claimed_yet() {
     for is_claimed in [true, false] {
@@ -372,8 +375,8 @@ fn a_close_serves_a_grant_that_was_not_claimed_yet() {
     }
 }
 
-/// CC-6, CR-3: a grant for which nobody comes is released while the close has time for that, and makes no ticket
-/// afterwards. An outcome without a grant holds nobody up.
+/// CC-6, CR-3: a grant that stays unclaimed is released before the close times out, and cannot become a
+/// ticket afterwards. An unclaimed error does not delay the close.
 #[test]
 fn a_grant_that_nobody_claims_is_released_before_the_close_ends() {
     let (mut rig, first) = Rig::ready();
@@ -415,7 +418,7 @@ fn a_close_lasts_5_s_at_most() {
     assert_eq!(rig.broker.poll_timeout(), None);
 }
 
-/// CC-6: an idle client closes at once.
+/// CC-6
 #[test]
 fn an_idle_client_closes_at_once() {
     let (mut rig, first) = Rig::ready();

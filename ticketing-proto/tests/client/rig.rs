@@ -1,4 +1,4 @@
-//! One broker, and a server for each of its connections that says what a test tells it to.
+//! Test harness: one broker, and a scripted server for each of its connections.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{Decoder, FromClient, Reply, Request};
 
 pub(crate) const CHALLENGE: &[u8] = b"sha256 aB3dEf_g\n";
-/// The response of a client without a secret: 43 characters and LF.
+/// Length of the handshake response: 43 characters and LF.
 const RESPONSE_LEN: usize = 44;
 
 pub(crate) fn secs(secs: u64) -> Duration {
@@ -31,12 +31,12 @@ pub(crate) fn token(value: u64) -> Token {
     Token::new(value).expect("not 0")
 }
 
-/// A budget of zero and this wait.
+/// Returns options with this wait and a work budget of zero.
 pub(crate) fn wait(wait: Duration) -> AcquireOptions {
     AcquireOptions::new(Duration::ZERO).wait(wait)
 }
 
-/// A request as it reached a server.
+/// A request received by a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Seen {
     Acquire { wait: u8, lease: u8, owner: Owner, key: String },
@@ -66,9 +66,9 @@ pub(crate) struct Peer {
     pub(crate) since: Instant,
     pub(crate) is_write_shut: bool,
     pub(crate) failure: Option<Failure>,
-    /// As its end says.
+    /// Copied from `Event::Disconnect`.
     pub(crate) was_useful: bool,
-    /// Likewise.
+    /// Copied from `Event::Disconnect`.
     pub(crate) wants_reset: bool,
     response_left: usize,
     decoder: Decoder<FromClient>,
@@ -80,10 +80,10 @@ pub(crate) struct Peer {
 pub(crate) struct Rig {
     pub(crate) broker: Broker,
     pub(crate) now: Instant,
-    /// In the order of their connects, those that are over included.
+    /// All connections, including closed ones, in creation order.
     pub(crate) peers: Vec<Peer>,
     pub(crate) is_closed: bool,
-    /// How many bytes each transport takes per turn.
+    /// The number of bytes that each transport accepts per turn.
     pub(crate) takes: usize,
     /// The events that do not concern connections.
     pub(crate) events: Vec<Event>,
@@ -168,7 +168,7 @@ impl Rig {
         self.pump();
     }
 
-    /// Lets time pass, stopping wherever the broker wants to be woken.
+    /// Advances time, handling each of the broker's timeouts.
     pub(crate) fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         let mut turns = 0;
@@ -186,12 +186,12 @@ impl Rig {
         self.now = end;
     }
 
-    /// The process was paused: nothing runs until the time is over.
+    /// Advances time without running the broker, as if the process were paused.
     pub(crate) fn pause(&mut self, span: Duration) {
         self.now = self.now + span;
     }
 
-    /// Does what the broker asks for: events first, then bytes.
+    /// Handles the broker's events and transmits its output.
     pub(crate) fn pump(&mut self) {
         self.take_events();
         for index in 0..self.peers.len() {
@@ -251,7 +251,7 @@ impl Rig {
         id
     }
 
-    /// Acquires, and gives the only new request that reached this connection.
+    /// Starts an acquire and returns it with the request that `connection` received.
     pub(crate) fn acquire_on(
         &mut self,
         connection: ConnectionId,

@@ -155,7 +155,8 @@ impl Rig {
         frames.remove(0)
     }
 
-    /// Lets time pass while a server answers pings, and other requests as `respond` decides. Returns the latter.
+    /// Advances time while the server answers pings itself and other requests through `respond`. Returns
+    /// those other requests.
     fn serve(
         &mut self,
         connection: ConnectionId,
