@@ -73,7 +73,7 @@ fn a_compensation_goes_over_the_connection_that_granted() {
 
 /// CR-2: a release stuck on a blocked transport moves to another connection and is withdrawn from the first.
 #[test]
-fn a_release_does_not_wait_for_a_transport_that_takes_nothing() {
+fn a_release_does_not_wait_for_a_blocked_transport() {
     let (mut rig, first, second) = Rig::both_ready();
     let grant = granted(&mut rig, first, 7);
     rig.takes = 0;
@@ -85,12 +85,12 @@ fn a_release_does_not_wait_for_a_transport_that_takes_nothing() {
     rig.reply(second, released(7));
     assert_eq!(rig.claim_release(id), Some(Ok(Released::Released)));
     assert!(!rig.broker.wants_transmit(first));
-    assert_eq!(rig.broker.poll_timeout(), None, "nobody is to blame");
+    assert_eq!(rig.broker.poll_timeout(), None, "no connection has an unanswered release");
 }
 
 /// CR-2: another connection may answer a release between `poll_transmit` and `handle_transmitted`.
 #[test]
-fn a_release_that_is_over_before_its_bytes_were_taken_leaves_nothing() {
+fn a_release_that_completes_during_a_write_is_not_resent() {
     let (mut rig, first, second) = Rig::both_ready();
     let grant = granted(&mut rig, second, 7);
     let id = rig.release(&grant);
@@ -109,7 +109,7 @@ fn a_release_that_is_over_before_its_bytes_were_taken_leaves_nothing() {
 /// CR-2: an unanswered release is sent on one more connection each second, and never twice on the same one.
 /// If one of them is lost, its replacement gets the release immediately.
 #[test]
-fn no_connection_has_a_release_twice() {
+fn a_release_is_sent_at_most_once_per_connection() {
     let mut rig = Rig::new(&["a:1", "b:1", "c:1"]);
     let peers = [0, 1, 2].map(|index| rig.peers[index].id);
     peers.into_iter().for_each(|peer| rig.greet(peer));
@@ -150,7 +150,7 @@ fn a_late_answer_counts_for_the_next_release_of_the_token() {
 /// OP-7: a frozen server may read an acquire after its client has closed. Only a reset tells it that the
 /// grant cannot be delivered, but a reset could discard a release that is still in transit.
 #[test]
-fn a_connection_is_reset_where_acquires_alone_are_unanswered() {
+fn a_connection_is_reset_if_only_acquires_are_unanswered() {
     for (name, wants_reset) in [("nothing", false), ("an acquire", true), ("a release, too", false)] {
         let (mut rig, first) = Rig::ready();
         let grant = granted(&mut rig, first, 7);

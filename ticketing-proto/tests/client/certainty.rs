@@ -21,7 +21,11 @@ fn an_acquire_that_may_have_been_sent_is_never_sent_again() {
         } else {
             rig.eof(first);
         }
-        assert_eq!(rig.error(id), AcquireError::Indeterminate, "at the loss, not at the deadline");
+        assert_eq!(
+            rig.error(id),
+            AcquireError::Indeterminate,
+            "the acquire fails on disconnect, before its deadline"
+        );
         rig.pass(secs(21));
         assert_eq!(rig.seen().len(), 1);
         assert!(rig.peer(second).seen.is_empty());
@@ -30,7 +34,7 @@ fn an_acquire_that_may_have_been_sent_is_never_sent_again() {
 
 /// C06: an acquire on a frozen connection is indeterminate at its deadline, which closes the connection.
 #[test]
-fn a_frozen_connection_is_given_up_at_the_deadline() {
+fn a_frozen_connection_is_closed_at_the_deadline() {
     let (mut rig, first, _) = Rig::both_ready();
     let (id, _) = rig.acquire_on(first, "k", wait(secs(3)));
     rig.pass(secs(3));
@@ -42,7 +46,7 @@ fn a_frozen_connection_is_given_up_at_the_deadline() {
 
 /// CA-3
 #[test]
-fn one_byte_handed_out_makes_a_request_sent() {
+fn a_request_counts_as_sent_after_its_first_byte() {
     for taken in [0, 1, 5, 12, 13] {
         let (mut rig, first, second) = Rig::both_ready();
         rig.takes = taken;
@@ -50,11 +54,11 @@ fn one_byte_handed_out_makes_a_request_sent() {
         rig.takes = usize::MAX;
         rig.reset(first);
         if taken == 0 {
-            assert_eq!(rig.claim(id), None, "nothing was handed out");
+            assert_eq!(rig.claim(id), None, "nothing was written");
             assert_eq!(rig.peer(second).seen.len(), 1, "it went over the other connection");
             assert_eq!(rig.peer(second).seen[0].owner(), id.owner(), "with the same owner");
         } else {
-            assert_eq!(rig.error(id), AcquireError::Indeterminate, "{taken} bytes were handed out");
+            assert_eq!(rig.error(id), AcquireError::Indeterminate, "{taken} bytes were written");
             assert!(rig.peer(second).seen.is_empty());
         }
     }
@@ -62,7 +66,7 @@ fn one_byte_handed_out_makes_a_request_sent() {
 
 /// CA-3: between `poll_transmit` and `handle_transmitted`, a request may have been sent.
 #[test]
-fn a_loss_before_the_report_of_a_write_leaves_it_unknown() {
+fn a_disconnect_during_a_write_is_indeterminate() {
     let (mut rig, first, second) = Rig::both_ready();
     let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
     let mut out = Vec::new();
@@ -74,7 +78,7 @@ fn a_loss_before_the_report_of_a_write_leaves_it_unknown() {
 
 /// CA-9, N16
 #[test]
-fn a_failed_write_does_not_hide_what_can_still_be_read() {
+fn buffered_replies_are_read_after_a_failed_write() {
     let (mut rig, first) = Rig::ready();
     let (granted, request) = rig.acquire_on(first, "a", wait(secs(20)));
     let (lost, _) = rig.acquire_on(first, "b", wait(secs(20)));
@@ -89,7 +93,7 @@ fn a_failed_write_does_not_hide_what_can_still_be_read() {
 
 /// C01, CA-11
 #[test]
-fn a_cancelled_acquire_leaves_a_ghost_whose_grant_is_released() {
+fn the_grant_of_a_cancelled_acquire_is_released() {
     let (mut rig, first) = Rig::ready();
     let (ghost, request) = rig.acquire_on(first, "k", wait(secs(20)));
     rig.broker.cancel(rig.now, ghost);
@@ -118,7 +122,7 @@ fn an_unsent_acquire_that_is_cancelled_is_dropped() {
 
 /// CA-11: an acquire cancelled during a write is abandoned if any byte was written, and dropped otherwise.
 #[test]
-fn a_cancel_during_a_write_is_decided_by_what_was_taken() {
+fn a_cancel_during_a_write_depends_on_the_bytes_written() {
     for taken in [0, 13] {
         let (mut rig, first) = Rig::ready();
         let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
@@ -126,11 +130,15 @@ fn a_cancel_during_a_write_is_decided_by_what_was_taken() {
         assert!(rig.broker.poll_transmit(rig.now, first, &mut out));
         rig.broker.cancel(rig.now, id);
         rig.broker.handle_transmitted(rig.now, first, taken);
-        assert_eq!(rig.broker.outstanding(), usize::from(taken > 0), "what was not sent is gone at once");
+        assert_eq!(rig.broker.outstanding(), usize::from(taken > 0), "an unsent acquire is dropped");
         rig.pump();
         assert_eq!(rig.seen(), [], "a cancelled frame is not offered again");
         rig.pass(secs(20));
-        assert_eq!(rig.peer(first).is_write_shut, taken > 0, "an overdue ghost closes its connection");
+        assert_eq!(
+            rig.peer(first).is_write_shut,
+            taken > 0,
+            "an overdue abandoned acquire closes its connection"
+        );
         rig.eof(first);
         assert_eq!(rig.broker.outstanding(), 0);
     }
@@ -138,7 +146,7 @@ fn a_cancel_during_a_write_is_decided_by_what_was_taken() {
 
 /// CC-6: a close during a write completes immediately if no byte was written.
 #[test]
-fn a_close_during_a_write_is_decided_by_what_was_taken() {
+fn a_close_during_a_write_depends_on_the_bytes_written() {
     for taken in [0, 13] {
         let (mut rig, first) = Rig::ready();
         let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
@@ -168,7 +176,7 @@ fn a_grant_that_was_not_claimed_is_released_by_the_cancel() {
 
 /// CC-5
 #[test]
-fn ghosts_count_in_flight_and_the_rest_is_held_back() {
+fn abandoned_acquires_count_against_the_in_flight_limit() {
     let config = BrokerConfig { max_in_flight: 2, ..BrokerConfig::new(["a:1"], 0) };
     let mut rig = Rig::with(config);
     let first = rig.peers[0].id;
@@ -182,15 +190,15 @@ fn ghosts_count_in_flight_and_the_rest_is_held_back() {
     let starved = rig.acquire("d", wait(secs(1)));
     assert_eq!(rig.seen().len(), 2);
     rig.time_out(first, &request);
-    assert_eq!(rig.seen().len(), 3, "its place is free again");
+    assert_eq!(rig.seen().len(), 3, "the timeout frees a slot");
     rig.pass(secs(1));
-    assert_eq!(rig.error(starved), AcquireError::Timeout { unreached: None }, "certain: it was never sent");
+    assert_eq!(rig.error(starved), AcquireError::Timeout { unreached: None }, "definite: it was never sent");
     assert_eq!(rig.claim(held_back), None);
 }
 
 /// C10, CA-5: input after the 2 s drain is ignored, and does not affect the replacement connection.
 #[test]
-fn late_bytes_of_an_old_connection_touch_nothing() {
+fn late_input_on_an_old_connection_is_ignored() {
     let (mut rig, first) = Rig::ready();
     let (_, request) = rig.acquire_on(first, "k", wait(secs(2)));
     rig.pass(secs(4));
@@ -208,7 +216,7 @@ fn late_bytes_of_an_old_connection_touch_nothing() {
 
 /// C11
 #[test]
-fn owners_end_and_none_is_used_twice() {
+fn owners_are_exhausted_rather_than_reused() {
     let last_but_one = Owner::new(u64::MAX - 1).expect("not 0");
     let mut rig = Rig::with(BrokerConfig { first_owner: last_but_one, ..BrokerConfig::new(["a:1"], 0) });
     let first = rig.peers[0].id;
@@ -227,7 +235,7 @@ fn owners_end_and_none_is_used_twice() {
 
 /// CA-8
 #[test]
-fn correlated_refusals_are_certain() {
+fn correlated_refusals_are_definite() {
     let (mut rig, first) = Rig::ready();
     let (timed_out, one) = rig.acquire_on(first, "a", wait(secs(20)));
     let (busy, two) = rig.acquire_on(first, "b", wait(secs(20)));
@@ -240,7 +248,7 @@ fn correlated_refusals_are_certain() {
 
 /// ER: an `E` carries no id.
 #[test]
-fn a_rejection_counts_only_for_a_request_that_is_alone() {
+fn a_rejection_is_definite_only_with_one_request_in_flight() {
     let (mut rig, first) = Rig::ready();
     let (id, _) = rig.acquire_on(first, "a", wait(secs(20)));
     rig.reply(first, Reply::Error(Reason::BadKey));
@@ -256,7 +264,7 @@ fn a_rejection_counts_only_for_a_request_that_is_alone() {
 
 /// CA-13
 #[test]
-fn a_grant_that_fits_no_request_ends_the_connection_and_is_released() {
+fn an_unmatched_grant_closes_the_connection_and_is_released() {
     for (owner, name) in [(1, "other"), (99, "k")] {
         let (mut rig, first, second) = Rig::both_ready();
         let (id, _) = rig.acquire_on(first, "k", wait(secs(20)));
@@ -272,7 +280,7 @@ fn a_grant_that_fits_no_request_ends_the_connection_and_is_released() {
 /// CA-13: an `A` with an invalid key closes the connection. If its owner matches a request, the token is
 /// released with that request's key.
 #[test]
-fn the_token_of_a_grant_with_a_broken_key_is_released() {
+fn a_grant_with_an_invalid_key_is_released() {
     for is_ours in [true, false] {
         let (mut rig, first, second) = Rig::both_ready();
         let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
@@ -303,7 +311,7 @@ fn a_replayed_grant_does_not_release_a_live_ticket() {
 
 /// CA-10: a redirect does not resend abandoned or overdue acquires. One in its grace period times out.
 #[test]
-fn after_a_redirect_only_requests_with_a_caller_and_time_go_elsewhere() {
+fn a_redirect_resends_only_live_requests() {
     let (mut rig, first, second) = Rig::both_ready();
     rig.peer(second).since = rig.now;
     let now = rig.now;
@@ -323,7 +331,7 @@ fn after_a_redirect_only_requests_with_a_caller_and_time_go_elsewhere() {
     rig.reply(first, Reply::Error(Reason::NotActive));
     rig.pass(Duration::ZERO);
     let error = rig.error(overdue);
-    let why = "certain, as it was not executed; and that says nothing of who has the lock";
+    let why = "a definite timeout that reports that no server executed the request";
     assert!(matches!(error, AcquireError::Timeout { unreached: Some(node) } if node.is_unserved()), "{why}");
     assert_eq!(rig.claim(alive), None);
     let before = rig.peer(second).seen.len();
@@ -359,7 +367,7 @@ fn compensations_are_bounded_and_counted() {
 /// CA-11, CR-3: a frozen server may resume and grant every abandoned acquire in a burst. Grants beyond the
 /// compensation limit wait for a slot, and count as in flight until then.
 #[test]
-fn grants_of_all_that_was_in_flight_are_released() {
+fn a_full_window_of_abandoned_grants_is_released() {
     let (mut rig, first) = Rig::ready();
     let ghosts: Vec<_> =
         (0..DEFAULT_MAX_IN_FLIGHT).map(|n| rig.acquire(&format!("k{n}"), wait(secs(200)))).collect();
@@ -386,7 +394,7 @@ fn grants_of_all_that_was_in_flight_are_released() {
 
 /// C16: cancelled acquires on a frozen server stay within the in-flight limit, and are freed when it resumes.
 #[test]
-fn ten_thousand_cancelled_acquires_leave_nothing_behind() {
+fn ten_thousand_cancelled_acquires_do_not_leak() {
     let (mut rig, first, second) = Rig::both_ready();
     for n in 0..10_000 {
         let id = rig.broker.acquire(rig.now, &format!("k{n}"), wait(secs(200))).expect("begun");
@@ -404,7 +412,7 @@ fn ten_thousand_cancelled_acquires_leave_nothing_behind() {
 
 /// F25 for the client, F01: replies may be split anywhere.
 #[test]
-fn replies_may_come_byte_by_byte_and_many_at_once() {
+fn replies_may_be_split_or_coalesced() {
     let (mut rig, first) = Rig::ready();
     let (one, request_one) = rig.acquire_on(first, "a", wait(secs(20)));
     let (two, request_two) = rig.acquire_on(first, "b", wait(secs(20)));
@@ -428,7 +436,7 @@ fn replies_may_come_byte_by_byte_and_many_at_once() {
 
 /// A request that is still waiting for a connection was never sent, so its timeout is definite.
 #[test]
-fn no_server_is_a_certain_timeout() {
+fn a_timeout_without_a_server_is_definite() {
     let mut rig = Rig::new(&["a:1"]);
     let id = rig.acquire("k", wait(secs(2)));
     rig.pass(secs(2));

@@ -11,7 +11,7 @@ use crate::rig::{Rig, key, millis, secs, token, wait};
 
 /// T03: the remaining wait is rounded up when the request is sent.
 #[test]
-fn the_wait_on_the_wire_is_what_remains_rounded_up() {
+fn the_remaining_wait_is_rounded_up_on_the_wire() {
     for (left, byte) in [(1, 1), (999, 1), (1000, 1), (1001, 2), (2000, 2)] {
         let mut rig = Rig::new(&["a:1"]);
         rig.acquire("k", wait(secs(5)));
@@ -24,7 +24,7 @@ fn the_wait_on_the_wire_is_what_remains_rounded_up() {
 
 /// T03
 #[test]
-fn with_nothing_left_nothing_is_sent() {
+fn an_expired_acquire_is_not_sent() {
     for late in [Duration::ZERO, millis(1)] {
         let mut rig = Rig::new(&["a:1"]);
         let id = rig.acquire("k", wait(secs(5)));
@@ -50,7 +50,7 @@ fn a_late_connection_does_not_restart_the_wait() {
 
 /// CA-2: a frame that the transport did not accept is re-encoded with the wait that then remains.
 #[test]
-fn a_frame_that_waits_for_the_transport_is_stamped_at_each_poll() {
+fn a_blocked_frame_is_reencoded_at_each_poll() {
     let (mut rig, first) = Rig::ready();
     rig.takes = 0;
     rig.acquire("k", wait(secs(9)));
@@ -62,7 +62,7 @@ fn a_frame_that_waits_for_the_transport_is_stamped_at_each_poll() {
 
 /// CA-6
 #[test]
-fn only_a_wait_of_zero_puts_a_zero_on_the_wire_and_it_has_5_s() {
+fn a_zero_wait_is_sent_as_zero_and_has_a_5_s_deadline() {
     let mut rig = Rig::new(&["a:1"]);
     let id = rig.acquire("k", wait(Duration::ZERO));
     rig.pass(millis(4900));
@@ -81,7 +81,7 @@ fn only_a_wait_of_zero_puts_a_zero_on_the_wire_and_it_has_5_s() {
 
 /// CD-1, CD-2, CK-1, T05, C15
 #[test]
-fn what_the_protocol_cannot_express_is_refused_before_anything_is_sent() {
+fn invalid_durations_and_keys_are_rejected_before_sending() {
     let (mut rig, _) = Rig::ready();
     let ok = AcquireOptions::new(secs(1));
     let now = rig.now;
@@ -107,7 +107,7 @@ fn what_the_protocol_cannot_express_is_refused_before_anything_is_sent() {
 
 /// CA-4: the deadline of a sent acquire closes exactly its connection.
 #[test]
-fn at_the_deadline_a_sent_acquire_is_indeterminate_and_its_connection_is_shut() {
+fn an_overdue_acquire_is_indeterminate_and_half_closes_its_connection() {
     let (mut rig, first, second) = Rig::both_ready();
     let (id, _) = rig.acquire_on(first, "k", wait(secs(2)));
     rig.pass(millis(1999));
@@ -121,12 +121,12 @@ fn at_the_deadline_a_sent_acquire_is_indeterminate_and_its_connection_is_shut() 
     rig.eof(first);
     assert_eq!(rig.peer(first).failure, Some(Failure::Overdue));
     rig.pass(Duration::ZERO);
-    assert_eq!(rig.open(), 2, "a close of our own is no failure: no backoff");
+    assert_eq!(rig.open(), 2, "a local close causes no backoff");
 }
 
 /// CA-5, C18: the drain lasts at most 2 s. The reconnect waits for it, which bounds the number of sockets.
 #[test]
-fn a_shut_connection_is_read_for_2_s_at_most() {
+fn a_half_closed_connection_is_drained_for_at_most_2_s() {
     let (mut rig, first, _) = Rig::both_ready();
     rig.acquire_on(first, "k", wait(secs(2)));
     rig.pass(millis(3999));
@@ -139,7 +139,7 @@ fn a_shut_connection_is_read_for_2_s_at_most() {
 
 /// C08 (a): the late grant of an overdue request is released over another connection.
 #[test]
-fn a_grant_that_was_under_way_at_the_deadline_is_released_elsewhere() {
+fn a_late_grant_is_released_on_another_connection() {
     let (mut rig, first, second) = Rig::both_ready();
     let (id, request) = rig.acquire_on(first, "k", wait(secs(2)).lease(secs(60)));
     rig.pass(secs(2));
@@ -153,7 +153,7 @@ fn a_grant_that_was_under_way_at_the_deadline_is_released_elsewhere() {
 
 /// C08 (b): other acquires on that connection get replies that are in transit, or else `Indeterminate`.
 #[test]
-fn the_overdue_request_takes_others_with_it_only_where_nothing_came() {
+fn a_half_close_fails_only_unanswered_acquires() {
     let (mut rig, first) = Rig::ready();
     rig.acquire_on(first, "slow", wait(secs(2)));
     let (lucky, request) = rig.acquire_on(first, "lucky", wait(secs(20)));
@@ -168,7 +168,7 @@ fn the_overdue_request_takes_others_with_it_only_where_nothing_came() {
 
 /// CA-5
 #[test]
-fn unsent_requests_leave_a_connection_that_is_shut() {
+fn unsent_requests_move_off_a_half_closed_connection() {
     let (mut rig, first, second) = Rig::both_ready();
     rig.acquire_on(first, "slow", wait(secs(2)));
     rig.takes = 0;
@@ -183,7 +183,7 @@ fn unsent_requests_leave_a_connection_that_is_shut() {
 
 /// CA-12: an acquire inherits the client's response grace unless it sets its own, which may be zero.
 #[test]
-fn an_acquire_without_a_grace_of_its_own_has_the_clients() {
+fn response_grace_defaults_to_the_client_setting() {
     let strict = BrokerConfig::new(["a:1"], 7);
     let graceful = BrokerConfig { response_grace: secs(1), ..strict.clone() };
     let options = wait(secs(2));
@@ -205,7 +205,7 @@ fn an_acquire_without_a_grace_of_its_own_has_the_clients() {
 
 /// C08 (c), CA-12: the grace period can yield a definite result, but never a ticket after the deadline.
 #[test]
-fn grace_waits_for_a_certain_answer_but_never_delivers_late() {
+fn grace_waits_for_a_definite_result_but_never_grants_late() {
     let (mut rig, first) = Rig::ready();
     let options = wait(secs(2)).lease(secs(60)).response_grace(secs(1));
     let (timed_out, request) = rig.acquire_on(first, "k", options);
@@ -229,7 +229,7 @@ fn grace_waits_for_a_certain_answer_but_never_delivers_late() {
 
 /// CA-7: the deadline is checked when the caller claims the grant.
 #[test]
-fn a_grant_in_time_that_is_claimed_late_is_released() {
+fn a_grant_claimed_after_the_deadline_is_released() {
     let (mut rig, first) = Rig::ready();
     let (id, request) = rig.acquire_on(first, "k", wait(secs(2)));
     rig.pass(millis(1999));
@@ -242,7 +242,7 @@ fn a_grant_in_time_that_is_claimed_late_is_released() {
 
 /// CA-7: a caller that never claims its grant does not keep the lock.
 #[test]
-fn a_grant_that_nobody_claims_is_released_at_the_deadline() {
+fn an_unclaimed_grant_is_released_at_the_deadline() {
     let (mut rig, first) = Rig::ready();
     let (id, request) = rig.acquire_on(first, "k", wait(secs(2)).lease(secs(250)));
     rig.grant(first, &request, 9);
@@ -267,7 +267,7 @@ fn a_refusal_that_arrives_with_the_deadline_counts() {
 
 /// CD-3, L19: validity counts from just before the first byte is sent, minus 1000 ppm for clock drift.
 #[test]
-fn the_ticket_is_over_before_the_servers_deadline() {
+fn a_ticket_expires_before_the_servers_deadline() {
     let (mut rig, first) = Rig::ready();
     let sent_at = rig.now;
     let (id, request) = rig.acquire_on(first, "k", wait(secs(10)).lease(secs(100)));
@@ -304,7 +304,7 @@ fn a_grant_with_too_little_lease_left_is_released() {
 
 /// CD-3: this also holds with a work budget of zero.
 #[test]
-fn a_grant_whose_lease_is_over_is_no_ticket() {
+fn an_expired_grant_does_not_become_a_ticket() {
     let (mut rig, first) = Rig::ready();
     let (id, request) = rig.acquire_on(first, "k", wait(secs(20)).lease(secs(3)));
     rig.pass(millis(2997));
@@ -316,7 +316,7 @@ fn a_grant_whose_lease_is_over_is_no_ticket() {
 
 /// C21 (a): internal retries don't restart the deadline.
 #[test]
-fn connections_that_end_before_the_challenge_do_not_move_the_deadline() {
+fn failed_handshakes_do_not_extend_the_deadline() {
     let mut rig = Rig::new(&["a:1"]);
     let start = rig.now;
     let id = rig.acquire("k", wait(secs(2)));
@@ -339,13 +339,13 @@ fn connections_that_end_before_the_challenge_do_not_move_the_deadline() {
 
 /// C21 (b), CA-10
 #[test]
-fn each_retry_after_a_redirect_carries_the_time_that_remains() {
+fn a_retry_after_a_redirect_carries_the_remaining_wait() {
     let (mut rig, mut at, _) = Rig::both_ready();
     let start = rig.now;
     let id = rig.acquire("k", wait(secs(2)));
     let mut waits = Vec::new();
     loop {
-        waits.push(rig.peer(at).seen.last().expect("asked here").wait());
+        waits.push(rig.peer(at).seen.last().expect("a request on this connection").wait());
         rig.pass(millis(400));
         if rig.now >= start + secs(2) {
             break;
@@ -372,27 +372,24 @@ fn each_retry_after_a_redirect_carries_the_time_that_remains() {
     }
     // Sent with about 2.0, 1.6, 1.05 and 0.5 s left.
     assert_eq!(waits, [2, 2, 2, 1]);
-    assert_eq!(rig.error(id), AcquireError::Indeterminate, "a frame is out unanswered");
+    assert_eq!(rig.error(id), AcquireError::Indeterminate, "a sent frame is unanswered");
     let owners: Vec<_> = rig.seen().iter().map(crate::rig::Seen::owner).collect();
     assert!(owners.iter().all(|&owner| owner == id.owner()), "a retry keeps its owner");
 }
 
 /// T05: deadlines do not overflow at the maximum `Instant`.
 #[test]
-fn a_clock_at_its_end_does_not_panic() {
+fn the_maximum_instant_does_not_panic() {
     let last = Instant::ORIGIN + Duration::MAX;
     let mut broker = Broker::new(last, BrokerConfig::new(["a:1"], 0)).expect("good");
     let id = broker.acquire(last, "k", wait(secs(255)).lease(secs(250))).expect("begun");
     broker.handle_timeout(last);
-    assert!(
-        matches!(broker.claim(last, id), Some(Err(AcquireError::Timeout { .. }))),
-        "no time is left at the end"
-    );
+    assert!(matches!(broker.claim(last, id), Some(Err(AcquireError::Timeout { .. }))), "no time remains");
 }
 
 /// A `now` that goes backwards is clamped to the latest value seen.
 #[test]
-fn time_that_goes_back_is_clamped() {
+fn backward_time_is_clamped() {
     let (mut rig, first) = Rig::ready();
     rig.pass(secs(10));
     rig.broker.handle_timeout(Instant::ORIGIN);
@@ -408,7 +405,7 @@ fn time_that_goes_back_is_clamped() {
 /// The process may pause between its last read and `handle_timeout`. A deadline that passes during that pause
 /// does not count against the server.
 #[test]
-fn a_server_is_judged_by_the_time_from_before_it_was_read() {
+fn timeouts_use_the_time_from_before_the_last_read() {
     let (mut rig, first) = Rig::ready();
     let id = rig.acquire("k", wait(secs(2)));
     let request = rig.peer(first).seen[0].clone();

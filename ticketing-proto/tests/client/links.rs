@@ -10,11 +10,11 @@ use crate::rig::{CHALLENGE, Rig, key, millis, secs, token, wait};
 
 /// AU-2, A05: the control for the invalid challenges below.
 #[test]
-fn a_good_challenge_is_answered_with_the_vector() {
+fn the_response_to_a_valid_challenge_matches_the_vector() {
     let config = BrokerConfig { secret: Secret::new(*b"secret"), ..BrokerConfig::new(["a:1"], 0) };
     let mut broker = Broker::new(Instant::ORIGIN, config).expect("good");
     let Some(ticketing_proto::client::Event::Connect { connection, .. }) = broker.poll_event() else {
-        panic!("it connects at once")
+        panic!("expected a connect event")
     };
     broker.handle_connected(Instant::ORIGIN, connection);
     let mut out = Vec::new();
@@ -59,7 +59,7 @@ fn a_bad_challenge_is_not_answered() {
 
 /// F23, FR-10: the connection closes immediately, and sent requests become indeterminate.
 #[test]
-fn a_server_that_talks_nonsense_is_left_at_once() {
+fn a_malformed_reply_closes_the_connection() {
     let mut too_long = vec![b'M'];
     too_long.extend_from_slice(&[b'x'; 192]);
     let cases: [&[u8]; 9] = [
@@ -86,7 +86,7 @@ fn a_server_that_talks_nonsense_is_left_at_once() {
 
 /// CC-4
 #[test]
-fn a_handshake_has_10_s() {
+fn a_handshake_times_out_after_10_s() {
     let mut rig = Rig::new(&["a:1"]);
     let (silent, unconnected) = (rig.peers[0].id, rig.peers[1].id);
     rig.pass(secs(4));
@@ -120,7 +120,7 @@ fn reconnects_back_off() {
 
 /// CC-4: `was_useful` tells the adapter whether to try another address of the same host name.
 #[test]
-fn only_a_session_of_1_s_that_no_redirect_ended_was_of_use() {
+fn a_session_is_useful_if_it_lasts_1_s_without_a_redirect() {
     for (lived, reason, was_useful) in
         [(999, None, false), (1000, None, true), (1000, Some(Reason::NoLeader), false)]
     {
@@ -203,7 +203,7 @@ fn a_refused_secret_fails_acquires_once_no_connection_can_carry_them() {
 
 /// CC-3: the acquire reports the refused secret even if the other node is unreachable.
 #[test]
-fn a_refused_secret_is_the_answer_when_no_other_connection_comes_up() {
+fn a_refused_secret_is_reported_if_no_other_node_connects() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
     let (refusing, down) = (rig.peers[0].id, rig.peers[1].id);
     rig.reset(down);
@@ -219,7 +219,7 @@ fn a_refused_secret_is_the_answer_when_no_other_connection_comes_up() {
 /// AU-3: successful authentication has no reply. A refusal therefore remains the connection's last failure
 /// until the next session gets a reply or lasts 1 s.
 #[test]
-fn a_refusal_is_known_while_the_client_tries_again() {
+fn a_refusal_is_reported_until_a_retry_succeeds() {
     for is_answered in [true, false] {
         let mut rig = Rig::new(&["a:1", "b:1"]);
         let refusing = rig.peers[0].id;
@@ -245,7 +245,7 @@ fn a_refusal_is_known_while_the_client_tries_again() {
 
 /// If no server was reached, the timeout carries the last connection error.
 #[test]
-fn a_timeout_tells_whether_a_server_was_reached() {
+fn a_timeout_reports_whether_a_server_was_reached() {
     let refused = "a:1: connection refused";
     // No failure yet, then a failure, then a failure with an OS error.
     let mut rig = Rig::new(&["a:1"]);
@@ -262,7 +262,7 @@ fn a_timeout_tells_whether_a_server_was_reached() {
         }
         rig.pass(secs(1));
         let error = rig.error(id);
-        let unreached = error.unreached().expect("nobody was reached");
+        let unreached = error.unreached().expect("no server was reached");
         assert_eq!((unreached.connect_error.as_deref(), unreached.failure), (connect_error, failure));
         let expected = format!("timed out: no server could be reached ({text}); nothing is held");
         assert_eq!(error.to_string(), expected);
@@ -278,7 +278,7 @@ fn a_timeout_tells_whether_a_server_was_reached() {
 
 /// RD-1, CA-10
 #[test]
-fn a_timeout_tells_whether_a_server_serves() {
+fn a_timeout_reports_that_no_server_is_granting() {
     for is_ready_at_call in [true, false] {
         let mut rig = Rig::new(&["a:1"]);
         let first = rig.peers[0].id;
@@ -310,7 +310,7 @@ fn one_broken_connection_does_not_interrupt_service() {
 
 /// CC-2
 #[test]
-fn requests_go_round_the_usable_connections() {
+fn requests_are_distributed_round_robin() {
     let (mut rig, first, second) = Rig::both_ready();
     for n in 0..10 {
         rig.acquire(&format!("k{n}"), wait(secs(20)));
@@ -343,7 +343,7 @@ fn requests_go_to_the_known_leader() {
 /// CC-2: an acquire waits for a pending connection to the leader for a tenth of its remaining wait, up to 250
 /// ms, and then uses another connection. An acquire with a zero wait is not delayed.
 #[test]
-fn a_leader_that_is_only_being_connected_to_is_not_waited_for_for_long() {
+fn the_wait_for_a_connecting_leader_is_bounded() {
     for (wait_of, patience) in
         [(secs(0), millis(0)), (secs(1), millis(100)), (secs(2), millis(200)), (secs(20), millis(250))]
     {
@@ -357,7 +357,7 @@ fn a_leader_that_is_only_being_connected_to_is_not_waited_for_for_long() {
             assert_eq!(rig.seen(), []);
             rig.pass(millis(1));
         }
-        assert_eq!(rig.seen().len(), 1, "a usable one serves");
+        assert_eq!(rig.seen().len(), 1, "a usable connection gets the request");
         // A zero-wait acquire does not queue behind delayed ones.
         rig.acquire("l", wait(secs(20)));
         rig.acquire("m", wait(secs(0)));
@@ -371,7 +371,7 @@ fn a_leader_that_is_only_being_connected_to_is_not_waited_for_for_long() {
 
 /// CC-2
 #[test]
-fn a_leader_that_is_connected_to_in_time_gets_what_waited_for_it() {
+fn delayed_requests_go_to_a_leader_that_connects_in_time() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
     let (a, b) = (rig.peers[0].id, rig.peers[1].id);
     rig.greet(a);
@@ -384,7 +384,7 @@ fn a_leader_that_is_connected_to_in_time_gets_what_waited_for_it() {
 
 /// CC-2
 #[test]
-fn a_leader_that_cannot_be_reached_does_not_stop_requests() {
+fn an_unreachable_leader_does_not_block_requests() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
     let (a, b) = (rig.peers[0].id, rig.peers[1].id);
     rig.greet(a);
@@ -398,7 +398,7 @@ fn a_leader_that_cannot_be_reached_does_not_stop_requests() {
 
 /// The client does not reconnect in a tight loop to a node that sends unsolicited redirects.
 #[test]
-fn unasked_redirects_do_not_make_a_storm() {
+fn unsolicited_redirects_do_not_cause_a_reconnect_storm() {
     let mut rig = Rig::new(&["a:1", "b:1"]);
     for _ in 0..100 {
         let newest = rig.newest(0);
@@ -433,7 +433,7 @@ fn debug_output_shows_no_secret() {
 
 /// With arbitrary server input, the broker does not panic and every acquire completes by its deadline.
 #[test]
-fn random_bytes_never_panic_and_every_acquire_ends() {
+fn random_input_never_panics_and_every_acquire_completes() {
     let mut state = 42_u64;
     let mut random = move || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -18,7 +18,7 @@ fn released(token: u64, name: &str) -> Reply<'_> {
 
 /// CR-2
 #[test]
-fn both_answers_say_that_the_hold_is_over() {
+fn released_and_not_held_both_complete_a_release() {
     let (mut rig, first) = Rig::ready();
     let grant = granted(&mut rig, first, "k", 7);
     let id = rig.release(&grant);
@@ -42,12 +42,12 @@ fn a_release_is_sent_again_over_another_connection() {
     rig.reset(first);
     assert_eq!(rig.peer(second).seen, [Seen::Release { token: 7, key: "k".into() }]);
     rig.reply(second, Reply::NotHeld { token: 7, key: key("k") });
-    assert_eq!(rig.claim_release(id), Some(Ok(Released::Over)), "perhaps by the first try");
+    assert_eq!(rig.claim_release(id), Some(Ok(Released::Over)), "the first attempt may have released it");
 }
 
 /// CR-2: a node that redirects has not executed any unanswered request.
 #[test]
-fn a_release_that_was_sent_elsewhere_has_ended_nothing() {
+fn not_held_is_definite_after_a_redirect() {
     let (mut rig, first, second) = Rig::both_ready();
     let grant = granted(&mut rig, first, "k", 7);
     let id = rig.release(&grant);
@@ -60,7 +60,7 @@ fn a_release_that_was_sent_elsewhere_has_ended_nothing() {
 /// CR-2: the granting connection is tried first. After 1 s without a reply, the same `R` is also sent on
 /// another.
 #[test]
-fn a_release_that_is_not_answered_goes_over_another_connection_after_1_s() {
+fn an_unanswered_release_is_duplicated_after_1_s() {
     for answers_first in [true, false] {
         let (mut rig, first, second) = Rig::both_ready();
         let grant = granted(&mut rig, first, "k", 7);
@@ -82,11 +82,11 @@ fn a_release_that_is_not_answered_goes_over_another_connection_after_1_s() {
 /// the hold. Its reply decides the result. A redirect means that it was not executed, and no reply gives
 /// `Over`.
 #[test]
-fn the_answers_to_a_release_that_was_sent_twice_are_one_answer() {
+fn replies_to_a_duplicated_release_are_merged() {
     for (name, outcome) in [
         ("released", Released::Released),
         ("not held", Released::NotHeld),
-        ("sent elsewhere", Released::NotHeld),
+        ("redirected", Released::NotHeld),
         ("reset", Released::Over),
         ("silent", Released::Over),
     ] {
@@ -99,7 +99,7 @@ fn the_answers_to_a_release_that_was_sent_twice_are_one_answer() {
         match name {
             "released" => rig.reply(first, released(7, "k")),
             "not held" => rig.reply(first, Reply::NotHeld { token: 7, key: key("k") }),
-            "sent elsewhere" => rig.reply(first, Reply::Error(Reason::NotActive)),
+            "redirected" => rig.reply(first, Reply::Error(Reason::NotActive)),
             "reset" => rig.reset(first),
             _ => {
                 rig.pass(millis(3999));
@@ -116,7 +116,7 @@ fn the_answers_to_a_release_that_was_sent_twice_are_one_answer() {
 /// CR-2: an unanswered release is also sent on a new connection. A silent connection is closed 5 s after the
 /// release was sent on it.
 #[test]
-fn a_half_dead_connection_costs_no_release_and_is_given_up() {
+fn a_half_dead_connection_is_closed_without_losing_a_release() {
     let (mut rig, dead) = Rig::ready();
     let live = rig.peers[1].id;
     let grant = granted(&mut rig, dead, "k", 7);
@@ -138,14 +138,14 @@ fn a_half_dead_connection_costs_no_release_and_is_given_up() {
 /// CR-2: a release sent just before its deadline still times out on schedule, but does not count against the
 /// connection.
 #[test]
-fn a_release_that_was_sent_late_condemns_no_connection() {
+fn a_release_sent_near_its_deadline_keeps_the_connection_open() {
     let (mut rig, first, second) = Rig::both_ready();
     let grant = granted(&mut rig, first, "k", 7);
     rig.reset(first);
     rig.reset(second);
     let id = rig.release(&grant);
     rig.pass(millis(4950));
-    let third = rig.peers.iter().rfind(|peer| peer.failure.is_none()).expect("one is under way").id;
+    let third = rig.peers.iter().rfind(|peer| peer.failure.is_none()).expect("a pending connection").id;
     rig.greet(third);
     assert_eq!(rig.releases_of(7), 1);
     let (other, request) = rig.acquire_on(third, "other", wait(secs(60)));
@@ -163,7 +163,7 @@ fn a_release_that_was_sent_late_condemns_no_connection() {
 /// CR-3: a release that reuses a pending token with another key fails immediately. Forgetting it must not
 /// count the pending release as a second compensation.
 #[test]
-fn a_token_that_a_server_gave_twice_is_one_compensation() {
+fn a_duplicate_token_uses_one_compensation_slot() {
     let mut rig = Rig::new(&["a:1"]);
     let (one, other) = (key("one").to_key(), key("other").to_key());
     for _ in 0..=MAX_COMPENSATIONS {
@@ -182,7 +182,7 @@ fn a_token_that_a_server_gave_twice_is_one_compensation() {
 
 /// CR-3: a release with the wrong key does not affect the ticket that has the token.
 #[test]
-fn a_ticket_is_released_whatever_is_asked_of_its_token_under_another_key() {
+fn a_release_with_the_wrong_key_does_not_block_the_real_one() {
     let (mut rig, first) = Rig::ready();
     let grant = granted(&mut rig, first, "k", 7);
     let wrong = rig.broker.release(rig.now, &key("other").to_key(), grant.token);
@@ -207,7 +207,7 @@ fn a_release_without_an_answer_is_unconfirmed_after_5_s() {
     assert_eq!(rig.broker.outstanding(), 0);
     rig.reply(first, released(7, "k"));
     rig.pass(secs(2));
-    assert!(rig.peer(first).failure.is_some(), "its descriptor comes back");
+    assert!(rig.peer(first).failure.is_some(), "the socket is closed");
 }
 
 /// CR-1: a reconnect does not restart the 5 s.
@@ -218,7 +218,7 @@ fn reconnects_do_not_move_a_releases_deadline() {
     rig.reset(first);
     let id = rig.release(&grant);
     rig.pass(secs(4));
-    let second = rig.peers.iter().rfind(|peer| peer.failure.is_none()).expect("one is under way").id;
+    let second = rig.peers.iter().rfind(|peer| peer.failure.is_none()).expect("a pending connection").id;
     rig.greet(second);
     assert_eq!(rig.releases_of(7), 1, "sent as soon as there is a connection");
     rig.pass(millis(999));
@@ -229,7 +229,7 @@ fn reconnects_do_not_move_a_releases_deadline() {
 
 /// CR-2
 #[test]
-fn releases_of_one_token_are_one_request() {
+fn releases_of_one_token_are_coalesced() {
     let (mut rig, first) = Rig::ready();
     let grant = granted(&mut rig, first, "k", 7);
     rig.broker.discard(rig.now, grant.key.clone(), grant.token);
@@ -262,7 +262,7 @@ fn a_release_that_joins_another_has_its_own_5_s() {
 
 /// CR-4
 #[test]
-fn releases_pass_before_acquires() {
+fn releases_are_sent_before_acquires() {
     let (mut rig, first) = Rig::ready();
     let grant = granted(&mut rig, first, "k", 7);
     rig.takes = 0;
@@ -291,7 +291,7 @@ fn a_forgotten_release_is_still_sent() {
 
 /// FR-10: the reply matches no release, or has the wrong key.
 #[test]
-fn an_answer_to_no_release_ends_the_connection() {
+fn an_unmatched_release_reply_closes_the_connection() {
     for name in ["k", "other"] {
         let (mut rig, first, second) = Rig::both_ready();
         let grant = granted(&mut rig, first, "k", 7);
@@ -323,7 +323,7 @@ fn a_redirected_release_is_sent_elsewhere() {
 
 /// CC-6
 #[test]
-fn closing_ends_each_request_in_its_way() {
+fn close_completes_each_request_according_to_its_state() {
     let (mut rig, first) = Rig::ready();
     let kept = granted(&mut rig, first, "kept", 7);
     let (sent, request) = rig.acquire_on(first, "sent", wait(secs(20)));
@@ -336,9 +336,9 @@ fn closing_ends_each_request_in_its_way() {
     assert_eq!(rig.error(sent), AcquireError::Indeterminate);
     assert_eq!(rig.broker.acquire(rig.now, "new", wait(secs(1))), Err(AcquireError::Closed));
     rig.grant(first, &request, 8);
-    assert_eq!(rig.releases_of(8), 1, "a ghost's grant is released");
+    assert_eq!(rig.releases_of(8), 1, "an abandoned acquire's grant is released");
     rig.reply(first, released(8, "sent"));
-    assert!(!rig.is_closed, "a ticket is out");
+    assert!(!rig.is_closed, "a ticket is still held");
     rig.broker.discard(rig.now, kept.key, kept.token);
     rig.pump();
     assert_eq!(rig.releases_of(7), 1, "a ticket that is dropped meanwhile is released");
@@ -351,7 +351,7 @@ fn closing_ends_each_request_in_its_way() {
 /// CC-6, CR-3: an unclaimed grant stays available during the 5 s of a close. The caller can claim and release
 /// it. If the caller cancels, the client releases it.
 #[test]
-fn a_close_serves_a_grant_that_was_not_claimed_yet() {
+fn a_grant_can_be_claimed_during_close() {
     for is_claimed in [true, false] {
         let (mut rig, first) = Rig::ready();
         let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
@@ -378,7 +378,7 @@ fn a_close_serves_a_grant_that_was_not_claimed_yet() {
 /// CC-6, CR-3: a grant that stays unclaimed is released before the close times out, and cannot become a
 /// ticket afterwards. An unclaimed error does not delay the close.
 #[test]
-fn a_grant_that_nobody_claims_is_released_before_the_close_ends() {
+fn an_unclaimed_grant_is_released_before_close_completes() {
     let (mut rig, first) = Rig::ready();
     let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
     rig.grant(first, &request, 7);
@@ -420,7 +420,7 @@ fn a_close_lasts_5_s_at_most() {
 
 /// CC-6
 #[test]
-fn an_idle_client_closes_at_once() {
+fn an_idle_client_closes_immediately() {
     let (mut rig, first) = Rig::ready();
     rig.broker.close(rig.now);
     rig.pump();

@@ -129,12 +129,12 @@ impl Rig {
     }
 
     pub(crate) fn peer(&mut self, connection: ConnectionId) -> &mut Peer {
-        self.peers.iter_mut().find(|peer| peer.id == connection).expect("a connection that was asked for")
+        self.peers.iter_mut().find(|peer| peer.id == connection).expect("a known connection")
     }
 
     /// The newest connection to an address.
     pub(crate) fn newest(&self, address: usize) -> ConnectionId {
-        self.peers.iter().rfind(|peer| peer.address == address).expect("one was made").id
+        self.peers.iter().rfind(|peer| peer.address == address).expect("a connection to the address").id
     }
 
     pub(crate) fn data(&mut self, connection: ConnectionId, bytes: &[u8]) {
@@ -149,12 +149,16 @@ impl Rig {
     }
 
     pub(crate) fn grant(&mut self, connection: ConnectionId, request: &Seen, granted: u64) {
-        let Seen::Acquire { owner, key: asked, .. } = request else { panic!("{request:?} is no acquire") };
+        let Seen::Acquire { owner, key: asked, .. } = request else {
+            panic!("{request:?} is not an acquire")
+        };
         self.reply(connection, Reply::Acquired { token: token(granted), owner: *owner, key: key(asked) });
     }
 
     pub(crate) fn time_out(&mut self, connection: ConnectionId, request: &Seen) {
-        let Seen::Acquire { owner, key: asked, .. } = request else { panic!("{request:?} is no acquire") };
+        let Seen::Acquire { owner, key: asked, .. } = request else {
+            panic!("{request:?} is not an acquire")
+        };
         self.reply(connection, Reply::TimedOut { owner: *owner, key: key(asked) });
     }
 
@@ -176,7 +180,7 @@ impl Rig {
             turns += 1;
             assert!(
                 turns < 100_000,
-                "the broker wants to be woken for ever: {:?}",
+                "the broker's timeout makes no progress: {:?}",
                 self.broker.timeout_reason()
             );
             self.now = self.now.max(at);
@@ -246,7 +250,7 @@ impl Rig {
     }
 
     pub(crate) fn acquire(&mut self, name: &str, options: AcquireOptions) -> AcquireId {
-        let id = self.broker.acquire(self.now, name, options).expect("nothing wrong with the call");
+        let id = self.broker.acquire(self.now, name, options).expect("a valid call");
         self.pump();
         id
     }
@@ -260,7 +264,7 @@ impl Rig {
     ) -> (AcquireId, Seen) {
         let before = self.peer(connection).seen.len();
         let id = self.acquire(name, options);
-        let seen = self.peer(connection).seen.get(before).expect("the request went out here").clone();
+        let seen = self.peer(connection).seen.get(before).expect("a request on this connection").clone();
         (id, seen)
     }
 

@@ -181,7 +181,7 @@ fn a_wrong_secret_is_a_definite_failure() {
 }
 
 #[test]
-fn a_reply_that_does_not_fit_closes_the_connection_and_the_acquire_resumes() {
+fn a_mismatched_reply_closes_the_connection_and_the_acquire_resumes() {
     for reply in [|id| Reply::Renewed { id }, |id| Reply::TimedOut { id: id + 400 }] {
         let (mut rig, [a, b, _]) = Rig::cluster();
         let (_, copy) = rig.lock_on(a, &options(9));

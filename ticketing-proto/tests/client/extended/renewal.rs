@@ -82,7 +82,7 @@ fn breaking_one_of_100_holds_does_not_affect_the_others() {
 }
 
 #[test]
-fn a_cut_off_holder_is_told_before_the_lease_expires_at_the_server() {
+fn a_partitioned_holder_is_notified_before_its_lease_expires_on_the_server() {
     let (mut rig, [a, ..]) = Rig::cluster();
     rig.hold(a, &auto(), 7);
     rig.pass(millis(29_969));
@@ -113,7 +113,7 @@ fn errors_during_an_election_do_not_end_renewal() {
 }
 
 #[test]
-fn a_swallowed_renewal_is_retried_in_time() {
+fn an_unanswered_renewal_is_retried_in_time() {
     for lease in [1, 30] {
         let (mut rig, [a, b, _]) = Rig::cluster();
         rig.hold(a, &auto().lease(secs(lease)), 7);
