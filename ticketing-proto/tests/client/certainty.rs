@@ -68,7 +68,7 @@ fn a_request_counts_as_sent_after_its_first_byte() {
 #[test]
 fn a_disconnect_during_a_write_is_indeterminate() {
     let (mut rig, first, second) = Rig::both_ready();
-    let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
+    let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("started");
     let mut out = Vec::new();
     assert!(rig.broker.poll_transmit(rig.now, first, &mut out));
     rig.reset(first);
@@ -87,7 +87,7 @@ fn buffered_replies_are_read_after_a_failed_write() {
     assert_eq!((rig.claim(granted), rig.claim(lost)), (None, None));
     rig.grant(first, &request, 6);
     rig.eof(first);
-    assert!(rig.claim(granted).expect("it has ended").is_ok());
+    assert!(rig.claim(granted).expect("completed").is_ok());
     assert_eq!(rig.error(lost), AcquireError::Indeterminate);
 }
 
@@ -95,15 +95,15 @@ fn buffered_replies_are_read_after_a_failed_write() {
 #[test]
 fn the_grant_of_a_cancelled_acquire_is_released() {
     let (mut rig, first) = Rig::ready();
-    let (ghost, request) = rig.acquire_on(first, "k", wait(secs(20)));
-    rig.broker.cancel(rig.now, ghost);
+    let (abandoned, request) = rig.acquire_on(first, "k", wait(secs(20)));
+    rig.broker.cancel(rig.now, abandoned);
     let (id, other) = rig.acquire_on(first, "other", wait(secs(20)));
     rig.grant(first, &request, 11);
-    assert_eq!(rig.claim(ghost), None, "it never reaches a caller");
+    assert_eq!(rig.claim(abandoned), None, "it never reaches a caller");
     assert_eq!(rig.claim(id), None);
     assert_eq!(rig.releases_of(11), 1);
     rig.grant(first, &other, 12);
-    let grant = rig.claim(id).expect("it has ended").expect("granted");
+    let grant = rig.claim(id).expect("completed").expect("granted");
     assert_eq!((grant.key.as_str(), grant.token), ("other", token(12)));
     assert_eq!(rig.releases_of(12), 0);
 }
@@ -125,7 +125,7 @@ fn an_unsent_acquire_that_is_cancelled_is_dropped() {
 fn a_cancel_during_a_write_depends_on_the_bytes_written() {
     for taken in [0, 13] {
         let (mut rig, first) = Rig::ready();
-        let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
+        let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("started");
         let mut out = Vec::new();
         assert!(rig.broker.poll_transmit(rig.now, first, &mut out));
         rig.broker.cancel(rig.now, id);
@@ -149,7 +149,7 @@ fn a_cancel_during_a_write_depends_on_the_bytes_written() {
 fn a_close_during_a_write_depends_on_the_bytes_written() {
     for taken in [0, 13] {
         let (mut rig, first) = Rig::ready();
-        let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("begun");
+        let id = rig.broker.acquire(rig.now, "k", wait(secs(20))).expect("started");
         let mut out = Vec::new();
         assert!(rig.broker.poll_transmit(rig.now, first, &mut out));
         rig.broker.close(rig.now);
@@ -181,9 +181,9 @@ fn abandoned_acquires_count_against_the_in_flight_limit() {
     let mut rig = Rig::with(config);
     let first = rig.peers[0].id;
     rig.greet(first);
-    let (ghost, request) = rig.acquire_on(first, "a", wait(secs(20)));
+    let (abandoned, request) = rig.acquire_on(first, "a", wait(secs(20)));
     rig.acquire_on(first, "b", wait(secs(20)));
-    rig.broker.cancel(rig.now, ghost);
+    rig.broker.cancel(rig.now, abandoned);
     let now = rig.now;
     assert_eq!(rig.broker.acquire_unless_full(now, "c", wait(secs(20))), Err(AcquireError::ClientCapacity));
     let held_back = rig.acquire("c", wait(secs(20)));
@@ -211,7 +211,7 @@ fn late_input_on_an_old_connection_is_ignored() {
     rig.eof(first);
     assert_eq!(rig.releases_of(3), 0);
     rig.grant(fresh, &other, 4);
-    assert_eq!(rig.claim(id).expect("it has ended").expect("granted").token, token(4));
+    assert_eq!(rig.claim(id).expect("completed").expect("granted").token, token(4));
 }
 
 /// C11
@@ -301,7 +301,7 @@ fn a_replayed_grant_does_not_release_a_live_ticket() {
         let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
         rig.grant(first, &request, 5);
         if is_claimed {
-            rig.claim(id).expect("it has ended").expect("granted");
+            rig.claim(id).expect("completed").expect("granted");
         }
         rig.grant(first, &request, 5);
         assert_eq!(rig.peer(first).failure, Some(Failure::Protocol(ProtocolError::UnknownGrant)));
@@ -316,17 +316,17 @@ fn a_redirect_resends_only_live_requests() {
     rig.peer(second).since = rig.now;
     let now = rig.now;
     let mut begin = |name: &str, options| {
-        let id = rig.broker.acquire(now, name, options).expect("begun");
+        let id = rig.broker.acquire(now, name, options).expect("started");
         rig.pump();
         id
     };
     let alive = begin("alive", wait(secs(20)));
     let _other = begin("x", wait(secs(20)));
-    let ghost = begin("ghost", wait(secs(20)));
+    let abandoned = begin("abandoned", wait(secs(20)));
     let _other = begin("y", wait(secs(20)));
     let overdue = begin("overdue", wait(secs(2)).response_grace(secs(5)));
     assert_eq!(rig.peer(first).seen.len(), 3);
-    rig.broker.cancel(rig.now, ghost);
+    rig.broker.cancel(rig.now, abandoned);
     rig.pass(secs(3));
     rig.reply(first, Reply::Error(Reason::NotActive));
     rig.pass(Duration::ZERO);
@@ -351,7 +351,7 @@ fn compensations_are_bounded_and_counted() {
     for n in 1..=600 {
         let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
         rig.grant(first, &request, n);
-        grants.push(rig.claim(id).expect("it has ended").expect("granted"));
+        grants.push(rig.claim(id).expect("completed").expect("granted"));
     }
     rig.takes = 0;
     for grant in grants {
@@ -369,9 +369,9 @@ fn compensations_are_bounded_and_counted() {
 #[test]
 fn a_full_window_of_abandoned_grants_is_released() {
     let (mut rig, first) = Rig::ready();
-    let ghosts: Vec<_> =
+    let abandoned: Vec<_> =
         (0..DEFAULT_MAX_IN_FLIGHT).map(|n| rig.acquire(&format!("k{n}"), wait(secs(200)))).collect();
-    ghosts.into_iter().for_each(|id| rig.broker.cancel(rig.now, id));
+    abandoned.into_iter().for_each(|id| rig.broker.cancel(rig.now, id));
     for (request, value) in rig.peer(first).seen.clone().iter().zip(1..) {
         rig.grant(first, request, value);
     }
@@ -397,7 +397,7 @@ fn a_full_window_of_abandoned_grants_is_released() {
 fn ten_thousand_cancelled_acquires_do_not_leak() {
     let (mut rig, first, second) = Rig::both_ready();
     for n in 0..10_000 {
-        let id = rig.broker.acquire(rig.now, &format!("k{n}"), wait(secs(200))).expect("begun");
+        let id = rig.broker.acquire(rig.now, &format!("k{n}"), wait(secs(200))).expect("started");
         rig.pump();
         rig.broker.cancel(rig.now, id);
         assert!(rig.broker.outstanding() <= 1024);
@@ -422,7 +422,7 @@ fn replies_may_be_split_or_coalesced() {
     Reply::Acquired { token: token(0x0a0a), owner: request_two.owner(), key: key("b") }.encode(&mut bytes);
     bytes.iter().for_each(|&byte| rig.data(first, &[byte]));
     assert_eq!(rig.error(one), AcquireError::Timeout { unreached: None });
-    assert_eq!(rig.claim(two).expect("it has ended").expect("granted").token, token(0x0a0a));
+    assert_eq!(rig.claim(two).expect("completed").expect("granted").token, token(0x0a0a));
     let (three, request) = rig.acquire_on(first, "c", wait(secs(20)));
     let mut bytes = CHALLENGE.to_vec();
     let second = rig.peers[1].id;

@@ -160,7 +160,7 @@ fn a_half_close_fails_only_unanswered_acquires() {
     let (unlucky, _) = rig.acquire_on(first, "unlucky", wait(secs(20)));
     rig.pass(secs(2));
     rig.grant(first, &request, 5);
-    assert_eq!(rig.claim(lucky).expect("it has ended").expect("granted").token, token(5));
+    assert_eq!(rig.claim(lucky).expect("completed").expect("granted").token, token(5));
     assert_eq!(rig.claim(unlucky), None);
     rig.eof(first);
     assert_eq!(rig.error(unlucky), AcquireError::Indeterminate);
@@ -273,7 +273,7 @@ fn a_ticket_expires_before_the_servers_deadline() {
     let (id, request) = rig.acquire_on(first, "k", wait(secs(10)).lease(secs(100)));
     rig.pass(secs(4));
     rig.grant(first, &request, 3);
-    let grant = rig.claim(id).expect("it has ended").expect("granted");
+    let grant = rig.claim(id).expect("completed").expect("granted");
     assert_eq!(grant.valid_until, sent_at + (secs(100) - millis(100)));
 }
 
@@ -381,8 +381,8 @@ fn a_retry_after_a_redirect_carries_the_remaining_wait() {
 #[test]
 fn the_maximum_instant_does_not_panic() {
     let last = Instant::ORIGIN + Duration::MAX;
-    let mut broker = Broker::new(last, BrokerConfig::new(["a:1"], 0)).expect("good");
-    let id = broker.acquire(last, "k", wait(secs(255)).lease(secs(250))).expect("begun");
+    let mut broker = Broker::new(last, BrokerConfig::new(["a:1"], 0)).expect("valid");
+    let id = broker.acquire(last, "k", wait(secs(255)).lease(secs(250))).expect("started");
     broker.handle_timeout(last);
     assert!(matches!(broker.claim(last, id), Some(Err(AcquireError::Timeout { .. }))), "no time remains");
 }
@@ -393,7 +393,7 @@ fn backward_time_is_clamped() {
     let (mut rig, first) = Rig::ready();
     rig.pass(secs(10));
     rig.broker.handle_timeout(Instant::ORIGIN);
-    let id = rig.broker.acquire(Instant::ORIGIN, "k", wait(secs(2))).expect("begun");
+    let id = rig.broker.acquire(Instant::ORIGIN, "k", wait(secs(2))).expect("started");
     rig.pump();
     let request = rig.peer(first).seen[0].clone();
     rig.pass(millis(1999));
@@ -409,10 +409,10 @@ fn timeouts_use_the_time_from_before_the_last_read() {
     let (mut rig, first) = Rig::ready();
     let id = rig.acquire("k", wait(secs(2)));
     let request = rig.peer(first).seen[0].clone();
-    let looked = rig.now;
+    let before_read = rig.now;
     rig.pause(secs(20));
     rig.data(first, b"\n");
-    rig.broker.handle_timeout(looked);
+    rig.broker.handle_timeout(before_read);
     rig.time_out(first, &request);
     assert_eq!(rig.error(id), AcquireError::Timeout { unreached: None });
 }

@@ -12,7 +12,7 @@ use crate::rig::{CHALLENGE, Rig, key, millis, secs, token, wait};
 #[test]
 fn the_response_to_a_valid_challenge_matches_the_vector() {
     let config = BrokerConfig { secret: Secret::new(*b"secret"), ..BrokerConfig::new(["a:1"], 0) };
-    let mut broker = Broker::new(Instant::ORIGIN, config).expect("good");
+    let mut broker = Broker::new(Instant::ORIGIN, config).expect("valid");
     let Some(ticketing_proto::client::Event::Connect { connection, .. }) = broker.poll_event() else {
         panic!("expected a connect event")
     };
@@ -73,11 +73,15 @@ fn a_malformed_reply_closes_the_connection() {
         b"Mnowhere\n",
         b"T\0\0\0\0\0\0\0\x63k\n",
     ];
-    for nonsense in cases {
+    for malformed in cases {
         let (mut rig, first) = Rig::ready();
         let (id, _) = rig.acquire_on(first, "k", wait(secs(20)));
-        rig.data(first, nonsense);
-        assert!(matches!(rig.peer(first).failure, Some(Failure::Protocol(_))), "{}", nonsense.escape_ascii());
+        rig.data(first, malformed);
+        assert!(
+            matches!(rig.peer(first).failure, Some(Failure::Protocol(_))),
+            "{}",
+            malformed.escape_ascii()
+        );
         assert_eq!(rig.error(id), AcquireError::Indeterminate);
         // Further input is ignored.
         rig.data(first, &[b'x'; 4096]);
@@ -228,18 +232,18 @@ fn a_refusal_is_reported_until_a_retry_succeeds() {
         rig.pass(secs(5));
         let again = rig.newest(0);
         rig.greet(again);
-        let said = |rig: &Rig| rig.broker.failures().map(|(_, failure)| failure).next().flatten();
-        assert_eq!((said(&rig), rig.broker.last_failure()), (Some(Failure::Auth), Some(Failure::Auth)));
+        let reported = |rig: &Rig| rig.broker.failures().map(|(_, failure)| failure).next().flatten();
+        assert_eq!((reported(&rig), rig.broker.last_failure()), (Some(Failure::Auth), Some(Failure::Auth)));
         assert!(rig.broker.is_ready());
         let (_, request) = rig.acquire_on(again, "k", wait(secs(20)));
         if is_answered {
             rig.time_out(again, &request);
         } else {
             rig.pass(millis(999));
-            assert_eq!(said(&rig), Some(Failure::Auth));
+            assert_eq!(reported(&rig), Some(Failure::Auth));
             rig.pass(millis(1));
         }
-        assert_eq!(said(&rig), None);
+        assert_eq!(reported(&rig), None);
     }
 }
 
@@ -344,7 +348,7 @@ fn requests_go_to_the_known_leader() {
 /// ms, and then uses another connection. An acquire with a zero wait is not delayed.
 #[test]
 fn the_wait_for_a_connecting_leader_is_bounded() {
-    for (wait_of, patience) in
+    for (wait_of, delay) in
         [(secs(0), millis(0)), (secs(1), millis(100)), (secs(2), millis(200)), (secs(20), millis(250))]
     {
         let mut rig = Rig::new(&["a:1", "b:1", "c:1"]);
@@ -352,8 +356,8 @@ fn the_wait_for_a_connecting_leader_is_bounded() {
         [a, b].into_iter().for_each(|peer| rig.greet(peer));
         rig.reply(a, Reply::LeaderChanged { leader: Some("c:1") });
         rig.acquire("k", wait(wait_of));
-        if !patience.is_zero() {
-            rig.pass(patience - millis(1));
+        if !delay.is_zero() {
+            rig.pass(delay - millis(1));
             assert_eq!(rig.seen(), []);
             rig.pass(millis(1));
         }
@@ -427,7 +431,7 @@ fn lone_line_feeds_are_ignored() {
 #[test]
 fn debug_output_shows_no_secret() {
     let config = BrokerConfig { secret: Secret::new(*b"hunter2hunter2!!"), ..BrokerConfig::new(["a:1"], 0) };
-    let text = format!("{config:?} {:?}", Broker::new(Instant::ORIGIN, config.clone()).expect("good"));
+    let text = format!("{config:?} {:?}", Broker::new(Instant::ORIGIN, config.clone()).expect("valid"));
     assert!(!text.contains("hunter2") && !text.contains("104, 117, 110"), "{text}");
 }
 

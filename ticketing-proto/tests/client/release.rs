@@ -9,7 +9,7 @@ use crate::rig::{Rig, Seen, key, millis, secs, wait};
 fn granted(rig: &mut Rig, on: ConnectionId, name: &str, token: u64) -> Grant {
     let (id, request) = rig.acquire_on(on, name, wait(secs(20)));
     rig.grant(on, &request, token);
-    rig.claim(id).expect("it has ended").expect("granted")
+    rig.claim(id).expect("completed").expect("granted")
 }
 
 fn released(token: u64, name: &str) -> Reply<'_> {
@@ -157,7 +157,7 @@ fn a_release_sent_near_its_deadline_keeps_the_connection_open() {
     rig.reply(third, released(7, "k"));
     rig.pass(secs(10));
     rig.grant(third, &request, 8);
-    assert_eq!(rig.claim(other).expect("it has ended").expect("granted").token, crate::rig::token(8));
+    assert_eq!(rig.claim(other).expect("completed").expect("granted").token, crate::rig::token(8));
 }
 
 /// CR-3: a release that reuses a pending token with another key fails immediately. Forgetting it must not
@@ -360,7 +360,7 @@ fn a_grant_can_be_claimed_during_close() {
         rig.pass(secs(3));
         assert!(!rig.is_closed);
         if is_claimed {
-            let grant = rig.claim(id).expect("it has ended").expect("granted");
+            let grant = rig.claim(id).expect("completed").expect("granted");
             let release = rig.release(&grant);
             rig.reply(first, released(7, "k"));
             assert_eq!(rig.claim_release(release), Some(Ok(Released::Released)));

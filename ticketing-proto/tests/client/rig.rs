@@ -275,7 +275,7 @@ impl Rig {
     }
 
     pub(crate) fn error(&mut self, id: AcquireId) -> AcquireError {
-        self.claim(id).expect("it has ended").expect_err("no grant")
+        self.claim(id).expect("completed").expect_err("no grant")
     }
 
     pub(crate) fn release(&mut self, grant: &Grant) -> ReleaseId {

@@ -27,7 +27,7 @@ fn granted(rig: &mut Rig, on: ConnectionId, token: u64) -> Grant {
         match asked.filter(|seen| matches!(seen, Seen::Acquire { owner, .. } if *owner == id.owner())) {
             Some(request) => {
                 rig.grant(on, &request, token);
-                return rig.claim(id).expect("it has ended").expect("granted");
+                return rig.claim(id).expect("completed").expect("granted");
             }
             None => rig.broker.cancel(rig.now, id),
         }
