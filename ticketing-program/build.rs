@@ -1,4 +1,4 @@
-//! Stamps the build's date, which `serve` holds the host's clock against (`FI-8`).
+//! Embeds the build date, which the server uses to detect a system clock that is set too early (`FI-8`).
 
 use std::env;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,6 +10,6 @@ fn main() {
         Ok(text) => text.trim().parse().expect("SOURCE_DATE_EPOCH is a number of seconds since 1970"),
         Err(_) => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
     };
-    // Whole days: a build is the same all day long even where SOURCE_DATE_EPOCH is not set.
+    // Round down to the day, so that builds on the same day are identical even without SOURCE_DATE_EPOCH.
     println!("cargo::rustc-env=TICKETING_BUILD_DATE={}", seconds / 86_400 * 86_400);
 }

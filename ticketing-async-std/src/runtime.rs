@@ -51,8 +51,8 @@ impl Runtime for AsyncIo {
 #[derive(Debug)]
 pub struct Stream {
     stream: Async<TcpStream>,
-    /// A write is tried when the system says that there is room again, and not before: it may take a few bytes
-    /// even so, and a peer that does not read would seem to.
+    /// Set after `WouldBlock`, so that the next write waits for writability. A full socket may still accept a
+    /// few bytes, which would make a peer that does not read appear to make progress.
     is_full: bool,
     writer: Writer,
 }

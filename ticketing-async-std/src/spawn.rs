@@ -1,4 +1,4 @@
-//! The one thing that the executors do not have in common.
+//! Task spawning, the only operation that differs between async-std and smol.
 
 #[cfg(feature = "smol")]
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {

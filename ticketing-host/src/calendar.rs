@@ -8,8 +8,8 @@ pub struct Second(pub u64);
 impl fmt::Display for Second {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, second) = (self.0 / 86_400, self.0 % 86_400);
-        // The calendar repeats every 400 years of 146097 days; years are counted from March, so that the day
-        // of a leap year comes last.
+        // The Gregorian calendar repeats every 400 years (146097 days). Years start in March here, so that a
+        // leap day is the last day of its year.
         let shifted = days + 719_468;
         let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
         let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;

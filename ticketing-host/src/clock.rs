@@ -34,7 +34,7 @@ mod system {
     const CLOCK: ClockId = ClockId::Boottime;
 
     pub(super) fn now() -> Instant {
-        // A time before the host's start does not exist; were there one, it would be its start.
+        // The conversion fails only for a negative time, which these clocks never return.
         Instant::from_origin(Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default())
     }
 }
@@ -56,7 +56,8 @@ mod tests {
     use std::fs;
     use std::time::Duration;
 
-    /// `/proc/uptime` counts sleep, and so must this clock (`CD-5`). That both are one shows without a sleep.
+    /// The clock must include suspend (`CD-5`). `/proc/uptime` does, so comparing the two tests that without
+    /// suspending the host.
     #[test]
     fn it_is_the_time_since_the_host_started() {
         let before = super::now().since_origin();

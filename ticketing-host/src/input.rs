@@ -1,4 +1,4 @@
-//! Reads files and values as people write them, with the same rules for every binary.
+//! Reads user-written files and values, with the same rules for every binary.
 
 mod address;
 mod duration;

@@ -23,8 +23,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Exceeds the 10 s handshake timeout, which then applies instead.
 const MAX_GREETING_TIMEOUT: Duration = Duration::from_secs(16);
-/// For so long an address that could not be connected to comes behind those that could, whatever use they were: each try may
-/// cost as much as a caller is ready to wait.
+/// How long an unreachable address sorts after all reachable ones, including those that failed in other ways.
+/// A single connect attempt can use up the caller's whole wait.
 const UNREACHED: Duration = Duration::from_secs(30);
 /// The maximum number of concurrent lookups per name and client, so that hung lookups neither accumulate nor
 /// delay other names.
@@ -69,7 +69,7 @@ pub struct Turns {
 struct History {
     /// The result of the latest lookup.
     resolved: Vec<SocketAddr>,
-    /// The latest one at the end.
+    /// The addresses whose last connection failed, least recent failure first.
     useless: Vec<Useless>,
 }
 
@@ -93,11 +93,11 @@ impl History {
     }
 }
 
-/// An address that was of no use when it was tried last.
+/// An address whose last connection failed.
 #[derive(Debug)]
 struct Useless {
     address: SocketAddr,
-    /// When, if it was not reached.
+    /// The time of the failure, if the TCP connection could not be established.
     missed_at: Option<Instant>,
     /// The greeting timeout that the address missed, if any.
     silent_for: Option<Duration>,
@@ -110,7 +110,7 @@ impl Turns {
     pub fn put_in_turn(&self, addresses: &mut [SocketAddr]) {
         let mut history = self.lock();
         history.resolved = addresses.to_vec();
-        // What the name does not stand for any more is forgotten.
+        // Forget addresses that the name no longer resolves to.
         history.useless.retain(|known| addresses.contains(&known.address));
         let now = clock::now();
         addresses.sort_by_key(|&address| (history.is_unreachable(address, now), history.position(address)));
@@ -268,7 +268,7 @@ mod tests {
         let (all, turns) = (addresses(6), Turns::default());
         let mut tried = BTreeSet::new();
         for _ in 0..2 {
-            // Two connections to one name fail at once.
+            // Two connections to the same name fail concurrently.
             let (one, other) = (in_turn(&turns, all.clone()), in_turn(&turns, all.clone()));
             for (one, other) in one.into_iter().zip(other).take(TRIED_IN_10_S) {
                 drop((turns.begin(one), turns.begin(other)));

@@ -112,7 +112,7 @@ pub trait Timer: fmt::Debug + Send + Unpin + 'static {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 }
 
-/// Gives way once.
+/// Yields to the runtime once.
 pub(crate) async fn yield_now<R: Runtime>() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -131,7 +131,7 @@ pub(crate) async fn sleep<R: Runtime>(duration: Duration) {
     poll_fn(|cx| timer.poll(cx)).await;
 }
 
-/// What comes within this time.
+/// Awaits a future, or returns `None` if it does not complete within `duration`.
 pub(crate) async fn within<R: Runtime, T>(duration: Duration, what: impl Future<Output = T>) -> Option<T> {
     let mut what = std::pin::pin!(what);
     let mut timer = R::Timer::at(Instant::now() + duration);

@@ -195,7 +195,7 @@ impl ServerConfig {
     }
 }
 
-/// For the hashes of keys, which peers choose.
+/// Generates a random seed for hashing keys, which are untrusted input.
 fn hash_seed() -> io::Result<[u64; 2]> {
     Ok([getrandom::u64()?, getrandom::u64()?])
 }

@@ -16,13 +16,13 @@ const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration:
 const FAST_KEEPALIVE: (Duration, Duration, u32) =
     (Duration::from_secs(1), Duration::from_secs(1), SILENT_WAITER_TIMEOUT.as_secs() as u32 - 1);
 
-/// How many connections may wait for their accept, as far as the system allows: a burst is not to be told to
-/// come again a second later.
+/// The listen backlog, which the OS may cap. It is large because a client whose SYN is dropped during a burst
+/// retries only after a second.
 const BACKLOG: i32 = 4096;
-/// From so many unsent bytes on the system takes no more. What it takes then comes on top, which is a batch of replies
-/// at the most.
+/// The `TCP_NOTSENT_LOWAT` threshold. The kernel can exceed it by one write, which is at most one batch of
+/// replies.
 const UNSENT_LOW: usize = 4096;
-/// An `A` with a key of 128 bytes (`FR-5`), and more than what TLS adds.
+/// The size of an `A` reply with a 128-byte key (`FR-5`), plus an upper bound on the TLS overhead.
 const LONGEST_REPLY: usize = 146 + 29;
 const _: () = assert!(UNSENT_LOW + MAX_BATCH * LONGEST_REPLY <= MAX_UNSENT);
 /// The maximum number of reads from a connection before its timeout is handled.
@@ -82,7 +82,7 @@ pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     stream.into().set_linger(Some(Duration::ZERO))
 }
 
-/// So much is written without asking whether the system has sent what it had before.
+/// The maximum number of bytes written between two polls for writability.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNCHECKED: usize = MAX_UNSENT - UNSENT_LOW;
 
@@ -93,10 +93,10 @@ const UNCHECKED: usize = MAX_UNSENT - UNSENT_LOW;
 /// packet per batch is expensive for both hosts. Platforms other than Linux and Android use plain writes.
 #[derive(Default, Debug)]
 pub struct Writer {
-    /// What was written since the system was last asked whether it wants more.
+    /// The bytes written since the last poll for writability.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     unchecked: usize,
-    /// The end of what was written waits for more.
+    /// Whether the last write used `MSG_MORE`, so that the kernel may be holding data back.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     is_waiting: bool,
 }
@@ -125,13 +125,15 @@ impl Writer {
                 self.flush(&*socket)?;
                 let mut asked = [PollFd::new(&*socket, PollFlags::OUT)];
                 let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
-                // That it says no is what has it say when that has changed.
+                // A poll that finds the socket full also makes the kernel raise an event when it becomes
+                // writable.
                 if rustix::io::retry_on_intr(|| poll(&mut asked, Some(&at_once)))? == 0 {
                     return Err(io::ErrorKind::WouldBlock.into());
                 }
                 self.unchecked = 0;
             }
-            // What waits would have to go before the next question.
+            // Do not hold data back if the next write will poll, because the data would have to be flushed
+            // first.
             let waits = is_followed && self.unchecked + 2 * bytes.len() <= UNCHECKED;
             let flags = if waits { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
             let written = send(&*socket, bytes, flags)?;
@@ -153,7 +155,7 @@ impl Writer {
     pub fn flush<'a>(&mut self, stream: impl Into<SockRef<'a>>) -> io::Result<()> {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if core::mem::take(&mut self.is_waiting) {
-            // That it is said once more is what sends it.
+            // Setting `TCP_NODELAY` again flushes the pending segment.
             stream.into().set_tcp_nodelay(true)?;
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -244,7 +246,7 @@ mod tests {
         (ours, listener.accept().expect("it is connected").0)
     }
 
-    /// A signal that comes while the system is asked for room says nothing of the connection.
+    /// A signal that interrupts the poll for writability must not be reported as a write error.
     #[test]
     fn a_write_to_a_full_socket_is_full_whatever_signals_come() {
         let (_deaf, mut full) = connected();
@@ -271,7 +273,8 @@ mod tests {
         writer.join().expect("each write was refused");
     }
 
-    /// The system would count what waits for more as unsent, and take nothing before it is gone.
+    /// The kernel counts data held back by `MSG_MORE` as unsent, and would report the socket as full until it
+    /// is flushed.
     #[test]
     fn bytes_that_wait_for_more_do_not_make_a_socket_full() {
         let (mut peer, ours) = connected();

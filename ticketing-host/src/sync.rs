@@ -1,5 +1,5 @@
-//! The locks and flags by which tasks hand over to each other: the standard library's, or loom's under `--cfg loom`,
-//! which comes to them in every order that threads could. The modules named `models` are run so.
+//! Synchronization primitives shared between tasks. Under `--cfg loom`, they are loom's versions, so that the
+//! `models` modules can explore thread interleavings.
 
 #[cfg(not(loom))]
 pub(crate) use std::sync::{Mutex, MutexGuard, atomic::AtomicBool};
@@ -15,7 +15,7 @@ mod of_loom {
 
     use loom::sync::MutexGuard;
 
-    /// Loom's, which knows no poison: a panic ends the model.
+    /// Loom's mutex with an `is_poisoned` method. It is never poisoned, because a panic fails the model.
     #[derive(Default, Debug)]
     pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);
 

@@ -140,8 +140,8 @@ pub enum CertificateFault {
     Unacceptable,
 }
 
-/// What a client that trusts nobody holds against a certificate, but for that. `is_between`: it stands between the
-/// server's and its authority's, and is an authority's itself.
+/// Validates `certificate` like a client with an empty trust store, ignoring the unknown issuer. An
+/// intermediate certificate may be a CA certificate.
 fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -> Option<CertificateFault> {
     let nobody = RootCertStore::empty();
     let algorithms = crypto_provider().signature_verification_algorithms.all;
@@ -166,8 +166,8 @@ fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -
     }
 }
 
-/// Until when a certificate is valid: what is wrong with it behind the end of its calendar, which has four digits for a
-/// year.
+/// Returns the certificate's expiry in Unix seconds. X.509 years have four digits, so validating at the year
+/// 10000 always fails with an error that contains the expiry.
 fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
     let year_10000 = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
     match fault_of(certificate, false, year_10000) {
@@ -332,7 +332,8 @@ mod tests {
             let fault = judged(change, "").fault.expect(words).to_string();
             assert!(fault.contains(words), "{fault}");
         }
-        // Those between the server's and its authority's are authorities, and clients may not need them.
+        // Intermediate certificates may be CAs. Their problems are reported separately, because clients may
+        // not need them.
         let good = judged(&|_| {}, &made(&authority).0);
         assert_eq!((good.fault, good.chain_faults), (None, vec![]));
         let old = judged(

@@ -1,4 +1,4 @@
-//! The client: its handle, and how one is made.
+//! The blocking client and its builder.
 
 mod block;
 mod connect;
@@ -34,7 +34,7 @@ pub use embedded::EmbeddedClient;
 pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 
-/// How many events one poll takes.
+/// The maximum number of events per poll.
 const EVENTS: usize = 64;
 
 /// A blocking Ticketing client. Clones are cheap and share the same connections.
@@ -198,7 +198,7 @@ impl Client {
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases.
     pub fn begin_close(&self) {
-        // It has begun; who drops this does not wait for it.
+        // The call itself starts closing. The returned future only waits for completion.
         drop(self.0.close());
     }
 

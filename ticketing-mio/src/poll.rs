@@ -1,6 +1,8 @@
-//! What is known of readiness, beyond what mio says.
+//! Platform-specific assumptions about socket readiness.
 
-/// A read that did not fill its buffer has emptied the socket, and a write that was not taken whole has filled it:
-/// the next event tells when that has changed. It saves a system call per read; elsewhere a socket is ready until it
-/// says that it would block. The end of a stream is not part of this: it gives an event, or is behind what was read.
+/// Whether a short read proves that the socket is drained, and a short write that it is full.
+///
+/// If so, the next event reports any change, which saves one system call per read. On other platforms, a
+/// socket counts as ready until it returns `WouldBlock`. EOF is handled separately, because it may be pending
+/// behind the data of a short read.
 pub(crate) const FULL_OR_EMPTY_AFTER_PART: bool = cfg!(any(target_os = "linux", target_os = "android"));

@@ -1,4 +1,4 @@
-//! The server: sockets and a clock around the core's [`Server`](ticketing_proto::server::Server).
+//! The mio server, which adds sockets and a clock to the core's [`Server`](ticketing_proto::server::Server).
 
 mod embedded;
 mod handle;
@@ -23,7 +23,7 @@ pub use embedded::EmbeddedServer;
 pub use handle::ServerHandle;
 pub use ticketing_host::server::{Earlier, Record, ServerConfig, fresh_tokens};
 
-/// How many events one poll takes.
+/// The maximum number of events per poll.
 const EVENTS: usize = 1024;
 
 /// A single-threaded lock server with bound listeners.
@@ -143,7 +143,7 @@ impl fmt::Debug for Server {
     }
 }
 
-/// The clock that the core is told: monotonic (`OP-11`).
+/// The monotonic clock that supplies the core's time (`OP-11`).
 #[derive(Clone, Copy, Debug)]
 struct Clock(Instant);
 

@@ -1,4 +1,4 @@
-//! The program as its users meet it: the real binary, real processes, real sockets on free ports.
+//! End-to-end tests of the `ticketing-mio` binary.
 #![cfg(unix)]
 
 use std::fs;
@@ -25,7 +25,7 @@ fn output(arguments: &[&str]) -> Output {
     program(arguments).output().expect("the program starts")
 }
 
-/// A server that ends with the test.
+/// A server process that is killed on drop.
 struct Server {
     child: Child,
     address: String,
@@ -52,7 +52,8 @@ impl Server {
         client.build().expect("a good configuration")
     }
 
-    /// A peer that has sent requests and read no answer, until the server read no more either.
+    /// Returns a connection that sent requests without reading replies, until backpressure stopped the server
+    /// from reading.
     fn deaf(&self) -> TcpStream {
         let mut peer = TcpStream::connect(&self.address).expect("it listens");
         peer.write_all(&[b'A'; 43]).expect("it reads");
@@ -67,7 +68,7 @@ impl Server {
         kill(Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")), signal).expect("it runs");
     }
 
-    /// A grant's token.
+    /// Acquires `key` and returns its token.
     fn granted(&self, key: &str) -> Token {
         self.client("").acquire(key, OPTIONS).expect("it is granted").token()
     }
@@ -75,7 +76,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -101,7 +102,7 @@ fn it_serves_those_who_know_the_secret() {
     assert_eq!(stranger.acquire("k", OPTIONS).expect_err("it is refused"), AcquireError::Auth);
 }
 
-/// What is read again holds for connections that come, and what can't be used changes nothing.
+/// A reloaded secret applies to new connections. An invalid one is ignored.
 #[test]
 fn hup_has_it_read_the_secret_again() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -139,7 +140,7 @@ fn term_ends_it_in_good_order_and_a_second_one_at_once() {
         assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
     }
     let mut server = Server::start(&[]);
-    // The server would try for 5 s to flush what is owed to it.
+    // A peer that does not read keeps the graceful shutdown busy for 5 s.
     let _peer = server.deaf();
     server.signal(Signal::SIGTERM);
     eventually("the shutdown has begun", || TcpStream::connect(&server.address).is_err());
@@ -147,14 +148,14 @@ fn term_ends_it_in_good_order_and_a_second_one_at_once() {
     assert_eq!(server.child.wait().expect("it ends").code(), Some(128 + 15), "0 is the end in good order");
 }
 
-/// `AD-6`: 10 s without progress are the peer's fault only if the server was there to see them.
+/// `AD-6`: the 10 s write timeout must not count time during which the server itself was suspended.
 #[test]
 #[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     let server = Server::start(&[]);
     let mut peer = server.deaf();
     server.signal(Signal::SIGSTOP);
-    // All that the system has for it.
+    // Drain everything that the kernel has buffered for the peer.
     let mut space = vec![0; 1 << 16];
     peer.set_read_timeout(Some(Duration::from_secs(11))).expect("TCP");
     while peer.read(&mut space).is_ok() {}
@@ -165,7 +166,7 @@ fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     }
 }
 
-/// `FR-6`, and `TR-8` with the signal that ends it.
+/// `FR-6` for the frame timeout, and `TR-8` for the shutdown.
 #[test]
 fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends() {
     const RELEASE: &[u8] = b"R\0\0\0\0\0\0\0\x01k\n";
@@ -175,7 +176,7 @@ fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends()
     peer.set_read_timeout(Some(Duration::from_secs(30))).expect("TCP");
     let mut challenge = [0; 51];
     peer.read_exact(&mut challenge).expect("the challenge");
-    // The first answer shows that what is behind it was read.
+    // The first reply proves that the server has also read the partial frame after it.
     peer.write_all(&[&[b'A'; 43], &b"\n"[..], RELEASE, &RELEASE[..3]].concat()).expect("it reads");
     let mut answer = [0; 11];
     peer.read_exact(&mut answer).expect("an answer");
@@ -244,7 +245,7 @@ fn it_goes_on_when_nobody_takes_its_log() {
     let full = Server::spawn(command.stderr(full));
     for server in [closed, full] {
         for round in 0..100 {
-            // Each leaves lines in the log.
+            // Each connection produces log lines.
             drop(TcpStream::connect(&server.address).expect("it listens"));
             if round % 10 == 0 {
                 server.granted(&format!("k{round}"));

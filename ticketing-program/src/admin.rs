@@ -70,7 +70,7 @@ pub struct Admin {
     state: Arc<State>,
 }
 
-/// What its requests share.
+/// State shared by all admin requests.
 struct State {
     server: Arc<dyn Overseen>,
     node: Option<Arc<dyn Clustered>>,
@@ -81,7 +81,7 @@ struct State {
 
 type MetricsSource = Box<dyn Fn(&mut MetricsPage) + Send>;
 
-/// What operators see of the program's credentials, and what is asked of them.
+/// The admin API's TLS configuration, tokens and certificate expiry. A reload replaces them together.
 #[derive(Debug)]
 struct Credentials {
     tls: Option<ServerTls>,
@@ -194,7 +194,8 @@ impl State {
         page.0
     }
 
-    /// How the server is, and what the node knows if there is one. Of tokens it knows also where others have given them.
+    /// Returns the status of the server and, in a cluster, of the node. The last token includes grants by
+    /// other leaders.
     fn look(&self) -> (Overview, Option<NodeView>) {
         let (mut overview, node) = (self.server.overview(), self.node.as_ref().and_then(|node| node.look()));
         let known = node.as_ref().map_or(0, |node| node.status.last_token);

@@ -24,7 +24,7 @@ pub struct Credentials {
     secret: SecretSource,
     /// The environment variable that selected `secret`, if any.
     pub(crate) secret_variable: Option<&'static str>,
-    /// The certificate's file, and the key's.
+    /// The paths of the certificate and the private key.
     tls: Option<(PathBuf, PathBuf)>,
     admin_token: SecretSource,
     admin_read_token: SecretSource,
@@ -220,7 +220,7 @@ impl Credentials {
     /// Like [`read_again`](Self::read_again), but also passes the reloaded [`Access`]. Use this
     /// method if the binary offers `--credentials-file` or `--admin-read-token-file`.
     pub fn reload(&self, reload: impl FnOnce(Loaded, Access)) {
-        // The error is in the log.
+        // `try_reload` has already logged the error.
         drop(self.try_reload(reload));
     }
 

@@ -1,4 +1,4 @@
-//! How a program ends before its work is done, and what it says on stdout.
+//! Fatal errors, exit codes and output to stdout.
 
 use std::fmt;
 use std::io::{self, Write as _};

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use crate::failure::Failure;
 
-/// The date of the build, in seconds since 1970: the host's clock cannot rightly be before it.
+/// The build date in Unix seconds. A system clock before it must be wrong.
 const BUILD_DATE: &str = env!("TICKETING_BUILD_DATE");
 /// The rate at which time-derived tokens advance.
 const TOKENS_PER_SECOND: u64 = 1 << 20;
@@ -39,7 +39,8 @@ fn check_clock(now: Duration, built: u64) -> Clock {
     Err(format!("the system clock (Unix time {}) is {problem}", now.as_secs()))
 }
 
-/// A start made of the time and randomness: practically never the same twice, and no promise of order (`FI-7`).
+/// Derives a first token from the time and a random number. It is very unlikely to repeat, but may be lower
+/// than earlier tokens (`FI-7`).
 pub(crate) fn from_clock() -> Result<u64, Failure> {
     let random = getrandom::u64().map_err(|error| {
         Failure::internal(format_args!("failed to get random bytes from the OS: {error}"))

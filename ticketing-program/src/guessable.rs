@@ -1,4 +1,4 @@
-//! Recognizes text that stands where a secret belongs, but that anyone could guess.
+//! Detects guessable secrets, such as placeholders and unexpanded variables.
 
 /// The delimiters of variables and template expressions that can appear anywhere in a value.
 const EXPRESSIONS: [(&str, &str); 5] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("{%", "%}"), ("<%", "%>")];

@@ -1,6 +1,8 @@
-//! The server's log on stderr. It never ends the server and never makes it wait: lines go through a bounded
-//! queue to a thread of their own, which ignores that stderr is closed, full or stuck; what finds the queue full is
-//! dropped. Text that peers chose is escaped; how often they cause a line is bounded where it is caused.
+//! Non-blocking logging to stderr.
+//!
+//! Lines pass through a bounded queue to a writer thread, and are dropped if the queue is full. A closed,
+//! full or stalled stderr therefore never blocks or stops the server. Untrusted text is escaped here; rate
+//! limiting is up to the code that emits the events.
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -20,12 +22,12 @@ use crate::failure::Failure;
 use crate::thread::start_thread;
 use ticketing_host::calendar::Second;
 
-/// How many lines may wait for stderr.
+/// The maximum number of queued lines.
 const QUEUE: usize = 1024;
-/// How long the end of the program waits for stderr.
+/// The maximum time that a flush waits for stderr.
 const FLUSH: Duration = Duration::from_millis(500);
 
-/// From the weightiest lines to the least weighty.
+/// The log levels, from most to least severe.
 const LEVELS: [Level; 5] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE];
 
 /// The format of log lines.
@@ -50,10 +52,10 @@ impl FromStr for LogFormat {
     }
 }
 
-/// Something for the writing thread.
+/// A message to the writer thread.
 enum Job {
     Line(String),
-    /// All lines before it are to be written; then this thread is woken.
+    /// Sets the flag and unparks the thread once all earlier lines are written.
     Flush(Arc<AtomicBool>, Thread),
 }
 
@@ -63,7 +65,7 @@ enum Job {
 /// ignored, so a stalled or closed stderr never stops the server. Untrusted text is escaped.
 pub struct Log {
     format: LogFormat,
-    /// Its index in `LEVELS`.
+    /// The current level, as an index into `LEVELS`.
     level: Arc<AtomicUsize>,
     queue: SyncSender<Job>,
 }
@@ -73,7 +75,7 @@ pub struct Log {
 pub struct LogHandle {
     queue: SyncSender<Job>,
     level: Arc<AtomicUsize>,
-    /// As at the start.
+    /// The level at startup.
     first_level: Level,
 }
 
@@ -100,7 +102,7 @@ impl LogHandle {
     pub fn set_level(&self, level: Level) {
         let index = LEVELS.iter().position(|&known| known == level).unwrap_or_default();
         self.level.store(index, Ordering::Relaxed);
-        // Each place in the code remembers whether its lines are wanted.
+        // `tracing` caches for each call site whether it is enabled.
         tracing_core::callsite::rebuild_interest_cache();
         info!(%level, "log level");
     }
@@ -147,7 +149,7 @@ impl Log {
 fn write_all(jobs: &Receiver<Job>, mut sink: impl io::Write) {
     while let Ok(job) = jobs.recv() {
         match job {
-            // Nothing can be done about an error, and nobody can be told.
+            // There is nowhere to report a write error.
             Job::Line(line) => drop(sink.write_all(line.as_bytes())),
             Job::Flush(is_done, waiting) => {
                 drop(sink.flush());
@@ -161,8 +163,8 @@ fn write_all(jobs: &Receiver<Job>, mut sink: impl io::Write) {
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let level = level_of(&self.level);
-        // What libraries say of themselves is for those who look for a fault: the engine of a cluster says for ever, many
-        // times a second, that a node is down.
+        // Show events from dependencies only at debug level and above. For example, openraft logs an error
+        // many times per second for as long as a node is down.
         let is_ours = metadata.target().starts_with("ticketing");
         !metadata.is_span() && *metadata.level() <= level && (is_ours || level >= Level::DEBUG)
     }
@@ -194,19 +196,19 @@ impl Subscriber for Log {
     fn exit(&self, _: &Id) {}
 }
 
-/// The fields of one event, as text.
+/// The formatted fields of one event.
 #[derive(Default)]
 struct Fields {
     message: String,
     others: Vec<(&'static str, Value)>,
 }
 
-/// What a field holds.
+/// A formatted field value.
 enum Value {
     Text(String),
     /// A string that was recorded in its `Debug` form. The text format always quotes it.
     Quoted(String),
-    /// A number or a truth value, which JSON writes in the same way.
+    /// A number or boolean, which is unquoted in both formats.
     Literal(String),
 }
 
@@ -252,8 +254,8 @@ impl Visit for Fields {
     }
 }
 
-/// A number with as many decimals as it needs, nine at most; `None` for what is no number or too large to be a time. The
-/// standard library's exact way would be the largest part of the log in a small program.
+/// Formats a number with up to nine decimal places. Returns `None` for NaN or a value too large to be a
+/// duration. This keeps the standard library's large float formatting code out of the minimal binary.
 fn decimal(value: f64) -> Option<String> {
     let billionths = (value.abs() * 1e9).round();
     if billionths.is_nan() || billionths >= u64::MAX as f64 {
@@ -264,7 +266,7 @@ fn decimal(value: f64) -> Option<String> {
     Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
 }
 
-/// What stands between the quotes, if this is the `Debug` form of a string.
+/// Returns the text between the quotes if `text` is the `Debug` form of a string.
 fn unquoted(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     let mut is_escaped = false;
@@ -334,7 +336,7 @@ impl fmt::Display for Json<'_> {
     }
 }
 
-/// A time in UTC, to the millisecond, as RFC 3339 has it.
+/// Displays a time in RFC 3339 format, in UTC with millisecond precision.
 struct Timestamp(SystemTime);
 
 impl fmt::Display for Timestamp {

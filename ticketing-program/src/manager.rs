@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::failure::Failure;
 use crate::thread::start_thread;
 
-/// How often a manager hears of a server, at least.
+/// The maximum interval between status updates.
 const PAUSE: Duration = Duration::from_secs(5);
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
@@ -59,7 +59,7 @@ impl Manager {
         if !self.is_there {
             return Ok(());
         }
-        // Half of the time is what its documentation asks for.
+        // `sd_watchdog_enabled(3)` recommends pinging at half the timeout.
         let pause = watchdog_enabled().map_or(PAUSE, |patience| PAUSE.min(patience / 2));
         let watch = move || {
             while let Some(look) = look() {

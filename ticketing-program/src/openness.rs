@@ -1,17 +1,17 @@
-//! Whether others can read what only this program is to know.
+//! Checks the permissions of files that contain secrets.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// What the mode of a file has if others than its owner and its group may read or change it.
+/// The read and write permission bits for other users.
 const OTHERS: u32 = 0o006;
 
-/// A warning, if others than a file's owner and its group may read or change it.
+/// Returns a warning if the file is world-readable or world-writable.
 pub(crate) fn openness(path: &Path, holds: &str) -> Option<String> {
     let metadata = fs::metadata(path).ok()?;
     let mode = metadata.permissions().mode();
-    // What is no file, a pipe say, has no mode that says anything.
+    // The mode of a pipe or device does not show who can read the secret.
     let is_open = metadata.is_file() && mode & OTHERS != 0;
     is_open.then(|| {
         let shown = path.display();

@@ -53,7 +53,7 @@ pub enum Form {
     Switch,
 }
 
-/// What an option takes, and where that goes.
+/// The type of an option's value, and the function that stores it.
 #[derive(Debug)]
 enum Takes {
     Text(&'static str, fn(&mut Draft, &str) -> Result<(), String>),
@@ -64,7 +64,7 @@ enum Takes {
     Switch(fn(&mut Draft) -> &mut bool),
 }
 
-/// What the sources have said so far.
+/// The option values merged so far, before validation.
 #[derive(Default)]
 pub(crate) struct Draft {
     pub(crate) settings: Settings,
@@ -81,9 +81,10 @@ pub(crate) struct Draft {
     pub(crate) http: HttpSettings,
 }
 
-/// The option that says where the secret is. All sources together decide on it.
+/// The option that names the secret file. `secret_source` resolves it together with the secret's environment
+/// variables.
 pub(crate) const SECRET_FILE: &str = "secret-file";
-/// The option that no file has: it is about this one start.
+/// The only option that is not allowed in a configuration file, because it applies to a single invocation.
 const CHECK_CONFIG: &str = "check-config";
 
 /// All server options, in the order of the help output.
@@ -404,7 +405,8 @@ impl ServerOption {
         variable(self.name)
     }
 
-    /// The variables that lead to it: its own, and that of its earlier name, which counts where the first is not set.
+    /// Returns the option's environment variables in order of precedence: the current name, then the former
+    /// name.
     pub(crate) fn variables(&self) -> impl Iterator<Item = String> {
         [self.name].into_iter().chain(self.earlier_name).map(variable)
     }

@@ -1,4 +1,4 @@
-//! Where the secret comes from (`AU-9`): a file or the environment, the same for servers and clients.
+//! Loads the secret from a file or the environment (`AU-9`). Servers and clients use the same rules.
 
 use std::env;
 use std::ffi::OsString;
@@ -27,7 +27,7 @@ pub const SECRET: &str = "secret";
 /// The name of the admin token in error messages.
 pub const ADMIN_TOKEN: &str = "admin token";
 
-/// A variable that is set: its name and its value.
+/// The name and value of an environment variable that is set.
 type Variable = (&'static str, OsString);
 
 /// The values of the [`SECRET_VARIABLES`] that apply.
@@ -181,7 +181,7 @@ fn read(path: &Path, what: &str) -> Result<Secret, Failure> {
     non_empty(secret, &format!("the file {shown}"), what)
 }
 
-/// One line end at the end, LF or CR LF, is not part of the secret.
+/// Removes one trailing LF or CRLF.
 fn strip_line_end(secret: &mut Vec<u8>) {
     if secret.ends_with(b"\n") {
         secret.pop();

@@ -90,10 +90,11 @@ impl Settings {
         self.credentials.is_base_protocol
     }
 
-    /// Checks what can be checked without files.
+    /// Runs the checks that need no file access.
     ///
     /// # Errors
-    /// If the secret is missing where it must not be (`AU-9`), or the operators' token.
+    /// Fails if a non-loopback address lacks the secret (`AU-9`) or admin token that it requires, or an admin
+    /// token is set without an admin address.
     pub(crate) fn check(self) -> Result<Self, Failure> {
         match self.admin {
             Some(address) if !is_loopback(&address) && self.loaded.admin_token.is_empty() => {
@@ -198,7 +199,7 @@ impl Settings {
         checks: impl FnOnce(&Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for warning in self.warnings().chain(self.copy_warning().as_deref()) {
-            // That nobody listens is no reason to fail.
+            // A closed stderr must not fail the check.
             drop(writeln!(io::stderr(), "{program}: warning: {warning}"));
         }
         checks(self)?;
@@ -306,7 +307,7 @@ impl Settings {
         Ok(config)
     }
 
-    /// What is the same for a server alone and for a node.
+    /// Applies the settings that standalone servers and cluster nodes share.
     fn complete(&self, config: &mut ServerConfig) {
         config.credentials = self.credentials.access().named().cloned();
         config.is_base_only = self.is_base_protocol();

@@ -1,4 +1,4 @@
-//! Where the values of options come from, and how the sources are laid over each other.
+//! Merges option values from flags, the environment and the configuration file.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub struct Source {
 struct Value {
     option: &'static ServerOption,
     text: OsString,
-    /// How the source names it.
+    /// The option's spelling in this source, for error messages.
     name: String,
 }
 
@@ -38,10 +38,10 @@ impl Source {
         self.of(option).next().is_some()
     }
 
-    /// As `lookup` has the environment's variables.
+    /// Reads `options` from the environment through `lookup`.
     fn environment(options: &'static [ServerOption], lookup: &dyn Fn(&str) -> Option<OsString>) -> Self {
         let mut source = Self::default();
-        // Where the secret comes from is decided over all sources at once.
+        // `secret_source` handles the secret's variables.
         for option in options.iter().filter(|option| option.name != SECRET_FILE) {
             if let Some((text, name)) = option.variables().find_map(|name| Some((lookup(&name)?, name))) {
                 source.add(option, text, name);
@@ -177,7 +177,7 @@ mod tests {
         let flags = [("listen", "127.0.0.1:3"), ("listen", "127.0.0.1:4,127.0.0.1:5")];
         let settings = resolved(&flags, &environment, &[]).expect("good");
         assert_eq!(settings.listen.iter().map(SocketAddr::port).collect::<Vec<_>>(), [3, 4, 5]);
-        // What does not count may be wrong.
+        // An overridden value is not validated.
         assert!(resolved(&[("max-keys", "4")], &[("TICKETING_MAX_KEYS", "many")], &[]).is_ok());
         assert_eq!(
             format!("{:?}", resolved(&[], &[], &[])),
@@ -249,7 +249,7 @@ mod tests {
     fn a_certificate_needs_its_key_and_a_key_its_certificate() {
         assert!(error(&[("tls-cert", "c")], &[]).contains("--tls-key"));
         assert!(error(&[], &[("TICKETING_TLS_KEY", "k")]).contains("--tls-cert"));
-        // One of them may be in another source than the other; then both are used.
+        // The certificate and the key may come from different sources.
         let both = error(&[("tls-cert", "/nonexistent/c")], &[("TICKETING_TLS_KEY", "/nonexistent/k")]);
         let expected = if cfg!(feature = "tls") { "/nonexistent/c cannot be read" } else { "without TLS" };
         assert!(both.contains(expected), "{both}");

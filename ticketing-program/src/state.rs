@@ -67,27 +67,28 @@ use self::format::{FileId, State};
 use crate::failure::{Failure, SYSTEM};
 use crate::first_token;
 
-/// How many tokens are reserved at a time.
+/// The number of tokens in one reservation.
 pub(crate) const BLOCK: u64 = 1 << 20;
 
 const STATE: &str = "tokens";
-/// What is being written.
+/// The temporary file for atomic replacement.
 const NEW: &str = "tokens.new";
-/// What a good end leaves.
+/// The holds saved at a clean shutdown.
 const HOLDS: &str = "holds";
 const LOCK: &str = "lock";
-/// Where a cluster's node keeps its log.
+/// The location of a cluster node's Raft log.
 const NODE_LOG: &str = "log";
 
 /// The state file as an earlier run left it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Found {
     state: State,
-    /// Whether the file is not the one that the server wrote, so that the server may have run since.
+    /// Whether this is a copy of the file that the server wrote. The server may have run since the copy was
+    /// made.
     is_copy: bool,
 }
 
-/// What a change of the file asks of the system, so that tests can have each step fail.
+/// The I/O steps of a file replacement. Tests implement this trait to inject a fault at each step.
 trait Disk: Send {
     fn write(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<usize> {
         file.write(bytes)
@@ -106,30 +107,30 @@ struct System;
 
 impl Disk for System {}
 
-/// The state directory, locked for as long as this lives.
+/// An open state directory, locked until this value is dropped.
 pub(crate) struct StateDir {
     path: PathBuf,
-    /// The directory itself: a rename is durable when it is synced.
+    /// The directory handle, which is synced to make a rename durable.
     dir: File,
-    /// Locked for as long as it is open.
+    /// Holds the `flock` until it is closed.
     _lock: File,
-    /// What an earlier server has left.
+    /// The state found at startup.
     found: Option<Found>,
     /// Whether the `holds` file may be outdated.
     has_unknown_holds: bool,
-    /// Whether files keep their id when they are renamed, so that recording it is of use.
+    /// Whether files keep their id across a rename. If not, the id cannot detect a copy.
     has_stable_ids: bool,
-    /// `None` in a fresh one.
+    /// The current state, or `None` in a new directory.
     state: Option<State>,
-    /// Leases up to so many seconds certainly are on record.
+    /// The maximum lease, in seconds, that is known to be durable.
     leases: u64,
-    /// The server has ended, and nothing may be changed any more.
+    /// Set at shutdown. All later writes fail.
     is_over: bool,
     disk: Box<dyn Disk>,
 }
 
 impl StateDir {
-    /// Makes the directory if need be, takes its lock, and reads what is on record.
+    /// Creates the directory if necessary, locks it, and reads the state file.
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         Self::open_on(path, Box::new(System))
     }
@@ -161,12 +162,12 @@ impl StateDir {
         })
     }
 
-    /// The first token to grant: behind all that may have been granted before, and not below `given`.
+    /// Returns the first token to grant: above every token that may have been granted, and at least `given`.
     pub(crate) fn first(&self, given: Option<u64>) -> Result<u64, Failure> {
         first(&self.path, self.found, given)
     }
 
-    /// How long holds of an earlier life may last from the start of this one.
+    /// Returns how long the previous run's holds may last, counted from the start of this run.
     pub(crate) fn earlier_leases(&self) -> Duration {
         Duration::from_secs(self.state.map_or(0, |state| state.leases))
     }
@@ -185,8 +186,8 @@ impl StateDir {
         }
     }
 
-    /// The holds that the earlier life has left, if it has ended in good order. Whoever takes them over reserves tokens before it
-    /// serves anybody.
+    /// Returns the holds that the previous run saved at a clean shutdown. The caller must reserve tokens
+    /// before it serves, which invalidates the saved holds for later runs.
     pub(crate) fn holds(&self) -> Option<Holds> {
         let tokens = self.state.filter(|_| !self.has_unknown_holds)?.tokens;
         let path = self.path.join(HOLDS);
@@ -202,14 +203,14 @@ impl StateDir {
         Holds::read(holds, seed).inspect_err(|error| ignore(error)).ok()
     }
 
-    /// Reserves the block of tokens that starts at `next`, and gives its last one. On return it is durable.
+    /// Durably reserves the block of tokens that starts at `next`, and returns its last token.
     pub(crate) fn reserve(&mut self, next: u64) -> io::Result<u64> {
         let tokens = next.saturating_add(BLOCK - 1);
         self.put(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
         Ok(tokens)
     }
 
-    /// The server has ended in good order, and this is left. Nothing can be changed from then on.
+    /// Saves the remaining holds and leases at a clean shutdown. All later writes fail.
     pub(crate) fn end(&mut self, left: &Left) -> io::Result<()> {
         let kept = left.holds.as_ref().map_or(Ok(()), |holds| {
             let tokens = self.state.map_or(0, |state| state.tokens);
@@ -221,7 +222,8 @@ impl StateDir {
         kept.and(ended)
     }
 
-    /// Nobody was served: what an earlier server has left counts as before. Where that fails, the next one waits.
+    /// Restores the state found at startup, after a start that served no client. If this fails, the next
+    /// start waits for the quarantine.
     pub(crate) fn restore(&mut self) {
         // A copy keeps the id of its original, so that the next start also recognizes it.
         if let Some(Found { state, is_copy }) = self.found
@@ -232,8 +234,8 @@ impl StateDir {
         self.is_over = true;
     }
 
-    /// Puts a new file in the place of the old one. Where that fails either is there, and this one's lifetime goes on
-    /// with what was on record before: nobody has relied on more.
+    /// Atomically replaces the state file. After a failure, the disk may contain either version, so this run
+    /// relies only on what both guarantee.
     ///
     /// Records the id of the new file, unless `state` has one.
     fn put(&mut self, state: State) -> io::Result<()> {
@@ -244,7 +246,7 @@ impl StateDir {
         self.write(0o666, |new| {
             State { file: records_id.then_some(new).or(state.file), ..state }.written().into_bytes()
         })?;
-        // From here on until the end it may be either.
+        // Until the rename is durable, a crash may leave either version.
         self.leases = self.leases.min(state.leases);
         self.put_in_place(STATE)?;
         // Some network and FUSE file systems change the id on a rename. Every restart would then look like a restore.
@@ -257,7 +259,7 @@ impl StateDir {
         Ok(())
     }
 
-    /// Writes a new file, durably.
+    /// Writes and syncs the temporary file.
     fn write(&mut self, mode: u32, contents: impl FnOnce(FileId) -> Vec<u8>) -> io::Result<()> {
         let path = self.path.join(NEW);
         let write = || {
@@ -273,7 +275,7 @@ impl StateDir {
         write().map_err(|error| with_path("write", &path, &error))
     }
 
-    /// Puts the new file in the place of another one, durably.
+    /// Renames the temporary file to `name` and syncs the directory.
     fn put_in_place(&mut self, name: &str) -> io::Result<()> {
         let path = self.path.join(name);
         self.disk.rename(&self.path.join(NEW), &path).map_err(|error| with_path("replace", &path, &error))?;
@@ -332,7 +334,7 @@ fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
     }
 }
 
-/// Locks a directory, for as long as the file is open.
+/// Locks the directory until the returned file is closed.
 fn lock(path: &Path) -> Result<File, Failure> {
     let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK));
     let lock = lock.map_err(|error| unusable(path, "cannot be written", &error))?;
@@ -375,7 +377,7 @@ impl Record for StateDir {
     }
 }
 
-/// Writes by the steps of a [`Disk`].
+/// Adapts [`Disk::write`] to `io::Write`.
 struct Steps<'a> {
     disk: &'a mut dyn Disk,
     file: &'a mut File,
@@ -391,7 +393,7 @@ impl io::Write for Steps<'_> {
     }
 }
 
-/// The first token to grant after those that are reserved in a directory.
+/// Returns the first token to grant, given the directory's state and `--first-token`.
 fn first(path: &Path, found: Option<Found>, given: Option<u64>) -> Result<u64, Failure> {
     let Some(Found { state, is_copy }) = found else { return given.map_or_else(first_token::from_clock, Ok) };
     let shown = path.display();
@@ -414,8 +416,8 @@ pub(crate) fn is_copy(path: &Path) -> bool {
     matches!(read(path), Ok(Some(Found { is_copy: true, .. })))
 }
 
-/// Checks a state directory, or that it could be made, without changing it and without its lock: a server may be
-/// using it.
+/// Checks that the state directory is usable or can be created. Neither changes nor locks it, because a
+/// server may be using it.
 pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
     check_is_no_nodes(path)?;
     check_access(path, 1)?;
@@ -449,7 +451,8 @@ fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
     }
 }
 
-/// Refuses the directory of a cluster's node: a server alone would grant what the cluster's clients hold.
+/// Rejects a cluster node's directory, because a standalone server would grant locks that the cluster's
+/// clients hold.
 fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
     if !has_node_log(path) {
         return Ok(());
@@ -460,17 +463,17 @@ fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
     )))
 }
 
-/// What a cluster's node takes over from a server that had its directory alone (`CL-18`).
+/// The state that a cluster node inherits from a standalone server that used its directory (`CL-18`).
 #[derive(Debug)]
 pub(crate) struct Legacy {
     path: PathBuf,
     found: Found,
-    /// So that server does not run, nor starts.
+    /// Prevents the standalone server from running.
     pub(crate) lock: Option<File>,
 }
 
 impl Legacy {
-    /// Looks for it in a node's directory, and locks it.
+    /// Locks the directory and reads its standalone state, if it has any.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         if !path.join(STATE).exists() {
             return Ok(None);
@@ -491,12 +494,12 @@ impl Legacy {
     }
 }
 
-/// Whether a cluster's node has a log in a directory.
+/// Returns whether the directory contains a cluster node's Raft log.
 pub(crate) fn has_node_log(path: &Path) -> bool {
     path.join(NODE_LOG).exists()
 }
 
-/// What is on record in a directory; `None` in a fresh one.
+/// Reads the state file. Returns `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<Found>, Failure> {
     let state = path.join(STATE);
     let shown = state.display();

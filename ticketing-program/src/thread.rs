@@ -1,4 +1,4 @@
-//! Threads of a program.
+//! Spawns background threads.
 
 use std::io;
 use std::thread::Builder;
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// # Errors
 /// Fails if the OS cannot create the thread.
 pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
-    // What starts a thread is large, and needed once this way.
+    // A non-generic inner function keeps the large spawn code from being instantiated for each caller.
     fn start(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         Builder::new().name(name.to_owned()).spawn(run).map(drop)
     }

@@ -1,4 +1,4 @@
-//! Values as people write them, in flags, environment variables and files.
+//! Parsers for option values in flags, environment variables and configuration files.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroU64};
@@ -13,10 +13,7 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
-/// An address to listen on: an IP address, with a port or without.
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses a listen address: an IP address with an optional port.
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     text.parse().or_else(|_| bare.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT))).map_err(
@@ -29,10 +26,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
     )
 }
 
-/// Addresses to listen on, one at least.
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses a non-empty list of listen addresses.
 pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     let addresses = words(text).map(listen_address).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() { Err("expected at least one address".to_owned()) } else { Ok(addresses) }
@@ -108,28 +102,19 @@ pub fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// A limit of `AD-1` or `AD-4`.
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses an admission limit (`AD-1`, `AD-4`).
 pub(crate) fn limit(text: &str) -> Result<NonZeroU32, String> {
     text.parse().map_err(|_| format!("{text} is not a whole number from 1 to {}", u32::MAX))
 }
 
-/// A lease in whole seconds.
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses a lease in whole seconds.
 pub(crate) fn lease(text: &str) -> Result<LeaseSecs, String> {
     let whole = parse_duration(text).ok().filter(|lease| lease.subsec_nanos() == 0);
     let secs = whole.and_then(|lease| LeaseSecs::new(lease.as_secs().try_into().ok()?));
     secs.ok_or_else(|| format!("{text} is not a whole number of seconds from 1 to {}", u16::MAX))
 }
 
-/// Milliseconds that are less than a second.
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses a duration of 0 to 999 whole milliseconds.
 pub(crate) fn part_of_second(text: &str) -> Result<Duration, String> {
     // A bare number is in milliseconds here, so `0.5` is ambiguous.
     let has_unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());
@@ -140,10 +125,7 @@ pub(crate) fn part_of_second(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("{text} is not a whole number of milliseconds from 0 to 999"))
 }
 
-/// The first fencing token of a server's life (`FI-8`).
-///
-/// # Errors
-/// What is wrong, for people.
+/// Parses the first fencing token of a server run (`FI-8`).
 pub(crate) fn first_token(text: &str) -> Result<NonZeroU64, String> {
     text.parse().map_err(|_| format!("{text} is not a whole number from 1 to {}", u64::MAX))
 }

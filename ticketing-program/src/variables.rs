@@ -58,7 +58,7 @@ impl KnownVariables {
     }
 
     fn nearest(&self, normal: &str) -> Option<&str> {
-        // This spares the comparisons for nearly all variables.
+        // Skip the edit distance computation for unrelated variables.
         if !normal.contains("TIC") && !normal.contains("TING") {
             return None;
         }

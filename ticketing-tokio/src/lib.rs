@@ -56,7 +56,7 @@ pub type Server = ticketing_host::server::Server<Tokio>;
 /// The lock server of a cluster node. The `ticketing-cluster` crate provides Raft replication.
 pub type ClusterServer = ticketing_host::server::Server<Tokio, ticketing_proto::lock::Leader>;
 
-/// The README's example compiles.
+/// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;

@@ -1,4 +1,4 @@
-//! A deadline by the core's time.
+//! A timer for deadlines on the core's clock.
 
 use std::task::{Context, Poll};
 
@@ -6,15 +6,15 @@ use ticketing_proto::time::Instant;
 
 use super::Timer;
 
-/// Waits for deadlines by a clock that is not the runtime's. The timer is moved only forward, so that deadlines
-/// that come and go cost nothing.
+/// Waits for deadlines on a clock other than the runtime's. A pending timer is only ever reset to an earlier
+/// time, so postponing or cancelling a deadline costs nothing.
 ///
-/// A runtime's timers may stand still while the host sleeps. After that they may wake late by as much as they had
-/// left; the clock says then what is due.
+/// Runtime timers may stop during system suspend, and then fire late by up to their remaining duration. The
+/// clock, not the timer, decides whether a deadline has passed.
 #[derive(Debug)]
 pub(crate) struct Alarm<T> {
     timer: T,
-    /// When the timer wakes. It may be earlier than the deadline.
+    /// The time at which the timer fires. It may be earlier than the current deadline.
     armed: Option<Instant>,
 }
 
@@ -23,7 +23,7 @@ impl<T: Timer> Alarm<T> {
         Self { timer: T::at(std::time::Instant::now()), armed: None }
     }
 
-    /// Ready when the deadline is due, by `clock`.
+    /// Returns `Ready` once `clock` has reached `deadline`.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -46,7 +46,7 @@ impl<T: Timer> Alarm<T> {
         }
     }
 
-    /// Whether it wakes nobody any more.
+    /// Returns whether the timer has no pending wakeup.
     pub(crate) fn is_spent(&self, now: Instant) -> bool {
         self.armed.is_none_or(|armed| armed <= now)
     }

@@ -1,4 +1,4 @@
-//! What blocks, and can't be stopped, on threads that nobody has to wait for.
+//! Runs blocking work that cannot be cancelled on detached threads.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::thread;
 
 use super::Signal;
 
-/// Up to so many threads of one name. They are there only while there is work.
+/// A bounded pool of named threads. A thread exits as soon as the queue is empty.
 #[derive(Clone)]
 pub(crate) struct Threads(Arc<Inner>);
 
@@ -28,13 +28,13 @@ struct Queue {
     waiting: VecDeque<Work>,
 }
 
-/// Between a thread and the one who waits for it.
+/// A job's result, shared by the worker thread and the waiting caller.
 struct Answer<T> {
     value: Mutex<Option<T>>,
     is_over: Signal,
 }
 
-/// Tells that there is an answer, or will never be one.
+/// Wakes the caller on drop, whether the job completed, panicked or never ran.
 struct Asked<T>(Arc<Answer<T>>);
 
 impl Threads {
@@ -42,10 +42,10 @@ impl Threads {
         Self(Arc::new(Inner { name, most, queue: Mutex::default() }))
     }
 
-    /// Runs `work` when a thread is free. What nobody waits for any more is not begun.
+    /// Runs `work` when a thread is free. Skips it if the returned future is dropped before it starts.
     ///
     /// # Errors
-    /// The system's, if there is no thread; and if `work` panics.
+    /// Fails if a thread cannot be spawned or `work` panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -53,7 +53,7 @@ impl Threads {
         let answer = Arc::new(Answer { value: Mutex::new(None), is_over: Signal::default() });
         let asked = Asked(Arc::clone(&answer));
         self.begin(Box::new(move || {
-            // The other one is with whoever waits for it.
+            // The caller holds the other reference for as long as it is waiting.
             if Arc::strong_count(&asked.0) > 1 {
                 let value = work();
                 *asked.0.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
@@ -76,7 +76,7 @@ impl Threads {
         thread.map(drop).inspect_err(|_| {
             let mut queue = self.0.lock();
             queue.running -= 1;
-            // Nobody else would take them.
+            // No thread is left to run the queued jobs, so drop them to wake their callers.
             let left = if queue.running == 0 { mem::take(&mut queue.waiting) } else { VecDeque::new() };
             drop(queue);
             drop(left);
@@ -88,7 +88,7 @@ impl Inner {
     fn work(&self, first: Work) {
         let mut work = first;
         loop {
-            // Whoever waits for it hears of a panic.
+            // The caller detects a panic by the missing result.
             let _ = panic::catch_unwind(AssertUnwindSafe(work));
             let mut queue = self.lock();
             let Some(next) = queue.waiting.pop_front() else {
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// Polls until it is ready.
+    /// Busy-polls `future` to completion.
     fn wait<T>(future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
         loop {

@@ -1,9 +1,8 @@
-//! What a model is made of: a runtime without tasks whose streams say what they were told to, and whose timers never
-//! come.
+//! Support for loom models: a runtime with scripted streams, timers that never fire, and no executor.
 //!
-//! A model runs the product's own tasks on loom's threads, once for each order in which they can come to what they
-//! share. A task that is not woken leaves its thread blocked for ever, which loom reports as a deadlock. Clocks are real:
-//! a run takes far less than any deadline.
+//! A model runs the real tasks on loom threads, once for each interleaving of their accesses to shared state.
+//! A lost wakeup blocks a thread forever, which loom reports as a deadlock. Clocks are real, but a run is
+//! much shorter than any deadline.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -23,30 +22,30 @@ use socket2::SockRef;
 
 use super::{Runtime, Stream, Timer};
 
-/// In words: the tasks keep more on their stacks than loom's threads have.
+/// The stack size in words. The tasks overflow loom's default stack.
 const STACK: usize = 1 << 15;
 
-/// Runs a model in each order, with at most so many preemptions.
+/// Runs `model` in every interleaving with at most `preemptions` preemptions.
 pub(crate) fn check(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = Builder::new();
     builder.preemption_bound = Some(preemptions);
     let model = Arc::new(model);
     builder.check(move || {
         let model = Arc::clone(&model);
-        // On a stack of that size, too.
+        // The model's main thread also needs the larger stack.
         spawn(move || model()).join().expect("it does not panic");
     });
 }
 
-/// A thread of a model.
+/// Spawns a loom thread with a stack of [`STACK`] words.
 pub(crate) fn spawn<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     thread::Builder::new().stack_size(STACK).spawn(run).expect("loom has room")
 }
 
-/// Runs a task on this thread.
+/// Runs `task` to completion on the current loom thread.
 ///
 /// # Panics
-/// If nothing wakes it any more.
+/// Panics if the task is pending and is never woken.
 pub(crate) fn run(task: impl Future<Output = ()>) {
     let mut task = pin!(task);
     block_on(poll_fn(|context| {
@@ -56,10 +55,11 @@ pub(crate) fn run(task: impl Future<Output = ()>) {
     }));
 }
 
-/// A task while others run: it is polled once meanwhile, and once more when they have ended.
+/// Polls once concurrently with the thread `others`. If the result is `Pending`, polls again after that
+/// thread has exited.
 ///
 /// # Panics
-/// If it is not ready then, or nobody has woken it for that.
+/// Panics if the task was not woken before the second poll, or is still pending after it.
 pub(crate) fn poll_beside(others: JoinHandle<()>, mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>) {
     struct Flag(AtomicBool);
     impl Wake for Flag {
@@ -111,9 +111,9 @@ impl Runtime for Model {
 }
 
 thread_local! {
-    /// All threads of a model are one of the system's.
-    /// Waking is where loom may go on with another thread. A task must not be left so amid a poll, in which it may use
-    /// what belongs to the system's thread.
+    /// Wakeups deferred until the current poll returns. Loom may switch threads at a wakeup, and all loom
+    /// threads share one OS thread, so a switch during a poll would expose thread-local buffers that are in
+    /// use.
     static WOKEN: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
     static CONNECTS_TO: Cell<Option<Script>> = const { Cell::new(None) };
     static ARMED: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -125,25 +125,25 @@ thread_local! {
     };
 }
 
-/// What a client's first connection of this model is. Others are never made.
+/// Sets the stream for the client's first connection. All other connection attempts stay pending.
 pub(crate) fn connects_to(script: Script) {
     CONNECTS_TO.set(Some(script));
 }
 
-/// What the timer that was made last was moved to.
+/// Returns the deadline of the last timer reset, or `None` if a timer was created since.
 pub(crate) fn armed() -> Option<Instant> {
     ARMED.get()
 }
 
-/// A stream whose other end answers as it was told.
+/// A stream with a scripted peer.
 #[derive(Debug)]
 pub(crate) struct Script {
-    /// What can be read; nothing is the end.
+    /// The results of future reads. An empty chunk is EOF.
     input: VecDeque<Vec<u8>>,
-    /// What becomes readable when this was written.
+    /// Maps the bytes of each write to the chunks that the peer sends in response.
     answer: fn(&[u8]) -> Vec<Vec<u8>>,
     reader: Option<Waker>,
-    /// For what is asked of a socket besides bytes.
+    /// A real socket for socket options and other system calls. It carries no data.
     socket: TcpStream,
 }
 

@@ -1,4 +1,4 @@
-//! Notifies one task that there is something to look at.
+//! A notification primitive for one waiting task.
 
 use std::future::poll_fn;
 use std::mem;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::sync::Mutex;
 
-/// One side notifies and one waits. A notification while nobody waits is kept, once.
+/// Wakes one waiting task. Notifications that arrive while no task waits are stored and coalesced into one.
 #[derive(Default, Debug)]
 pub(crate) struct Signal(Mutex<State>);
 
@@ -28,7 +28,7 @@ impl Signal {
         }
     }
 
-    /// Ready once after any number of notifications.
+    /// Consumes the stored notification, or registers the waker for the next one.
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (next, poll) = match *state {
@@ -56,7 +56,7 @@ mod models {
     use crate::runtime::models::{check, poll_beside, spawn};
     use crate::sync::AtomicBool;
 
-    /// One thread sets a flag and notifies, the other one waits until it is set.
+    /// One thread sets a flag and notifies, in the given order. The other waits until the flag is set.
     fn notify_beside(sets_first: bool) {
         check(3, move || {
             let shared = Arc::new((Signal::default(), AtomicBool::new(false)));

@@ -1,4 +1,4 @@
-//! A task that ends with its handle.
+//! Tasks that are cancelled when their handle is dropped.
 
 use std::fmt;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::Runtime;
 
-/// A task, until it is dropped: then its future is dropped too, there and then.
+/// A handle to a spawned task. Dropping it drops the task's future synchronously.
 pub(crate) struct Task(Arc<Slot>);
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ struct State {
     waker: Option<Waker>,
 }
 
-/// What the runtime has of it.
+/// The wrapper future that the runtime polls.
 struct Running(Arc<Slot>);
 
 impl Task {
@@ -35,7 +35,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         let State { future, waker } = std::mem::take(&mut *self.0.lock());
         drop(future);
-        // So that the runtime forgets it.
+        // Wake the wrapper so that it completes and the runtime frees it.
         if let Some(waker) = waker {
             waker.wake();
         }

@@ -1,4 +1,4 @@
-//! Where a server's connections come from, for operators.
+//! Tracks client addresses for the admin API.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

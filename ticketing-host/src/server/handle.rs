@@ -1,4 +1,4 @@
-//! What is wanted of a server from outside of it.
+//! The handle that controls a server from other threads.
 
 use std::fmt;
 use std::io;
@@ -124,7 +124,7 @@ impl fmt::Debug for ServerHandle {
     }
 }
 
-/// A server, whoever keeps its locks.
+/// The operations of [`ServerHandle`], with the lock backend's type erased.
 trait Control: Overseen {
     fn shut_down(&self);
     fn reload(&self, tls: Option<ServerTls>, secret: Secret);

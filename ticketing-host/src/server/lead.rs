@@ -1,4 +1,4 @@
-//! What a node of a cluster tells its server, and gets from it.
+//! The interface between a cluster node and its lock server.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;

@@ -1,4 +1,4 @@
-//! Listening sockets, and what comes in through them.
+//! The accept loop for TCP listeners.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use super::shared::Shared;
 use crate::runtime::{Runtime, Stream as _, sleep, yield_now};
 use crate::socket::{self, ACCEPT_PAUSE, ACCEPTS_PER_TURN};
 
-/// Accepts connections for ever.
+/// Accepts connections until the future is dropped.
 pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
     wire: Wire,
     listener: R::Listener,
@@ -23,7 +23,7 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
         for _ in 0..ACCEPTS_PER_TURN {
             match R::accept(&listener).await {
                 Ok((stream, address)) => admit::<R, L>(&shared, wire, stream, address),
-                // The connection is at fault, not the listener.
+                // Only this connection failed, so keep accepting without a pause.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     shared.log.accept_failed(&error);
@@ -35,7 +35,7 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
     }
 }
 
-/// Starts to serve a connection, or closes it.
+/// Spawns a task for an accepted connection, or closes the connection if it is rejected or cannot be set up.
 fn admit<R: Runtime, L: Locks + Send + 'static>(
     shared: &Arc<Shared<L>>,
     wire: Wire,

@@ -1,4 +1,4 @@
-//! Where a server listens, and what is spoken there.
+//! Binds a server's listeners, each for one protocol.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};

@@ -1,4 +1,4 @@
-//! What a server tells of its peers, at a bounded rate: peers decide how often it happens.
+//! Server logging. Events that clients can trigger are rate-limited.
 
 use std::fmt;
 use std::io;
@@ -14,11 +14,11 @@ use ticketing_proto::server::{CloseReason, Credential, Refused, Wire};
 use ticketing_proto::tls::TlsError;
 use tracing::{Level, debug, enabled, error, info, warn};
 
-/// Events of one kind in one second.
+/// The default rate limit for each kind of event.
 const EVENTS_PER_SECOND: u32 = 10;
-/// Events of locks in one second: so a flood of them fills no disk in hours.
+/// The rate limit for lock events. It is low enough that a flood cannot fill a disk within hours.
 const LOCK_EVENTS_PER_SECOND: u32 = 100;
-/// How many characters of a key are told.
+/// The maximum number of characters of a key that are logged.
 const KEY_SHOWN: usize = 64;
 
 /// Emits a server's `tracing` events and rate-limits those that clients can trigger.
@@ -200,7 +200,7 @@ impl Log {
     pub fn ended(&self, peer: SocketAddr, reason: Option<CloseReason>, error: Option<&io::Error>) {
         let reason = reason.unwrap_or(CloseReason::Disconnected);
         let (limiter, weight) = match reason {
-            // Either side has refused the other: nothing will help but another secret, or another certificate.
+            // One side rejected the other. Retrying cannot succeed until a secret or certificate changes.
             CloseReason::AuthFailed
             | CloseReason::OtherCluster
             | CloseReason::Tls(TlsError::Refused { .. }) => (&self.faults, Level::WARN),
@@ -227,7 +227,8 @@ impl Log {
     }
 }
 
-/// The beginning of a key. Its `Debug` form has quotes, and escapes what is not plainly visible.
+/// Truncates a key for the log. Log the result with `Debug`, which quotes it and escapes invisible
+/// characters.
 fn shown(key: &Key) -> String {
     let text = String::from_utf8_lossy(key.as_bytes());
     match text.char_indices().nth(KEY_SHOWN) {
@@ -244,12 +245,12 @@ pub struct Limiter<const PER_SECOND: u32 = EVENTS_PER_SECOND>(Mutex<Window>);
 struct Window {
     start: Option<Instant>,
     admitted: u32,
-    /// Hosts and reasons that were told of in this second.
+    /// The causes already logged in this window.
     causes: Vec<Cause>,
     suppressed: u64,
 }
 
-/// From where it comes that a connection ends, and why.
+/// A closed connection's remote host and close reason.
 type Cause = (IpAddr, CloseReason);
 
 impl<const PER_SECOND: u32> Limiter<PER_SECOND> {
@@ -260,8 +261,8 @@ impl<const PER_SECOND: u32> Limiter<PER_SECOND> {
         self.admit_unless(now, |_| false)
     }
 
-    /// The same for an end with a cause that may have several at once, as a client has two connections to a server
-    /// and both are refused: one is told.
+    /// Like [`admit`](Self::admit), but admits each cause only once per window. A client opens two
+    /// connections to a server, and both usually fail for the same reason.
     fn admit_cause(&self, now: Instant, cause: Cause) -> Option<u64> {
         self.admit_unless(now, |window| {
             let is_reported = window.causes.contains(&cause);
@@ -325,7 +326,7 @@ mod tests {
         assert_eq!(limiter.admit_cause(start, (one, CloseReason::WriteStalled)), Some(0));
         let later = start + Duration::from_secs(1);
         assert_eq!(limiter.admit_cause(later, (one, CloseReason::AuthFailed)), Some(0));
-        // The bound holds for causes too, and each that it leaves out is counted.
+        // The rate limit also applies to distinct causes, and suppressed ones are counted.
         for host in 0..100 {
             limiter.admit_cause(later, (IpAddr::from([198, 51, 100, host]), CloseReason::AuthFailed));
         }

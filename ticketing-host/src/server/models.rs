@@ -1,4 +1,4 @@
-//! Connections' tasks, the server's own and the hub that they share, in every order.
+//! Loom models of the connection tasks, the server's background tasks and their shared hub.
 
 use std::future::poll_fn;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -43,7 +43,7 @@ fn key() -> KeyRef<'static> {
     KeyRef::new(b"k").expect("a key")
 }
 
-/// Asks for the one key.
+/// Encodes an acquire of the only key.
 fn acquire() -> Vec<u8> {
     let owner = Owner::new(1).expect("not 0");
     bytes(Request::Acquire(Acquire { wait: Wait::from_secs(200), lease: Lease::DEFAULT, owner, key: key() }))
@@ -53,7 +53,7 @@ fn release() -> Vec<u8> {
     bytes(Request::Release(Release { token: FIRST, key: key() }))
 }
 
-/// A connection that is authenticated and has sent this, and whose task has not begun.
+/// Returns an authenticated connection that has received `requests` but has no task yet.
 fn connection(shared: &Shared, requests: &[u8]) -> Connection {
     let now = shared.clock.now();
     let mut connection = shared.call(|hub| hub.accept(now, [7; 32])).expect("there is room");
@@ -67,11 +67,11 @@ fn task(shared: &Arc<Shared>, connection: Connection, stream: Script) -> Task<Mo
 }
 
 fn is_grant(bytes: &[u8]) -> bool {
-    // Behind the challenge that is still owed, or alone.
+    // The grant may follow the challenge in the same write.
     bytes.split(|&byte| byte == b'\n').any(|line| line.first() == Some(&b'A'))
 }
 
-/// Goes when it has its grant.
+/// Returns a peer that disconnects when it receives a grant.
 fn until_granted() -> Script {
     Script::new([], |written| if is_grant(written) { vec![Vec::new()] } else { Vec::new() })
 }
@@ -102,7 +102,7 @@ fn a_release_wakes_a_waiter_whose_task_begins() {
     });
 }
 
-/// The same hand-over, with a task for the waiter that is as short as can be.
+/// Models the same release and grant with a minimal waiter task that registers its waker in the given order.
 fn hand_over(order: Order) {
     check(3, move || {
         let shared = shared();
@@ -202,7 +202,7 @@ fn the_end_of_the_last_connection_ends_a_server_that_shuts_down() {
     });
 }
 
-/// EX-1: a hold brings the first deadline about.
+/// EX-1: the first hold creates the first deadline.
 #[test]
 fn an_earlier_deadline_reaches_the_task_that_keeps_time() {
     check(3, || {

@@ -1,4 +1,4 @@
-//! What an operator's tools ask of a running server, whichever adapter it is of.
+//! The admin interface that the servers of all adapters implement.
 
 use std::time::Duration;
 
@@ -143,7 +143,7 @@ impl Overview {
 }
 
 impl<L: Locks + Oversight> Shared<L> {
-    /// Remembers from now on who acquires locks, and from where.
+    /// Starts tracking the connection and client address of each new hold.
     pub(super) fn oversee(&self) {
         self.addresses.remember();
         self.call(|hub| hub.with(self.clock.now(), Oversight::remember_holders));

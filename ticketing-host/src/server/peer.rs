@@ -1,4 +1,4 @@
-//! One connection's task.
+//! The task that serves one TCP connection.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -17,24 +17,24 @@ use super::shared::{Clock, Shared};
 use crate::runtime::{Alarm, Runtime, Stream as _};
 use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, set_fast_keepalive, unacknowledged};
 
-/// How often a connection is read before others have their turn.
+/// The maximum number of reads before the task yields.
 const ROUNDS_PER_TURN: usize = 4;
 /// The most full buffers read before replying. With more, a pipelining client would idle while the server works.
 const READS_PER_WRITE: usize = 2;
 const _: () = assert!(ROUNDS_PER_TURN.is_multiple_of(READS_PER_WRITE), "a turn must end with a write");
 
 thread_local! {
-    /// What is about to be written. It belongs to the thread, so that a quiet connection has none.
+    /// The write buffer. It is thread-local so that idle connections need none.
     static BATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    /// What was just read, likewise. It is taken out while it is in use.
+    /// The read buffer, thread-local for the same reason. It is taken out of the cell while in use.
     static SPACE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Serves one connection until it has ended. Wherever it is dropped, the hub hears of it.
+/// Serves one connection until it closes. Dropping the task at any point removes the connection from the hub.
 #[derive(Debug)]
 pub(super) struct Task<R: Runtime, L: Locks = Table> {
     shared: Arc<Shared<L>>,
-    /// Until the end.
+    /// `None` once the connection has closed.
     peer: Option<Peer<R>>,
 }
 
@@ -43,11 +43,11 @@ struct Peer<R: Runtime> {
     connection: Connection,
     stream: R::Stream,
     address: SocketAddr,
-    /// Only while there is a deadline, or was one that it still waits for.
+    /// Present only while the connection has a deadline or the timer is still pending.
     alarm: Option<Alarm<R::Timer>>,
-    /// The waker that the hub knows.
+    /// The waker that is registered with the hub.
     waker: Option<Waker>,
-    /// Only for a forwarded connection.
+    /// The stream to the leader, if the connection is forwarded.
     upstream: Option<Box<Upstream>>,
 }
 
@@ -75,10 +75,10 @@ impl<R: Runtime, L: Locks> Future for Task<R, L> {
         shared.log.ended(this.address, this.connection.close_reason(), result.as_ref().err());
         if let Some(Peer { connection, stream, .. }) = peer.take() {
             if connection.close_reason() == Some(CloseReason::WriteStalled) {
-                // If this fails the connection is gone, too, only later.
+                // If this fails, the connection still closes, but later.
                 let _ = reset_at_close(stream.socket());
             }
-            // The table first: whoever sees the connection closed finds its waiters gone.
+            // Update the table first, so that the client's waiters are gone by the time it sees the close.
             shared.end(connection);
             drop(stream);
         }
@@ -95,15 +95,16 @@ impl<R: Runtime, L: Locks> Drop for Task<R, L> {
 }
 
 impl<R: Runtime> Peer<R> {
-    /// A bounded turn. An error is the transport's.
+    /// Runs one bounded turn. Returns `Ready` when the connection has closed or the transport has failed.
     fn poll(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.register(shared, context);
         if shared.is_cut() {
-            // Cut before this task could be woken for it.
+            // An abort just before the waker was registered did not wake this task.
             return Poll::Ready(Ok(()));
         }
         self.judge(shared)?;
-        // Whatever has woken this task, the hub knows; and it says so with input, too.
+        // The hub may have woken this task, so the first round must fetch its updates. Passing input to the
+        // hub also fetches them.
         let mut is_to_ask = true;
         for round in 1..=ROUNDS_PER_TURN {
             let wanted_read = self.connection.wants_read();
@@ -116,7 +117,8 @@ impl<R: Runtime> Peer<R> {
             is_to_ask = false;
             let has_forwarded = self.connection.is_forwarded() && self.forward(shared, context);
             if read == Poll::Ready(READ_BUFFER_LEN) && !round.is_multiple_of(READS_PER_WRITE) {
-                // There is more: a second look costs nothing, and makes the writes fewer.
+                // The buffer was filled, so more input is likely. Read it first to send the replies in fewer
+                // writes.
                 continue;
             }
             let had_output = self.upstream.is_some() && self.connection.owed() > 0;
@@ -159,7 +161,7 @@ impl<R: Runtime> Peer<R> {
         }
     }
 
-    /// Reads once, and gives the hub what has come. How much that was.
+    /// Reads once, passes the input to the hub, and returns the number of bytes read.
     fn poll_receive(
         &mut self,
         shared: &Shared<impl Locks>,
@@ -175,9 +177,9 @@ impl<R: Runtime> Peer<R> {
         read
     }
 
-    /// Gives the hub what was read: nothing at the end of the stream.
+    /// Passes `bytes` to the hub. An empty slice means EOF.
     fn receive(&mut self, shared: &Shared<impl Locks>, bytes: &[u8]) {
-        // TLS is taken off outside of the lock.
+        // Decrypt before taking the lock.
         let opened = (!bytes.is_empty()).then(|| self.connection.open(bytes));
         let now = shared.clock.now();
         shared.call(|hub| match opened {
@@ -192,9 +194,11 @@ impl<R: Runtime> Peer<R> {
         }
     }
 
-    /// Does what is due, if anything is. What the peer has read or sent meanwhile speaks for it if this process was
-    /// paused, and a runtime may hear of the time before it hears of the socket: so the system is asked before. If the
-    /// peer is at fault, that changes nothing.
+    /// Handles the connection's timeout if it is due.
+    ///
+    /// After a pause of this process, the runtime may report the timer before the socket's readiness. This
+    /// method therefore writes and reads directly first, so that only a peer that really made no progress
+    /// times out.
     fn judge(&mut self, shared: &Shared<impl Locks>) -> io::Result<()> {
         let Some(deadline) = self.connection.poll_timeout() else { return Ok(()) };
         let now = shared.clock.now();
@@ -212,7 +216,7 @@ impl<R: Runtime> Peer<R> {
         Ok(())
     }
 
-    /// Reads what has come, whatever the runtime has heard of it, for as long as it is wanted.
+    /// Reads pending input while `is_wanted` holds, up to a limit. Ignores the runtime's cached readiness.
     fn read_rest(
         &mut self,
         shared: &Shared<impl Locks>,
@@ -231,7 +235,7 @@ impl<R: Runtime> Peer<R> {
         Ok(())
     }
 
-    /// Writes what is owed, until nothing is or the transport is full.
+    /// Writes pending output until none is left or the socket is full.
     fn flush(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> io::Result<()> {
         self.write(shared, |stream, batch, is_followed| stream.poll_write(context, batch, is_followed))
     }
@@ -265,7 +269,8 @@ impl<R: Runtime> Peer<R> {
             }
         });
         if written.is_err() {
-            // What had come from a peer that is gone is served all the same, as far as it can be read (TR-10).
+            // Execute the requests that the peer sent before it disconnected, if they can still be read
+            // (TR-10).
             let _ = self.read_rest(shared, |connection| connection.close_reason().is_none());
         }
         written
@@ -273,13 +278,13 @@ impl<R: Runtime> Peer<R> {
 
     fn shut_down_write(&self) -> io::Result<()> {
         match self.stream.socket().shutdown(Shutdown::Write) {
-            // Reading will tell how it has ended.
+            // The next read reports how the connection closed.
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),
             other => other,
         }
     }
 
-    /// Ready when a deadline of the connection is due.
+    /// Returns `Ready` when the connection's deadline has passed.
     fn poll_timer(&mut self, clock: Clock, context: &mut Context<'_>) -> Poll<()> {
         let Some(deadline) = self.connection.poll_timeout() else {
             self.alarm.take_if(|alarm| alarm.is_spent(clock.now()));

@@ -1,4 +1,4 @@
-//! What a server has on record, so that its next life can go on from there (`FI-8`).
+//! Persists the state that a server needs after a restart (`FI-8`).
 
 use std::fmt;
 use std::io;
@@ -49,7 +49,7 @@ pub trait Record: Send {
     }
 }
 
-/// A record of tokens alone.
+/// Adapts a token reservation callback to [`Record`]. It cannot persist lease durations.
 pub(super) struct Tokens<F>(pub(super) F);
 
 impl<F: FnMut() -> io::Result<Token> + Send> Record for Tokens<F> {
@@ -66,10 +66,10 @@ impl<F: FnMut() -> io::Result<Token> + Send> Record for Tokens<F> {
 #[derive(Clone)]
 pub struct Recorder {
     pub(super) record: Arc<Mutex<dyn Record>>,
-    /// How long holds of the earlier life may last. `None`: the record has nothing of leases.
+    /// How long the previous run's holds may last, or `None` if the store does not persist lease durations.
     pub(super) earlier: Option<Duration>,
     pub(super) is_quarantined: bool,
-    /// All holds of the earlier life, if they are known.
+    /// The previous run's holds, if they are known.
     pub(super) holds: Option<Arc<Holds>>,
 }
 
@@ -86,9 +86,9 @@ pub enum Entry {
 #[derive(Debug)]
 pub struct Recorded {
     entry: Entry,
-    /// The last token that may be given now.
+    /// For a token reservation, contains the last reserved token.
     result: io::Result<Option<Token>>,
-    /// Leases up to this are on record if it has failed.
+    /// The maximum lease duration that is still durable if the update failed.
     leases: Duration,
 }
 
@@ -125,7 +125,7 @@ impl Recorder {
         Recorded { entry, result, leases: record.leases_on_record() }
     }
 
-    /// What becomes of something that could not be tried: what is on record stays.
+    /// Creates the result of an update that could not be attempted, which leaves the stored state unchanged.
     pub(super) fn not_put(&self, entry: Entry, error: io::Error) -> Recorded {
         match self.record.lock() {
             Ok(record) => Recorded { entry, result: Err(error), leases: record.leases_on_record() },
@@ -204,7 +204,7 @@ mod tests {
     use super::super::Earlier;
     use super::*;
 
-    /// The holds of before may have leases of which nothing is on record.
+    /// The lease of a restored hold may exceed the persisted maximum.
     #[test]
     fn what_is_on_record_does_not_follow_from_the_holds_of_before() {
         let [key, other] = [b"k", b"o"].map(|name| KeyRef::new(name).unwrap());

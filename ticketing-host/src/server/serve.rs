@@ -1,4 +1,4 @@
-//! The server of an async runtime: sockets and a clock around the core's [`Hub`].
+//! The async server, which adds sockets and a clock to the core's [`Hub`].
 
 use std::fmt;
 use std::io;
@@ -28,7 +28,7 @@ pub struct Server<R: Runtime, L: Locks = Table> {
     addresses: Vec<SocketAddr>,
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
-    /// Begins what the locks need besides, when it is served.
+    /// Spawns the task that persists state, if the server has a store. Called when serving starts.
     keep_locks: Option<Begin<L>>,
 }
 
@@ -150,7 +150,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         shared.log.serving(&addresses, &others);
         wait_until(&shared, Shared::is_shutting_down).await?;
         shared.log.shutting_down();
-        // The listening sockets close here.
+        // Cancelling the accept tasks closes the listeners.
         drop(accepting);
         wait_until(&shared, Shared::is_drained).await
     }
@@ -162,7 +162,8 @@ impl<R: Runtime, L: Locks> fmt::Debug for Server<R, L> {
     }
 }
 
-/// Waits for a change that [`Shared::changed`] tells of.
+/// Waits until a condition holds, checking it whenever [`Shared::changed`] is notified. Fails if the hub has
+/// panicked.
 pub(super) async fn wait_until<L: Locks>(
     shared: &Shared<L>,
     is_so: impl Fn(&Shared<L>) -> bool,
@@ -178,7 +179,7 @@ pub(super) async fn wait_until<L: Locks>(
     }
 }
 
-/// Ends all connections when it is dropped.
+/// Closes all connections on drop.
 struct EndAll<L: Locks>(Arc<Shared<L>>);
 
 impl<L: Locks> Drop for EndAll<L> {

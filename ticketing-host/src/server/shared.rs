@@ -1,4 +1,4 @@
-//! What a server's tasks share: the hub behind its lock, the clock, and whom to wake.
+//! State shared by a server's tasks: the hub and its mutex, the clock, and the wakers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ use super::stream::Forwarder;
 use crate::runtime::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
-/// The clock that the core is told: monotonic (`OP-11`).
+/// The monotonic clock that supplies the core's time (`OP-11`).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     origin: std::time::Instant,
@@ -40,34 +40,35 @@ pub(super) struct Shared<L = Table> {
     pub(super) clock: Clock,
     pub(super) log: Log,
     core: Mutex<Core<L>>,
-    /// Where connections come from, if an operator wants to know.
+    /// Client addresses, tracked only for the admin API.
     pub(super) addresses: Addresses,
     pub(super) forwarder: OnceLock<Forwarder>,
-    /// Whether somebody serves.
+    /// Whether `serve` is running.
     pub(super) is_serving: AtomicBool,
-    /// The connections are to end at once.
+    /// Whether all connections must close immediately.
     is_cut: AtomicBool,
-    /// The earliest deadline of the hub has moved forward.
+    /// Notified when the hub gets an earlier deadline.
     pub(super) deadline_moved: Signal,
-    /// There are fewer tokens left than the low-water mark.
+    /// Notified when fewer tokens remain than the low watermark.
     pub(super) tokens_low: Signal,
-    /// The locks have an entry for their log.
+    /// Notified when the lock backend has an entry to persist or replicate.
     pub(super) entry_waits: Signal,
-    /// For `serve`: the shutdown has begun, the last connection has ended, or the hub is broken.
+    /// Wakes `serve` when a shutdown starts, the last connection closes, or the hub panics.
     pub(super) changed: Signal,
 }
 
 struct Core<L> {
     hub: Hub<L>,
     wakers: BTreeMap<ConnectionId, Waker>,
-    /// What the task for the hub's deadlines sleeps until. It may be earlier than the earliest deadline, so that
-    /// that task is not woken whenever a deadline goes.
+    /// The time until which the timer task sleeps. It may be earlier than the hub's next deadline, because
+    /// removing a deadline does not wake the task.
     armed: Option<Instant>,
     low_water: u64,
 }
 
 impl<L: Locks> Shared<L> {
-    /// `low_water` is the number of tokens below which [`tokens_low`](Self::tokens_low) is told.
+    /// Creates the shared state. [`tokens_low`](Self::tokens_low) is notified when fewer than `low_water`
+    /// tokens remain.
     pub(super) fn new(clock: Clock, hub: Hub<L>, low_water: u64) -> Self {
         Self {
             clock,
@@ -84,15 +85,15 @@ impl<L: Locks> Shared<L> {
         }
     }
 
-    /// Calls the hub, then wakes whom that concerns. The lock is held for the call alone.
+    /// Calls the hub under its lock, then releases the lock and wakes the affected tasks.
     ///
     /// # Panics
-    /// If a call on the hub has panicked before: its state is undefined then.
+    /// Panics if an earlier call panicked, because the hub may then be inconsistent.
     pub(super) fn call<R>(&self, call: impl FnOnce(&mut Hub<L>) -> R) -> R {
         self.with_core(|core| call(&mut core.hub))
     }
 
-    /// Looks at the hub, and wakes nobody. After a panic it may show what is not consistent.
+    /// Reads the hub without waking any task. After a panic, the state may be inconsistent.
     pub(super) fn look<R>(&self, look: impl FnOnce(&Hub<L>) -> R) -> R {
         look(&self.core.lock().unwrap_or_else(PoisonError::into_inner).hub)
     }
@@ -101,7 +102,7 @@ impl<L: Locks> Shared<L> {
         self.is_serving.load(Ordering::Acquire)
     }
 
-    /// Whether a free lock would be granted now, or why not.
+    /// Checks whether the server would grant a free lock now.
     pub(super) fn readiness(&self) -> Result<(), NotReady> {
         if !self.is_serving() || self.is_broken() {
             return Err(NotReady::NotServing);
@@ -110,12 +111,12 @@ impl<L: Locks> Shared<L> {
         self.look(|hub| hub.readiness(now))
     }
 
-    /// Has `waker` woken when there is something for the connection.
+    /// Registers the waker to wake when the hub has an update for connection `id`.
     pub(super) fn register(&self, id: ConnectionId, waker: Waker) {
         self.with_core(|core| core.wakers.insert(id, waker));
     }
 
-    /// A connection is no more.
+    /// Removes a closed connection from the hub.
     pub(super) fn end(&self, connection: Connection) {
         self.addresses.forget(connection.id());
         if self.is_broken() {
@@ -132,7 +133,7 @@ impl<L: Locks> Shared<L> {
         }
     }
 
-    /// Does a bounded part of what is due of the hub, and gives the next deadline.
+    /// Handles a bounded number of the hub's due timeouts and returns its next deadline.
     pub(super) fn handle_timeout(&self) -> Option<Instant> {
         let now = self.clock.now();
         self.with_core(|core| {
@@ -144,7 +145,7 @@ impl<L: Locks> Shared<L> {
         })
     }
 
-    /// Begins to shut down; the second time ends all connections at once.
+    /// Starts a graceful shutdown. A second call closes all connections immediately.
     pub(super) fn shut_down(&self) {
         if self.is_broken() {
             return;
@@ -162,7 +163,7 @@ impl<L: Locks> Shared<L> {
         self.changed.notify();
     }
 
-    /// What connections that are accepted from now on get.
+    /// Replaces the TLS configuration and the secret for new connections.
     pub(super) fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
         if self.is_broken() {
             return;
@@ -181,10 +182,10 @@ impl<L: Locks> Shared<L> {
         self.call(|hub| hub.connections() == 0)
     }
 
-    /// Ends all connections at once.
+    /// Closes all connections immediately.
     pub(super) fn cut(&self) {
         self.is_cut.store(true, Ordering::Release);
-        // The wakers are in order even where the hub is not.
+        // The waker map stays valid even if the hub has panicked.
         let core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let wakers: Vec<Waker> = core.wakers.values().cloned().collect();
         drop(core);
@@ -195,13 +196,13 @@ impl<L: Locks> Shared<L> {
         self.is_cut.load(Ordering::Acquire)
     }
 
-    /// Whether a call on the hub has panicked.
+    /// Returns whether a call on the hub has panicked.
     pub(super) fn is_broken(&self) -> bool {
         self.core.is_poisoned()
     }
 
     fn with_core<R>(&self, call: impl FnOnce(&mut Core<L>) -> R) -> R {
-        // Dropped after the lock, which is poisoned then.
+        // Declared before the guard, so that the mutex is already poisoned when `serve` wakes.
         let _notify = NotifyOfPanic(&self.changed);
         let is_watched = self.log.tells_of_locks();
         let mut core = self.lock();
@@ -232,7 +233,7 @@ impl<L: Locks> Shared<L> {
     }
 }
 
-/// Tells of a panic, whichever task it ends: the server must not go on as if it could still serve.
+/// Wakes `serve` if a call on the hub panics in any task, so that the server stops.
 struct NotifyOfPanic<'a>(&'a Signal);
 
 impl Drop for NotifyOfPanic<'_> {
@@ -244,7 +245,8 @@ impl Drop for NotifyOfPanic<'_> {
 }
 
 impl<L: Locks> Core<L> {
-    /// The wakers of those that are to be updated. One that has none yet looks for itself when it begins.
+    /// Returns the wakers of the connections that need an update. A task without a registered waker fetches
+    /// its updates on its first poll.
     fn poll_wakers(&mut self) -> Vec<Waker> {
         let Self { hub, wakers, .. } = self;
         let mut woken = Vec::new();
@@ -254,7 +256,8 @@ impl<L: Locks> Core<L> {
         woken
     }
 
-    /// Whether the hub's task sleeps for too long.
+    /// Moves `armed` up to the hub's next deadline if that is earlier. Returns whether the timer task must
+    /// wake.
     fn arm(&mut self) -> bool {
         let Some(deadline) = self.hub.poll_timeout() else { return false };
         let is_earlier = self.armed.is_none_or(|armed| deadline < armed);
@@ -294,7 +297,7 @@ mod tests {
         let panic = catch_unwind(AssertUnwindSafe(|| shared.call(|_| panic!("on purpose"))));
         assert!(panic.is_err());
         assert!(is_notified() && shared.is_broken());
-        // The next one to find it so must not stop the others from hearing of it.
+        // Later calls on the poisoned hub must still work, so that the connections can be closed.
         shared.shut_down();
         shared.cut();
         assert!(shared.is_cut());

@@ -1,4 +1,4 @@
-//! What a server does by itself: it ends leases and waits, and keeps its record.
+//! The server's background tasks: expiring leases and waits, and persisting state.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use super::shared::Shared;
 use super::{Entry, Recorder};
 use crate::runtime::{Alarm, Runtime, Threads, sleep, yield_now};
 
-/// Before something is put on record again where it could not be.
+/// The delay before retrying a failed write.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Ends leases and waits at their deadlines, for ever.
+/// Expires leases and waits at their deadlines. Never returns.
 pub(super) async fn keep_time<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
     let mut alarm = Alarm::<R::Timer>::new();
     loop {
         let deadline = shared.handle_timeout();
         if deadline.is_some_and(|deadline| deadline <= shared.clock.now()) {
-            // A million may be due at once: others have their turn in between.
+            // Very many deadlines may be due together, so yield between batches.
             yield_now::<R>().await;
             continue;
         }
-        // Which of the two it was does not matter: the clock decides.
+        // Sleep until the deadline passes or moves. The next iteration checks the clock in either case.
         poll_fn(|cx| {
             let is_moved = shared.deadline_moved.poll(cx).is_ready();
             let is_due = deadline.is_some_and(|at| alarm.poll(cx, || shared.clock.now(), at).is_ready());
@@ -34,7 +34,7 @@ pub(super) async fn keep_time<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
     }
 }
 
-/// Puts on record what the hub needs there, for ever.
+/// Persists the updates that the hub requests. Never returns.
 pub(super) async fn keep_record<R: Runtime>(shared: Arc<Shared>, recorder: Recorder) {
     let threads = Threads::new("ticketing-record", 1);
     loop {

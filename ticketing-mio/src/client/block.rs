@@ -1,4 +1,4 @@
-//! Waiting on a thread.
+//! Blocks the current thread on a future.
 
 use std::pin::pin;
 use std::sync::Arc;

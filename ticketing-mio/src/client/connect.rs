@@ -1,4 +1,4 @@
-//! From resolved addresses to a connected socket.
+//! Non-blocking TCP connection attempts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,14 +11,14 @@ use ticketing_host::names::{CONNECT_TIMEOUT, Turn, Turns};
 use ticketing_host::socket;
 use ticketing_proto::time::Instant;
 
-/// Connects to the first address that can be reached.
+/// Tries each resolved address in order until one connects.
 #[derive(Debug)]
 pub(super) struct Connecting {
     token: Token,
     attempt: Option<(TcpStream, Turn, Instant)>,
     rest: IntoIter<SocketAddr>,
     turns: Turns,
-    /// Why the latest attempt failed.
+    /// The error of the latest failed attempt.
     error: io::Error,
 }
 
@@ -29,12 +29,13 @@ impl Connecting {
         Self { token, attempt: None, rest: addresses.into_iter(), turns, error }
     }
 
-    /// Until when the attempt at hand has time (`CC-4`).
+    /// Returns the deadline of the current attempt (`CC-4`).
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.attempt.as_ref().map(|&(_, _, deadline)| deadline)
     }
 
-    /// Sees how the attempt at hand goes, and makes the next one if need be. `None`: not known yet.
+    /// Checks the current attempt, and starts the next one if it failed. Returns `None` while an attempt is
+    /// pending.
     pub(super) fn poll(&mut self, registry: &Registry) -> Option<io::Result<(TcpStream, Turn)>> {
         loop {
             if let Some((stream, turn, deadline)) = self.attempt.take() {
@@ -66,14 +67,13 @@ fn begin(address: SocketAddr, registry: &Registry, token: Token) -> io::Result<T
     Ok(stream)
 }
 
-/// Whether it is connected, or still on its way.
+/// Returns `true` if the socket has connected, and `false` while it is still connecting.
 fn outcome(stream: &TcpStream) -> io::Result<bool> {
     if let Some(error) = stream.take_error()? {
         return Err(error);
     }
     match stream.peer_addr() {
-        // Where nobody listens on a local port out of the range for outgoing connections, the system may connect a
-        // socket to itself.
+        // A connection to an unused local port in the ephemeral range can end up connected to itself.
         Ok(peer) if peer == stream.local_addr()? => Err(io::ErrorKind::ConnectionRefused.into()),
         Ok(_) => {
             socket::configure(stream)?;

@@ -1,4 +1,4 @@
-//! The client's loop, one turn at a time.
+//! The client's I/O driver, which runs one bounded turn at a time.
 
 use std::fmt;
 use std::io::{self, Read as _, Write as _};
@@ -27,7 +27,7 @@ use super::connect::Connecting;
 use super::lookup::{Lookups, Resolver};
 use crate::poll::FULL_OR_EMPTY_AFTER_PART;
 
-/// Connections of a client with a single address (`CC-1`).
+/// The number of connections that a client opens if it has a single address (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
 
 /// Drives a client's connections from your event loop. Created by
@@ -49,20 +49,20 @@ pub struct EmbeddedClient {
     events: Vec<Event>,
     input: Box<[u8; READ_BUFFER_LEN]>,
     output: Vec<u8>,
-    /// The latest turn has left something to do.
+    /// Whether the last turn left work to do.
     has_more: bool,
     is_over: bool,
 }
 
-/// By the position of their tokens in the range.
+/// The connections, indexed by the offset of their mio token in the range.
 struct Peers(Vec<Option<Peer>>);
 
-/// One connection of the broker's.
+/// A connection that the broker requested.
 struct Peer {
     id: ConnectionId,
     address: usize,
     state: State,
-    /// Once it is made.
+    /// Set once the TCP connection is established.
     turn: Option<Turn>,
 }
 
@@ -70,15 +70,16 @@ enum State {
     LookingUp,
     Connecting(Connecting),
     Open(Stream),
-    /// The broker knows that it is over, and will say so.
+    /// The close was reported to the broker, which will emit a `Disconnect` event.
     Over,
 }
 
 struct Stream {
     socket: TcpStream,
-    /// The last read has not emptied it.
+    /// Whether the socket may have unread input.
     is_readable: bool,
-    /// No bytes will follow those that are there: the end is to be looked for behind them.
+    /// Whether the peer has closed or the socket has failed. Reading must then continue until EOF or an
+    /// error.
     has_end: bool,
     outgoing: Outgoing,
 }
@@ -87,7 +88,7 @@ struct WakeLoop(Arc<Waker>);
 
 impl Wake for WakeLoop {
     fn wake(self: Arc<Self>) {
-        // Where the loop can't be woken, its poll has failed, or it is gone.
+        // Waking fails only if the event loop has failed or exited.
         let _ = self.0.wake();
     }
 }
@@ -138,7 +139,7 @@ impl EmbeddedClient {
 
     /// Does a bounded amount of connecting, reading, timeout handling and writing. Call it after every poll.
     pub fn turn(&mut self) {
-        // What is asked for from now on wakes the loop again.
+        // Clear the pending wakeup first, so that any later call wakes the loop again.
         let _ = self.shared.take_call();
         self.has_more = false;
         while let Some((id, found)) = self.lookups.poll() {
@@ -179,8 +180,8 @@ impl EmbeddedClient {
         self.is_over
     }
 
-    /// What was given back just before is released, if that takes no waiting; a client that is closed asks for nothing. Then
-    /// each connection is over, and the broker says how it is to end.
+    /// Closes the client and sends pending releases if that is possible without blocking. A closed client
+    /// sends no acquires. Then reports each connection as disconnected, and closes it as the broker requests.
     fn take_last_turn(&mut self) {
         self.shared.close();
         self.turn();
@@ -190,14 +191,14 @@ impl EmbeddedClient {
         self.carry_out_events();
     }
 
-    /// Closes the sockets, and wakes those who wait for it, or for what can't come any more.
+    /// Closes the sockets and wakes all callers that wait for the close or for a result.
     fn end(&mut self) {
         self.peers.0.clear();
         self.shared.abandon();
     }
 
     fn looked_up(&mut self, id: ConnectionId, found: io::Result<Vec<SocketAddr>>) {
-        // One that comes too late is ignored.
+        // Ignore the result if the connection was abandoned during the lookup.
         let of_it = |peer: &Option<Peer>| peer.as_ref().is_some_and(|peer| peer.id == id);
         let Some(slot) = self.peers.0.iter().position(of_it) else { return };
         let Some(Peer { address, state: state @ State::LookingUp, .. }) = &mut self.peers.0[slot] else {
@@ -224,7 +225,8 @@ impl EmbeddedClient {
                     self.addresses.connected(*address, &self.shared);
                 }
                 *turn = Some(its_turn);
-                // What was ready before it was known to be connected is to be looked at.
+                // Assume that the socket is readable, because its event may have arrived while it was
+                // connecting.
                 let outgoing = Outgoing::default();
                 *state = State::Open(Stream { socket, is_readable: true, has_end: false, outgoing });
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
@@ -252,7 +254,7 @@ impl EmbeddedClient {
         self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
     }
 
-    /// Something may have come since a pause of this process of which mio has not reported yet.
+    /// Forces a read, because after a pause of this process there may be input that mio has not reported yet.
     fn look_once_more(&mut self, slot: usize) {
         if let Some(Peer { state: State::Open(stream), .. }) = &mut self.peers.0[slot] {
             stream.is_readable = true;
@@ -291,7 +293,7 @@ impl EmbeddedClient {
         self.has_more = true;
     }
 
-    /// Does what is due, then all that the broker wants, within bounds.
+    /// Handles due timeouts, then the broker's events and output, for a bounded number of rounds.
     fn serve(&mut self, mut due: Option<Instant>) {
         for round in 0..=WRITES_PER_TURN {
             self.output.clear();
@@ -324,7 +326,7 @@ impl EmbeddedClient {
                 }
                 Event::ShutdownWrite { connection } => {
                     if let Some((_, stream)) = open(&mut self.peers.0).find(|&(id, _)| id == connection) {
-                        // A connection that can't be shut down any more is over, and reading will show it.
+                        // If this fails, the connection is already closed, which the next read reports.
                         let _ = stream.socket.shutdown(Shutdown::Write);
                     }
                 }
@@ -336,7 +338,7 @@ impl EmbeddedClient {
                     if let State::Open(stream) = &peer.state
                         && wants_reset
                     {
-                        // Where it can't be reset any more it is over.
+                        // If this fails, the connection is already closed.
                         let _ = reset_at_close(&stream.socket);
                     }
                     self.lookups.forget(connection);
@@ -385,7 +387,7 @@ impl Connections for Peers {
     }
 }
 
-/// The connections that are made.
+/// Returns the established connections.
 fn open(peers: &mut [Option<Peer>]) -> impl Iterator<Item = (ConnectionId, &mut Stream)> {
     peers.iter_mut().flatten().filter_map(|peer| match &mut peer.state {
         State::LookingUp | State::Connecting(_) | State::Over => None,

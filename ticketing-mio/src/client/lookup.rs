@@ -1,4 +1,4 @@
-//! Looking names up, where that may block.
+//! DNS lookups on background threads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,25 +11,25 @@ use mio::Waker;
 use ticketing_host::names::{self, MAX_LOOKUPS};
 use ticketing_proto::id::ConnectionId;
 
-/// Looks the addresses of a `host:port` up.
+/// A function that resolves `host:port`.
 pub(super) type Resolver = Arc<Resolve>;
 type Resolve = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-/// The lookups of one client. Each has a thread of its own, that nobody has to wait for, as a lookup can't be
-/// stopped; of one name so many run at once, others wait.
+/// A client's DNS lookups. Each runs on its own detached thread, because a lookup cannot be cancelled. At
+/// most [`MAX_LOOKUPS`] run concurrently per name, and the rest are queued.
 pub(super) struct Lookups {
-    /// In place of the system's.
+    /// Replaces the system resolver, if set.
     resolver: Option<Resolver>,
     waker: Arc<Waker>,
     sender: Sender<Found>,
     results: Receiver<Found>,
     running: Vec<(ConnectionId, Box<str>)>,
     waiting: VecDeque<(ConnectionId, Box<str>)>,
-    /// What needs no lookup.
+    /// Results for IP address literals, which need no lookup.
     known: VecDeque<(ConnectionId, SocketAddr)>,
 }
 
-/// What was found, and for which connection; that may be over.
+/// A lookup result and the connection that requested it, which may have closed since.
 pub(super) type Found = (ConnectionId, io::Result<Vec<SocketAddr>>);
 
 impl Lookups {
@@ -47,7 +47,7 @@ impl Lookups {
         self.start_some();
     }
 
-    /// Nobody waits for it any more. One that runs goes on, and keeps its place.
+    /// Cancels a queued lookup. A running lookup continues and still counts against the limit.
     pub(super) fn forget(&mut self, id: ConnectionId) {
         self.waiting.retain(|&(waiting, _)| waiting != id);
     }
@@ -74,13 +74,13 @@ impl Lookups {
                 Answer { id, found: None, sender: self.sender.clone(), waker: Arc::clone(&self.waker) };
             let resolver = self.resolver.clone();
             let builder = thread::Builder::new().name("ticketing-lookup".into());
-            // Without a thread the answer is dropped here, and says that nothing was found.
+            // If spawning fails, the closure is dropped, which reports the lookup as failed.
             drop(builder.spawn(move || answer.look_up(resolver.as_deref(), &address)));
         }
     }
 }
 
-/// Sends what was found when it is dropped, however the lookup ends.
+/// Sends the lookup result on drop, so that a panic or a failed spawn is also reported.
 struct Answer {
     id: ConnectionId,
     found: Option<io::Result<Vec<SocketAddr>>>,
@@ -100,7 +100,7 @@ impl Drop for Answer {
             .found
             .take()
             .unwrap_or_else(|| Err(io::Error::other("the DNS lookup thread panicked or failed to start")));
-        // If nobody waits for it any more, nobody has to know.
+        // These calls fail only if the client is gone.
         let _ = self.sender.send((self.id, found));
         let _ = self.waker.wake();
     }

@@ -1,4 +1,4 @@
-//! A lock that is held, and what is under way to it and from it.
+//! Tickets and pending requests.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -270,7 +270,7 @@ impl<T> Future for Call<T> {
     }
 }
 
-/// What a future has now, without anybody to be woken for it.
+/// Polls `future` once without registering a waker.
 fn claim<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
     match Pin::new(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => Some(outcome),

@@ -1,11 +1,11 @@
-//! The command line, and what `--help` shows of it.
+//! Command-line parsing and help output.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 
 use ticketing_program::{ENDING, Failure, NOTES, OPTIONS, READY, ServerOption, Settings, Source, resolve};
 
-/// The greatest length of help's lines.
+/// The maximum line length of the help output.
 const LINE: usize = 100;
 const USAGE: &str = "Run a single-threaded lock server\n\nUsage: ticketing-mio [OPTIONS]\n";
 /// The flags that are not in the option table.
@@ -15,17 +15,17 @@ Options:
   -V, --version  Print the version
 ";
 
-/// What is to be done.
+/// The action that the command line selects.
 #[derive(Debug)]
 pub(crate) enum Command {
     ShortHelp,
     Help,
     Version,
-    /// Serve, or check whether that would go well.
+    /// Runs the server, or only validates its configuration.
     Serve(Box<Settings>),
 }
 
-/// Lays flags over the environment, and that over the defaults; then checks.
+/// Parses the arguments, merges them with the environment and the defaults, and validates the result.
 pub(crate) fn parse(
     arguments: impl IntoIterator<Item = OsString>,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -56,7 +56,7 @@ pub(crate) fn parse(
     resolve(&flags, variable, &Source::default()).map(|settings| Command::Serve(Box::new(settings)))
 }
 
-/// A flag and what stands behind its `=`. No name where it is not UTF-8.
+/// Splits `--flag=value` at the first `=`. The name is `None` if it is not UTF-8.
 fn split(argument: &OsStr) -> (Option<&str>, Option<OsString>) {
     use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
     let bytes = argument.as_bytes();
@@ -114,7 +114,7 @@ fn default(option: &ServerOption) -> String {
     option.default().map(|default| format!(" [default: {default}]")).unwrap_or_default()
 }
 
-/// Appends a paragraph in lines.
+/// Appends `paragraph`, indented and wrapped at word boundaries.
 fn wrap(help: &mut String, indent: &str, paragraph: &str) {
     let mut column = 0;
     for word in paragraph.split(' ') {

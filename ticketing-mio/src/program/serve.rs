@@ -1,4 +1,4 @@
-//! From settings to the end of the server.
+//! Server startup, signal handling and shutdown.
 
 use std::{env, process};
 
@@ -15,7 +15,7 @@ use tracing::info;
 
 use crate::options::{Command, help, short_help};
 
-/// Does what was asked for, and gives the exit code.
+/// Executes `command` and returns the exit code.
 pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
     #[cfg(not(feature = "admin"))]
     if let Command::Serve(settings) = &command
@@ -44,7 +44,8 @@ pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
 
 fn serve(settings: &Settings) -> Result<(), Failure> {
     let log = settings.start_log()?;
-    // The last one is there so that a write beyond a limit of the system is an error like others, and no reason to end.
+    // Handling SIGXFSZ makes a write beyond the file size limit fail with an error instead of killing the
+    // process.
     let signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGXFSZ]);
     let signals = signals
         .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
@@ -62,7 +63,7 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
     ended
 }
 
-/// Binds the server, and starts what looks after it.
+/// Binds the server and starts the admin API, the signal handler and service manager notifications.
 fn start(
     settings: &Settings,
     log: &LogHandle,
@@ -107,7 +108,7 @@ fn start(
     Ok(server)
 }
 
-/// The first TERM or INT ends the server, the second one the process.
+/// Handles signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.
 fn handle_signals(mut signals: Signals, shut_down: impl Fn(), read_again: impl Fn(), log: &LogHandle) {
     let mut is_stopping = false;
     for signal in signals.forever() {

@@ -1,4 +1,4 @@
-//! The server's loop, one turn at a time.
+//! The server's I/O driver, which runs one bounded turn at a time.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -25,7 +25,7 @@ use super::record::Keeper;
 use super::{Clock, Server};
 use crate::poll::FULL_OR_EMPTY_AFTER_PART;
 
-/// How often a connection is read before others have their turn.
+/// The maximum number of reads from one connection per turn.
 const READS_PER_TURN: usize = 4;
 
 /// A server that your event loop drives. Created by [`Server::embed`].
@@ -49,7 +49,7 @@ const READS_PER_TURN: usize = 4;
 ///         polled => polled?,
 ///     }
 ///     for event in &events {
-///         server.handle_event(event); // and whatever else this loop serves
+///         server.handle_event(event); // Also dispatch to your own handlers.
 ///     }
 ///     server.turn();
 /// }
@@ -63,16 +63,16 @@ pub struct EmbeddedServer {
     keeper: Option<Keeper>,
     registry: Registry,
     tokens: Range<usize>,
-    /// Their tokens are the first of the range, those of connections follow.
+    /// The listeners use the first mio tokens of the range, and connections use the rest.
     listeners: Vec<Listener>,
-    /// How many there were when it began.
+    /// The mio token of connection slot 0. It does not change when the listeners close.
     first_slot: usize,
-    /// Nothing is accepted until then.
+    /// The time at which accepting resumes after an error.
     accept_pause: Option<Instant>,
     peers: Peers,
-    /// Slots of connections to be read.
+    /// The slots of the connections that are queued for reading.
     readers: VecDeque<usize>,
-    /// Slots of connections to be written to.
+    /// The slots of the connections that are queued for writing.
     senders: VecDeque<usize>,
     input: Box<[u8; READ_BUFFER_LEN]>,
     output: Vec<u8>,
@@ -94,7 +94,7 @@ impl EmbeddedServer {
         let Server { listeners, addresses, others, clock, recorder, shared, .. } = server;
         let log = Log::new();
         log.serving(&addresses, &others);
-        // It was not set: a server is put into one loop only.
+        // This cannot fail, because a server is embedded only once.
         let _ = shared.waker.set(Arc::clone(&waker));
         let keeper = recorder.map(|recorder| Keeper::start(recorder, waker)).transpose()?;
         let mut listeners: Vec<_> =
@@ -167,7 +167,7 @@ impl EmbeddedServer {
         if let Some(keeper) = &mut self.keeper {
             keeper.turn(now, core, &self.log);
         }
-        // What one read brought goes out in one write.
+        // Write last, so that all replies to one read go out in one write.
         self.handle_core_events(core);
         self.send_all(core);
         if is_watched {
@@ -214,7 +214,7 @@ impl EmbeddedServer {
         let stops = self.shared.stops.load(Ordering::Acquire);
         if stops > 0 && !self.listeners.is_empty() {
             self.log.shutting_down();
-            // The listening sockets close here.
+            // Dropping the listeners closes their sockets.
             self.listeners.clear();
             core.shut_down(self.clock.now());
         }
@@ -243,7 +243,7 @@ impl EmbeddedServer {
                         self.admit(core, wire, stream, address);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => listener.is_ready = false,
-                    // The connection is at fault, not the listener.
+                    // Only this connection failed, so keep accepting without a pause.
                     Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                     Err(error) => {
@@ -256,7 +256,7 @@ impl EmbeddedServer {
         }
     }
 
-    /// Starts to serve a connection, or closes it.
+    /// Registers an accepted connection, or closes it if it is rejected or cannot be set up.
     fn admit(&mut self, core: &mut Core, wire: Wire, mut stream: TcpStream, address: SocketAddr) {
         let now = self.clock.now();
         let nonce = match fresh_nonce() {
@@ -284,7 +284,7 @@ impl EmbeddedServer {
         }
     }
 
-    /// Reads from a connection, so many times at most.
+    /// Reads from a connection at most `reads` times.
     fn receive(&mut self, core: &mut Core, slot: usize, reads: usize) {
         let Self { clock, peers, readers, input, .. } = self;
         let Some(peer) = peers.at(slot) else { return };
@@ -313,8 +313,8 @@ impl EmbeddedServer {
         peer.queue_to_read(slot, readers);
     }
 
-    /// Writes what a connection is owed, until nothing is or the transport is full. What is owed is bounded, and
-    /// so is this (`AD-5`).
+    /// Writes a connection's pending output until none is left or the socket is full. The work is bounded
+    /// because pending output is (`AD-5`).
     fn send(&mut self, core: &mut Core, slot: usize) {
         let Self { clock, peers, input, output, .. } = self;
         let Some(peer) = peers.at(slot) else { return };
@@ -329,7 +329,7 @@ impl EmbeddedServer {
             output.clear();
             peer.is_sending = core.poll_transmit(peer.id, output);
             if !peer.is_sending {
-                // If that fails, reading will tell why.
+                // If this fails, the next read reports the error.
                 let _ = peer.writer.flush(&peer.stream);
                 return;
             }
@@ -344,7 +344,7 @@ impl EmbeddedServer {
                 Err(error) => {
                     peer.is_writable = false;
                     peer.error = Some(error);
-                    // What had come from a peer that is gone is served all the same (TR-10).
+                    // Execute the requests that the peer sent before it disconnected (TR-10).
                     for _ in 0..READS_OF_OVERDUE {
                         let Ok(Some(len @ 1..)) = socket::read_now(&peer.stream, &mut input[..]) else {
                             break;
@@ -357,7 +357,8 @@ impl EmbeddedServer {
         }
     }
 
-    /// Before a peer is judged the system is asked, which may not have been heard of since this process was paused.
+    /// Retries I/O and then handles the connection's timeout. After a pause of this process, the socket may
+    /// be ready although mio has not reported it.
     fn look_once_more(&mut self, core: &mut Core, id: ConnectionId) {
         let Some((slot, peer)) = self.peers.of(id) else { return };
         (peer.is_writable, peer.is_readable) = (true, true);
@@ -366,7 +367,6 @@ impl EmbeddedServer {
         core.handle_overdue(self.clock.now(), id);
     }
 
-    /// Does what the core asks for.
     fn handle_core_events(&mut self, core: &mut Core) {
         while let Some(event) = core.poll_event() {
             match event {
@@ -400,7 +400,7 @@ impl EmbeddedServer {
                 }
                 ServerEvent::ShutdownWrite(id) => {
                     if let Some((_, peer)) = self.peers.of(id) {
-                        // A connection that can't be shut down any more is over, and reading will tell.
+                        // If this fails, the connection is already closed, which the next read reports.
                         let _ = peer.stream.shutdown(Shutdown::Write);
                     }
                 }
@@ -409,10 +409,10 @@ impl EmbeddedServer {
                     if let Some(mut peer) = self.peers.remove(connection) {
                         self.log.ended(peer.address, Some(reason), peer.error.as_ref());
                         if reason == CloseReason::WriteStalled {
-                            // If this fails the connection is gone, too, only later.
+                            // If this fails, the connection still closes, but later.
                             let _ = socket::reset_at_close(&peer.stream);
                         }
-                        // It closes here, be it registered or not.
+                        // Dropping the stream closes it even if this fails.
                         let _ = self.registry.deregister(&mut peer.stream);
                     }
                 }
@@ -445,12 +445,12 @@ mod tests {
     use super::*;
     use crate::server::ServerConfig;
 
-    /// Fills a socket, as far as the system takes it.
+    /// Writes until the socket's send buffer is full.
     fn flood(mut stream: &std::net::TcpStream) {
         while stream.write(&[b'\n'; 4096]).is_ok() {}
     }
 
-    /// However often it is overdue: one that floods would be read more and more at the cost of all others.
+    /// Otherwise each timeout would queue a flooding connection again, and its reads would starve the others.
     #[test]
     fn a_connection_has_one_place_among_those_to_be_read() {
         let mut poll = Poll::new().unwrap();

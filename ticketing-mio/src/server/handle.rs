@@ -1,4 +1,4 @@
-//! What other threads want of a server, and what its loop shares with them.
+//! The server handle, and the state that it shares with the event loop.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use ticketing_proto::wire::auth::Secret;
 
 use super::Clock;
 
-/// How often a turn steps back for other threads.
+/// The maximum number of times that the loop yields to waiting handles before a turn.
 const STEPS_BACK: usize = 16;
 
 /// A handle to shut down, reload and inspect a server from any thread. It is cheap to clone and may outlive
@@ -109,20 +109,20 @@ impl ServerHandle {
     }
 }
 
-/// What a server's loop shares with its handles.
+/// State shared by the event loop and the server's handles.
 pub(super) struct Shared {
     clock: Clock,
-    /// How often it was told to end.
+    /// The number of shutdown requests.
     pub(super) stops: AtomicUsize,
-    /// Whether it is in a loop.
+    /// Whether the server is attached to an event loop.
     pub(super) is_serving: AtomicBool,
-    /// The loop's.
+    /// The event loop's waker.
     pub(super) waker: OnceLock<Arc<Waker>>,
     /// Locked by the loop for a turn, and by handles between turns.
     core: Mutex<Core>,
-    /// Where connections come from, if an operator wants to know.
+    /// Client addresses, tracked only for the admin API.
     pub(super) addresses: Addresses,
-    /// How many handles want it now.
+    /// The number of handles that are waiting for `core`.
     visitors: AtomicUsize,
 }
 
@@ -149,14 +149,14 @@ impl Shared {
         self.visit(|core| core.hub().readiness(self.clock.now()))
     }
 
-    /// Remembers from now on who acquires locks, and from where.
+    /// Starts tracking the connection and client address of each new hold.
     pub(super) fn oversee(&self) {
         self.addresses.remember();
         self.change(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
     }
 
-    /// For the loop. One whose turns follow each other closely would hardly ever let anybody else in, so it steps back
-    /// before a turn for those who wait, a few times.
+    /// Locks the core for a turn. A busy loop would starve the handles, so it first yields a few times while
+    /// any are waiting.
     pub(super) fn lock_for_turn(&self) -> MutexGuard<'_, Core> {
         for _ in 0..STEPS_BACK {
             if self.visitors.load(Ordering::Relaxed) == 0 {
@@ -167,16 +167,15 @@ impl Shared {
         self.lock()
     }
 
-    /// For the loop, to look.
+    /// Locks the core without yielding to handles.
     pub(super) fn lock(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For handles. What they do is short, and may change what the loop does next: it is woken by what they change
-    /// besides, if need be.
+    /// Applies a handle's change to the hub and wakes the loop.
     fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
         let result = self.visit(|core| core.change(self.clock.now(), change));
-        // There may be something to write, or a timeout that is earlier.
+        // The change may have produced output or an earlier deadline.
         self.wake();
         result
     }
@@ -190,7 +189,7 @@ impl Shared {
 
     fn wake(&self) {
         if let Some(waker) = self.waker.get() {
-            // Where the loop can't be woken, its poll has failed, or it is gone.
+            // Waking fails only if the event loop has failed or exited.
             let _ = waker.wake();
         }
     }

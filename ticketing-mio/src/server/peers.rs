@@ -1,4 +1,4 @@
-//! The connections of a server, by the mio token that their events carry.
+//! The server's connections, indexed by mio token.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -9,26 +9,27 @@ use mio::net::TcpStream;
 use ticketing_host::socket::Writer;
 use ticketing_proto::id::ConnectionId;
 
-/// One connection's socket, and what is known of it.
+/// A connection's socket and readiness state.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) id: ConnectionId,
     pub(super) stream: TcpStream,
     pub(super) writer: Writer,
     pub(super) address: SocketAddr,
-    /// The last read has not emptied it.
+    /// Whether the socket may have unread input.
     pub(super) is_readable: bool,
-    /// The last write has not filled it.
+    /// Whether the socket may accept more output.
     pub(super) is_writable: bool,
-    /// No bytes will follow those that are there: the end is to be looked for behind them.
+    /// Whether the peer has closed or the socket has failed. Reading must then continue until EOF or an
+    /// error.
     pub(super) has_end: bool,
-    /// The core has something to send.
+    /// Whether the core has output for this connection.
     pub(super) is_sending: bool,
-    /// It is among those to be read.
+    /// Whether the connection is in the read queue.
     pub(super) is_reader: bool,
-    /// It is among those to be written to.
+    /// Whether the connection is in the write queue.
     pub(super) is_sender: bool,
-    /// What the system said when the transport failed.
+    /// The I/O error that closed the connection, if any.
     pub(super) error: Option<io::Error>,
 }
 
@@ -49,8 +50,8 @@ impl Peer {
         }
     }
 
-    /// Takes note of an event. A hang-up shows in the next write, too, so that it is noticed while nothing is read
-    /// (`AD-5`): then something is owed.
+    /// Records a readiness event. A hang-up also marks the socket writable: while backpressure pauses reading
+    /// (`AD-5`), output is pending, so the next write detects the close.
     pub(super) fn note(&mut self, event: &Event) {
         self.has_end |= event.is_read_closed() || event.is_error();
         self.is_readable |= event.is_readable() || self.has_end;
@@ -72,7 +73,7 @@ impl Peer {
     }
 }
 
-/// The connections in numbered slots; a slot is used again.
+/// A slab of connections. Freed slots are reused.
 #[derive(Default, Debug)]
 pub(super) struct Peers {
     slots: Vec<Option<Peer>>,
@@ -81,12 +82,12 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// The slot that the next one gets.
+    /// Returns the slot that the next inserted connection will get.
     pub(super) fn next_slot(&self) -> usize {
         self.free.last().copied().unwrap_or(self.slots.len())
     }
 
-    /// Puts one into the [next slot](Self::next_slot).
+    /// Inserts `peer` at the [next slot](Self::next_slot).
     pub(super) fn insert(&mut self, peer: Peer) {
         let slot = self.next_slot();
         self.by_id.insert(peer.id, slot);
@@ -100,7 +101,7 @@ impl Peers {
         self.slots.get_mut(slot)?.as_mut()
     }
 
-    /// The one with this id, and its slot.
+    /// Returns the slot and state of connection `id`.
     pub(super) fn of(&mut self, id: ConnectionId) -> Option<(usize, &mut Peer)> {
         let slot = *self.by_id.get(&id)?;
         Some((slot, self.at(slot)?))

@@ -1,4 +1,4 @@
-//! What is put on record, from where it may block.
+//! Persists server state on a background thread.
 
 use std::io;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use ticketing_host::server::{Entry, Log, Recorded, Recorder};
 use ticketing_proto::server::Server as Core;
 use ticketing_proto::time::Instant;
 
-/// Before something is put on record again where it could not be.
+/// The delay before retrying a failed write.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Puts on record, on a thread of its own, what the core needs there: more tokens whenever few are left, and how long
-/// leases may be.
+/// Persists token reservations and the maximum lease duration on its own thread, so that the event loop never
+/// blocks on storage.
 #[derive(Debug)]
 pub(super) struct Keeper {
     asks: SyncSender<Entry>,
@@ -32,19 +32,19 @@ impl Keeper {
             while let Ok(entry) = asked.recv()
                 && answer.send(recorder.put(entry)).is_ok()
             {
-                // Where the loop can't be woken, nobody waits for the answer.
+                // Waking fails only if the event loop has failed or exited.
                 let _ = waker.wake();
             }
         })?;
         Ok(Self { asks, answers, is_asking: false, not_before: None })
     }
 
-    /// Takes what has come, and asks for more if there is need.
+    /// Applies the result of a finished write, and starts the next write if the core needs one.
     pub(super) fn turn(&mut self, now: Instant, core: &mut Core, log: &Log) {
         let recorded = match self.answers.try_recv() {
             Ok(recorded) => Some(recorded),
             Err(TryRecvError::Empty) => None,
-            // Its thread has panicked.
+            // The writer thread has panicked.
             Err(TryRecvError::Disconnected) => {
                 Entry::wanted(core.hub()).filter(|_| self.is_allowed(now)).map(Recorded::ended)
             }
@@ -55,7 +55,7 @@ impl Keeper {
             self.not_before = (!is_good).then(|| now + PAUSE);
         }
         if !self.is_asking && self.is_allowed(now) {
-            // Also where nothing is wanted any more: a time that is past would have the loop turn for ever.
+            // Clear this even if no write is needed, because a deadline in the past would make the loop spin.
             self.not_before = None;
             self.is_asking = Entry::wanted(core.hub()).is_some_and(|entry| self.asks.try_send(entry).is_ok());
         }
@@ -65,7 +65,7 @@ impl Keeper {
         self.not_before.is_none_or(|at| at <= now)
     }
 
-    /// When it wants a turn, at the latest: at once if there has been need since the latest one.
+    /// Returns when the next turn is needed: at the end of the retry delay, or now if a write can start.
     pub(super) fn next_timeout(&self, now: Instant, core: &Core) -> Option<Instant> {
         let has_need = || !self.is_asking && Entry::wanted(core.hub()).is_some();
         self.not_before.or_else(|| has_need().then_some(now))

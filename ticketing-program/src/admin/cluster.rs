@@ -1,4 +1,4 @@
-//! A node of a cluster, as operators see it: what it says in JSON, and what it is asked.
+//! The admin API's interface to a cluster node, and its JSON types.
 
 use std::fmt;
 use std::pin::Pin;
@@ -193,8 +193,8 @@ impl fmt::Display for Order {
     }
 }
 
-/// Whether a free lock would be granted now, by this server or by the node that leads (`CL-13`); and what else is to be
-/// said, which is why not if it would not.
+/// Returns whether this server or its cluster's leader would grant a free lock now (`CL-13`). Also returns
+/// the reason if not, or a note that another node is the leader.
 pub(super) fn readiness(server: Result<(), NotReady>, node: Option<&NodeView>) -> (bool, Option<String>) {
     let is_served = matches!(server, Ok(()) | Err(NotReady::Moved));
     match node {

@@ -1,4 +1,4 @@
-//! How long a request may take.
+//! The deadline of an admin request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a request may take, from accept to the last byte of its answer; or, if that goes on for ever, to its next part.
+/// The time allowed from accept to the last byte of the response. For an event stream, it applies to each
+/// event.
 pub(super) const EXCHANGE: Duration = Duration::from_secs(20);
 
-/// A connection with its one request.
+/// The peer address and deadline of a connection, which carries one request.
 #[derive(Clone)]
 pub(super) struct Exchange {
-    /// Who has connected.
     pub(super) peer: SocketAddr,
     end: Arc<watch::Sender<Instant>>,
 }
@@ -23,12 +23,12 @@ impl Exchange {
         Self { peer, end: Arc::new(watch::Sender::new(Instant::now() + EXCHANGE)) }
     }
 
-    /// The peer has taken a part of an answer that has no end, and has as long as before for the next one.
+    /// Restarts the timeout after the client has accepted an event.
     pub(super) fn goes_on(&self) {
         self.end.send_replace(Instant::now() + EXCHANGE);
     }
 
-    /// Waits until it has taken too long.
+    /// Waits until the deadline has passed.
     pub(super) async fn is_overdue(&self) {
         loop {
             let end = *self.end.borrow();

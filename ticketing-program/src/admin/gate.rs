@@ -7,7 +7,7 @@ use hyper::http::uri::Authority;
 use ticketing_host::input::bearer_token;
 use ticketing_proto::wire::auth::Secret;
 
-/// What browsers say of where a request comes from.
+/// The header in which browsers report whether a request is cross-site.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Why a request is refused.
@@ -79,7 +79,7 @@ pub(super) fn check_token(
 }
 
 impl Refusal {
-    /// For whoever sent it.
+    /// Returns the error message for the client.
     pub(super) const fn why(self) -> &'static str {
         match self {
             Self::Host => "Host must be an IP address or localhost unless --admin-token-file is set",

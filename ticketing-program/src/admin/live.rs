@@ -1,6 +1,7 @@
-//! What pages in browsers are told each second, by server-sent events.
+//! Streams status to the web UI every second as server-sent events.
 //!
-//! Each event says all, and is the same for all pages: whoever reads slowly misses some, and nobody waits for it.
+//! Each event is a complete snapshot and is the same for all subscribers. A slow subscriber skips events and
+//! never delays the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,32 +22,33 @@ use super::schema::{Recent, Status};
 use super::view;
 use super::walk::{self, Order};
 
-/// So many pages are told at once. That leaves most of the endpoint's connections to probes, scrapes and tools.
+/// The maximum number of event streams. It leaves most admin connections free for probes, scrapes and the
+/// CLI.
 pub(super) const PAGES: usize = 16;
 const PERIOD: Duration = Duration::from_secs(1);
-/// How many of the longest queues are shown, and how many of those who wait in each.
+/// The number of queues in an event, and the number of waiters shown for each.
 const QUEUES: usize = 6;
 const WAITERS: usize = 5;
-/// Finding them is a look at each lock, which takes a share of the time that is less than one in so many.
+/// Finding the longest queues scans every lock, so scans may take at most one part in this many of the
+/// elapsed time.
 const REST: u32 = 10;
 
-/// An event of `/api/events`. It says all: no earlier one is needed.
+/// An event of `/api/events`. It is a complete snapshot, independent of earlier events.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 struct Event {
-    /// How the server is.
     #[serde(flatten)]
     status: Status,
-    /// What has happened in the last five minutes, or since the server started.
+    /// Activity in the last five minutes, or since the server started.
     recent: Recent,
-    /// The longest queues, with the first who wait.
+    /// The longest queues, each with its first waiters.
     queues: Vec<LabeledDetails>,
 }
 
-/// What the pages share.
+/// The broadcast channel shared by all event streams.
 pub(super) struct Live {
     events: watch::Sender<Bytes>,
     room: Arc<Semaphore>,
-    /// Somebody has come, and is not to wait for the next second.
+    /// Triggers an immediate event for a new subscriber.
     newcomer: Notify,
 }
 
@@ -58,7 +60,8 @@ impl Default for Live {
 }
 
 impl Live {
-    /// The events for one more page, if there is room for it.
+    /// Opens an event stream, or returns `None` if the limit is reached. The stream closes when an admin
+    /// token changes.
     pub(super) fn watch(&self, state: &Arc<State>, exchange: Exchange) -> Option<Channel<Bytes>> {
         let place = Arc::clone(&self.room).try_acquire_owned().ok()?;
         let (state, credentials) = (Arc::clone(state), state.credentials());
@@ -82,15 +85,15 @@ impl Live {
         Some(body)
     }
 
-    /// Tells all pages.
+    /// Sends `event` to all subscribers.
     pub(super) fn tell(&self, event: &impl Serialize) {
         let text = serde_json::to_string(event).expect("plain structs have a form in JSON");
-        // JSON has no line feeds, so it is one field.
+        // Compact JSON contains no line feeds, so one `data` field is enough.
         self.events.send_replace(format!("data: {text}\n\n").into());
     }
 }
 
-/// Looks at the server each second, for ever, and tells what it sees if there is a page.
+/// Samples the server every second, and publishes an event if there are subscribers. Never returns.
 pub(super) async fn run(state: Arc<State>) {
     let (mut past, mut queues) = (Past::default(), Queues::default());
     let mut second = interval(PERIOD);
@@ -115,17 +118,18 @@ pub(super) async fn run(state: Arc<State>) {
     }
 }
 
-/// The longest queues, as they were found last.
+/// The result of the latest scan for the longest queues.
 #[derive(Default)]
 struct Queues {
     longest: Vec<LabeledDetails>,
-    /// What is found, and how long that took.
+    /// The scan in progress. It returns the queues and its own duration.
     search: Option<JoinHandle<(Vec<LabeledDetails>, Duration)>>,
     next: Option<Instant>,
 }
 
 impl Queues {
-    /// Searches if it is time. Pages hear of what is found when it is found, and of all else meanwhile.
+    /// Starts a scan if one is due, and waits up to half a period for it. A slower scan continues in the
+    /// background, so that it does not delay events.
     async fn look(&mut self, server: &Arc<dyn Overseen>) {
         if self.search.is_none() && self.next.is_none_or(|next| next <= Instant::now()) {
             let server = Arc::clone(server);
@@ -137,14 +141,15 @@ impl Queues {
         if let Some(search) = &mut self.search
             && let Ok(found) = timeout(PERIOD / 2, search).await
         {
-            // It fails when the program ends.
+            // Joining fails only when the runtime shuts down.
             let (longest, span) = found.unwrap_or_default();
             (self.longest, self.next) = (longest, Some(Instant::now() + span * (REST - 1)));
             self.search = None;
         }
     }
 
-    /// Nobody waits, or nobody looks: what was found is over, and what a search finds now will be.
+    /// Discards the queues and any finished scan. Called when there are no waiters or no subscribers, because
+    /// the results would become stale.
     fn forget(&mut self) {
         self.longest.clear();
         self.search.take_if(|search| search.is_finished());

@@ -1,4 +1,5 @@
-//! The metrics page, in Prometheus' text format. No key, secret, token or peer is a label: there may be any number.
+//! The `/metrics` response. Keys, secrets, tokens and client addresses are never labels, because their
+//! cardinality is unbounded.
 
 use ticketing_host::server::Overview;
 use ticketing_proto::lock::Usage;
@@ -10,7 +11,7 @@ use super::diagnostics::Diagnostics;
 use super::page::Page;
 use super::process;
 
-/// The page.
+/// Renders the server, cluster and process metrics.
 pub(super) fn render(
     overview: &Overview,
     node: Option<&NodeView>,
@@ -149,7 +150,7 @@ fn connections(page: &mut Page, overview: &Overview) {
     page.counter("ticketing_sent_bytes_total", "Bytes sent to clients.", seen.bytes_out);
 }
 
-/// What others lack is known where the leader is: elsewhere there are no samples of it.
+/// Appends the Raft metrics. Only the leader has samples for the lag of other members.
 fn cluster(page: &mut Page, node: &NodeView) {
     let NodeView { status, writes, others, certificate_end } = node;
     let &NodeStatus { term, leaders_seen, voters, last_entry, applied, log_bytes, proposals, .. } = status;

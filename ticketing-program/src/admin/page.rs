@@ -63,7 +63,7 @@ impl Page {
     }
 
     pub(super) fn head(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing to a String does not fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 

@@ -1,4 +1,4 @@
-//! What has happened in the last minutes, for who has only begun to look.
+//! The last five minutes of statistics, so that a newly opened web UI can draw graphs immediately.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::schema::{Graphs, Recent, Waits};
 use super::view::seconds;
 
-/// How far apart the looks are that are kept, and how many there are: those of the last five minutes.
+/// The interval between stored samples, and the number of samples that cover five minutes.
 const STEP: Duration = Duration::from_secs(5);
 const LOOKS: usize = 60;
-/// It is looked once a second, and not quite on time.
+/// Tolerance for jitter in the one-second sampling timer.
 const EARLY: Duration = Duration::from_millis(500);
 
-/// The looks at a server, the latest one last.
+/// The stored samples, oldest first.
 #[derive(Default)]
 pub(super) struct Past(VecDeque<Look>);
 
@@ -40,7 +40,7 @@ impl Look {
 }
 
 impl Past {
-    /// Keeps what is seen if it is time, and says what has happened until now.
+    /// Stores a sample if one is due, and returns a summary of the recent activity.
     pub(super) fn note(&mut self, overview: &Overview) -> Recent {
         let (now, usage) = (Instant::now(), overview.usage);
         let seen = overview.statistics.clone();
@@ -57,10 +57,10 @@ impl Past {
 
     fn until(&self, now: &Look) -> Recent {
         let first = self.0.front().unwrap_or(now);
-        // One look back may be a moment ago.
+        // The latest sample may be too recent to give a meaningful rate.
         let lately = self.0.iter().rev().find(|look| now.at - look.at >= STEP).unwrap_or(first);
         let steps = self.0.iter().zip(self.0.iter().skip(1));
-        // A node that leads anew may count from 0 again.
+        // Counters may restart at 0 when a node becomes the leader again.
         let since = |count: fn(&Statistics) -> u64| count(&now.seen).saturating_sub(count(&first.seen));
         Recent {
             seconds: seconds(now.at - first.at),
@@ -84,7 +84,7 @@ fn tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
-/// How long those had waited who were granted between two looks, if there were any.
+/// Estimates the wait time percentiles of the grants between two samples. Returns `None` if there were none.
 fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
     let counts = before.buckets().zip(now.buckets());
     let counts: Vec<_> = counts.map(|((_, old), (end, new))| (end, new.saturating_sub(old))).collect();
@@ -94,7 +94,7 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
         for &(end, count) in &counts {
             let (Some(end), count) = (end, count as f64) else { break };
             if left <= count {
-                // As if they were spread evenly between the bucket's ends.
+                // Interpolate linearly within the bucket.
                 return start + (end - start) * left / count;
             }
             (start, left) = (end, left - count);

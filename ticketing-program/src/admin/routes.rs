@@ -1,4 +1,4 @@
-//! From a request to its answer.
+//! Routes admin requests and builds their responses.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -34,21 +34,21 @@ use super::walk::{self, Order};
 use super::{State, web};
 use crate::escape::EscapedKey;
 
-/// How many entries a page has where nothing is said.
+/// The default page size.
 const PAGE: usize = 100;
-/// How many it has at most.
+/// The maximum page size.
 const MAX_PAGE: usize = 1000;
-/// How many of those who wait for a lock are shown with it.
+/// The maximum number of waiters in a lock's details.
 const QUEUE: usize = 100;
-/// How many bytes a request may bring.
+/// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 4096;
-/// How many characters are logged of who wants something, and as many of why.
+/// The maximum number of characters logged for an operator's name or reason.
 const MAX_SAID: usize = 200;
 
-/// It is there as a whole, or grows for as long as somebody reads it.
+/// A response with either a complete body or an event stream.
 pub(super) type Answer = Response<Either<Full<Bytes>, Channel<Bytes>>>;
 
-/// What can't be done, and why.
+/// An error response: the HTTP status and the message.
 struct Wrong(StatusCode, String);
 
 type Result<T> = std::result::Result<T, Wrong>;
@@ -73,7 +73,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
     let path = request.uri().path();
     let is_look = matches!(*request.method(), Method::GET | Method::HEAD);
     if let Some((content_type, content)) = web::file(path).filter(|_| is_look) {
-        // It says nothing of this server, and other pages may link to it.
+        // Static files reveal nothing about this server, so other sites may link to them.
         return Ok(with_type(StatusCode::OK, content_type, content));
     }
     check_page(request.headers(), host)?;
@@ -135,7 +135,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
     })
 }
 
-/// Only the node that leads knows who holds a lock and who waits for it.
+/// Fails on a cluster node that is not the leader, because only the leader tracks holders and waiters.
 fn check_knows_locks(state: &State) -> Result<()> {
     match state.server.overview().readiness {
         Err(why @ (NotReady::Moved | NotReady::NoLeader)) => {
@@ -207,9 +207,9 @@ async fn change_cluster(
     Ok(json(StatusCode::OK, &change))
 }
 
-/// What a request brings.
+/// Reads and parses a JSON request body.
 async fn said<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T> {
-    // A form of a web page has another type.
+    // HTML forms cannot send this content type, which prevents cross-site form posts.
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|given| {
         given.as_bytes().split(|&byte| byte == b';').next().is_some_and(|given| given == b"application/json")
     });
@@ -235,7 +235,7 @@ async fn break_lock(
     let Break { token, by, reason } = said(request).await?;
     let seen = Token::new(token).ok_or_else(|| bad("token must not be 0"))?;
     let name = checked(&key)?;
-    // What a token holds never changes.
+    // A token's key set never changes, so it is safe to read it before breaking the hold.
     let found = state.server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
     let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
     let is_broken = state.server.break_hold(name, seen);
@@ -255,7 +255,7 @@ async fn break_lock(
     Ok(json(StatusCode::OK, &Broken { key, token, others }))
 }
 
-/// The part of an address behind its `?`.
+/// The query string of a URL.
 #[derive(Clone, Copy)]
 struct Query<'a>(&'a str);
 

@@ -1,4 +1,4 @@
-//! What the endpoint says and takes, in JSON. Spans are in seconds, points in time in UTC.
+//! The JSON bodies of the admin API. Durations are in seconds, and timestamps are in UTC.
 
 use serde::{Deserialize, Serialize};
 
@@ -192,9 +192,9 @@ pub struct Totals {
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(super) struct Recent {
-    /// How long ago that begins.
+    /// The length of the period that this summary covers.
     pub(super) seconds: f64,
-    /// Grants in each of the last seconds.
+    /// The grant rate over the last few seconds.
     pub(super) granted_per_second: f64,
     pub(super) timed_out: u64,
     pub(super) busy: u64,
@@ -204,17 +204,17 @@ pub(super) struct Recent {
     pub(super) graphs: Graphs,
 }
 
-/// How long acquires had waited, in seconds, that were granted after a wait.
+/// Wait time percentiles, in seconds, of acquires that were granted after queueing.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(super) struct Waits {
-    /// How many there were.
+    /// The number of such acquires.
     pub(super) count: u64,
     pub(super) p50: f64,
     pub(super) p90: f64,
     pub(super) p99: f64,
 }
 
-/// What was seen, the latest one last.
+/// Time series for the web UI, oldest value first.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(super) struct Graphs {
     pub(super) step_seconds: u64,

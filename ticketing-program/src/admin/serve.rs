@@ -1,4 +1,4 @@
-//! Connections, and what each may take of the host.
+//! Accepts admin connections and limits their number, duration and memory.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,14 +19,14 @@ use super::exchange::Exchange;
 use super::{State, routes};
 use crate::ADMIN_CONNECTIONS as CONNECTIONS;
 
-/// How long the head of a request may take.
+/// The timeout for reading a request's headers.
 const HEAD: Duration = Duration::from_secs(5);
-/// How long the head of a request may be, in bytes.
+/// The maximum size of a request's headers, in bytes.
 const HEAD_LEN: usize = 16 * 1024;
-/// Before the next connection is accepted where one could not be.
+/// The delay before retrying a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves for ever.
+/// Accepts and serves connections until the process exits.
 pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let room = Arc::new(Semaphore::new(CONNECTIONS));
@@ -35,7 +35,8 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let state = Arc::clone(&state);
-                // What a peer does not read stays here, and shows.
+                // Limit unsent data in the kernel, so that a client that does not read blocks writes and
+                // times out.
                 if let Err(error) = configure_accepted(&stream) {
                     debug!(%peer, %error, "failed to set socket options on an admin connection");
                 }
@@ -53,7 +54,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
     }
 }
 
-/// One request and its answer, however slow the peer is.
+/// Serves one request, and closes the connection at its deadline even if the client is slow.
 async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchange, state: Arc<State>) {
     let peer = exchange.peer;
     let credentials = state.credentials();
@@ -90,7 +91,7 @@ async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: &Exchange
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD)
         .max_buf_size(HEAD_LEN)
-        // A connection that is kept would have to be bounded in other ways.
+        // One request per connection lets a single deadline bound the connection's lifetime.
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service)
         .await;

@@ -1,4 +1,4 @@
-//! What the server shows of itself, as operators are told.
+//! Converts server state to the admin API's JSON types.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -38,7 +38,7 @@ fn labeled<T>(inner: T, label: Option<&Label>) -> Labeled<T> {
     Labeled::new(inner, label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned()))
 }
 
-/// The hold on a key, and the first of those who wait for it.
+/// Returns the hold on `key` and its first `at_most` waiters.
 pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LabeledDetails> {
     let (hold, queue) = server.inspect_labeled(key, at_most)?;
     let queue =
@@ -94,7 +94,7 @@ pub(super) fn peer_of(server: &dyn Overseen, id: ConnectionId) -> Option<String>
     server.addresses().of(id).map(|address| address.to_string())
 }
 
-/// To the millisecond, which is as much as anybody reads.
+/// Converts a duration to seconds with millisecond precision.
 pub(super) fn seconds(span: Duration) -> f64 {
     span.as_millis() as f64 / 1e3
 }

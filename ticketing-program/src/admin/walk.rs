@@ -1,4 +1,4 @@
-//! Listing locks, in small steps between which the server goes on.
+//! Lists locks in small batches, so that the server keeps serving during a scan.
 
 use std::cmp::{Ordering, Reverse};
 use std::str::FromStr;
@@ -11,21 +11,22 @@ use ticketing_proto::lock::HoldView;
 
 pub(super) type Hold = (HoldView, Option<Label>);
 
-/// How many holds a step may find.
+/// The maximum number of holds in a batch.
 const STEP: usize = 1024;
-/// Between two steps: some times as long as a step, so that whoever wants the server's lock has it for most of the time.
+/// The pause between batches. It is several times longer than a batch takes, so the server's mutex is free
+/// most of the time.
 const PAUSE: Duration = Duration::from_micros(100);
 
-/// What comes first.
+/// The sort order of a listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Order {
-    /// The least key.
+    /// Ascending by key.
     Key,
-    /// What has been held longest.
+    /// Longest held first.
     Age,
-    /// What most wait for.
+    /// Most waiters first.
     Queue,
-    /// What is over first.
+    /// Soonest to expire first.
     Lease,
 }
 
@@ -58,7 +59,8 @@ impl Order {
     }
 }
 
-/// So many locks whose keys begin so, from this place on, and where the next ones are. Blocks.
+/// Returns up to `limit` locks whose keys start with `prefix`, from the cursor `from`, and the next cursor.
+/// Blocks.
 pub(super) fn page(server: &dyn Overseen, prefix: &str, from: u32, limit: usize) -> (Vec<Hold>, Option<u32>) {
     let (mut found, mut next) = (Vec::new(), Some(from));
     while let Some(place) = next.filter(|_| found.len() < limit) {
@@ -71,18 +73,18 @@ pub(super) fn page(server: &dyn Overseen, prefix: &str, from: u32, limit: usize)
     (found, next)
 }
 
-/// Some of all locks whose keys begin so.
+/// One page of a sorted listing.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) holds: Vec<Hold>,
-    /// How many have a key that was to be left out.
+    /// The number of locks skipped because their keys are not greater than `after`.
     pub(super) before: usize,
-    /// How many more there are.
+    /// The number of locks that follow this page.
     pub(super) behind: usize,
 }
 
-/// The first so many of all locks whose keys begin so and are greater than `after`. Blocks: a million takes some tenths of
-/// a second.
+/// Returns the first `limit` locks in `order` whose keys start with `prefix` and are greater than `after`.
+/// Blocks while it scans the whole table.
 pub(super) fn first(
     server: &dyn Overseen,
     prefix: &str,
@@ -115,7 +117,7 @@ impl Found {
 }
 
 fn step(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
-    // Not while the server waits.
+    // Allocate before taking the server's mutex.
     found.reserve(STEP);
     let next = server.list_labeled(from, prefix.as_bytes(), found);
     thread::sleep(PAUSE);

@@ -1,12 +1,12 @@
-//! The page for browsers. All of it is in the program, and it loads nothing from elsewhere.
+//! The web UI's static files. They are embedded in the binary and load no external resources.
 
-/// What a browser may do with an answer: nothing that the endpoint itself did not send. No script or style stands in the
-/// page, so none that somebody smuggles in runs.
+/// The `Content-Security-Policy`: only resources from this origin, and no inline scripts or styles. Injected
+/// markup therefore cannot run.
 pub(super) const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src 'self'; script-src 'self'; style-src 'self'; \
                                  base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                                  require-trusted-types-for 'script'";
 
-/// The type and the content of a file of the page.
+/// Returns the content type and contents of the static file at `path`.
 pub(super) fn file(path: &str) -> Option<(&'static str, &'static str)> {
     let script = "text/javascript; charset=utf-8";
     Some(match path {

@@ -102,7 +102,7 @@ fn different_values_are_logged_differently() {
     }
 }
 
-/// Keeps what was written.
+/// A sink that captures its output.
 #[derive(Clone, Default)]
 struct Kept(Arc<std::sync::Mutex<Vec<u8>>>);
 
@@ -117,7 +117,7 @@ impl io::Write for Kept {
     }
 }
 
-/// Takes `left` lines and then fails, as a closed pipe or a full device does.
+/// A sink that accepts `left` writes and then fails, like a closed pipe or a full disk.
 struct Failing {
     left: usize,
 }
@@ -133,7 +133,7 @@ impl io::Write for Failing {
     }
 }
 
-/// A pipe that nobody reads and that is full.
+/// A sink that blocks, like a full pipe without a reader.
 struct Stuck(Receiver<()>);
 
 impl io::Write for Stuck {

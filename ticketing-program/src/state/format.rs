@@ -15,15 +15,15 @@ const TOKENS: &str = "tokens up to ";
 const LEASES: &str = "leases up to ";
 const FILE: &str = "file ";
 const CHECK: &str = "check ";
-/// How many digits follow.
+/// The number of hexadecimal digits in the checksum.
 const CHECK_LEN: usize = 16;
 
-/// What is on record.
+/// The contents of the state file.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct State {
-    /// The last token that may have been granted by anyone who had this directory.
+    /// The highest token that any server with this directory may have granted.
     pub(super) tokens: u64,
-    /// For how many seconds holds may last when the server has ended.
+    /// How many seconds a hold may outlast the server's shutdown or crash.
     pub(super) leases: u64,
     /// The file that this state was first written to. Older releases do not record it.
     pub(super) file: Option<FileId>,
@@ -74,13 +74,13 @@ impl State {
         text + &check
     }
 
-    /// What a file says; an error says why it is not understood.
+    /// Parses a state file. The error completes a sentence that starts with the file's path.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let number = |line: Option<&str>, before: &str, behind: &str| -> Option<u64> {
             line?.strip_prefix(before)?.strip_suffix(behind)?.parse().ok()
         };
         let Some(versioned) = text.strip_prefix(VERSION) else {
-            // The first version: how long leases were it does not say.
+            // Format 1 does not store the lease duration, so assume the maximum.
             let tokens = number(Some(text), TOKENS, "\n");
             return tokens
                 .map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs(), file: None })
@@ -109,7 +109,7 @@ fn damaged() -> String {
     "is corrupt".to_owned()
 }
 
-/// The last line, of those before it.
+/// Returns the checksum line for `text`.
 fn check_line(text: &str) -> String {
     let digest = Sha256::digest(text);
     let digits: String = digest.iter().take(CHECK_LEN / 2).map(|byte| format!("{byte:02x}")).collect();

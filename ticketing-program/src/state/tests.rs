@@ -43,7 +43,7 @@ fn what_leases_were_granted_is_known_to_the_next_life_until_the_server_ends_in_g
     let mut state = StateDir::open(dir.path()).expect("it was killed before the leases were over");
     assert_eq!(state.earlier_leases(), secs(30));
     state.end(&Left { longest: Duration::from_millis(2001), holds: None }).expect("recorded");
-    // Whoever is late, as the thread that reserves tokens, changes nothing any more.
+    // A late write, such as one from the token reservation thread, must not change the state.
     assert!(state.reserve_tokens().is_err() && state.record_leases(secs(1)).is_err());
     drop(state);
     assert_eq!(StateDir::open(dir.path()).expect("it has ended").earlier_leases(), secs(3));
@@ -210,7 +210,7 @@ fn a_file_that_is_cut_torn_or_changed_in_a_single_bit_is_refused() {
     assert!(refused.code == SYSTEM && refused.message.contains("--first-token"), "{}", refused.message);
 }
 
-/// It may say which tokens were used.
+/// The unreadable file may record tokens that were already granted.
 #[test]
 fn a_file_that_cannot_be_read_makes_no_fresh_start() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -219,7 +219,7 @@ fn a_file_that_cannot_be_read_makes_no_fresh_start() {
     assert!(refused.code == SYSTEM && refused.message.contains("cannot be read"), "{}", refused.message);
 }
 
-/// Fails from some step on, or at that one alone.
+/// A disk that injects `fault` at step number `at`.
 struct Faulty {
     steps: Arc<AtomicUsize>,
     at: usize,
@@ -228,11 +228,11 @@ struct Faulty {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
-    /// The step is not done. An error says so.
+    /// The step fails without any effect.
     Refused,
-    /// A write is done in part, then there is no room; another step is done, and an error says that it is not.
+    /// The step takes effect but reports an error. For a write, only some of the bytes are written.
     Half,
-    /// Nothing is done from this step on, as if the server was killed there.
+    /// This step and all later ones fail without any effect, as if the server had been killed.
     Killed,
 }
 
@@ -251,7 +251,7 @@ impl Faulty {
 
 impl Disk for Faulty {
     fn write(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<usize> {
-        // Each write is a short one.
+        // Make every write short.
         self.step(|| file.write(&bytes[..bytes.len().div_ceil(3)]))
     }
 
@@ -265,7 +265,8 @@ impl Disk for Faulty {
     }
 }
 
-/// A life in which one step fails: whatever somebody could rely on, the next life knows.
+/// Injects a fault at each step in turn. The next run must account for every token and lease that this run
+/// could have granted.
 #[test]
 fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotten() {
     for fault in [Fault::Refused, Fault::Half, Fault::Killed] {
@@ -278,7 +279,7 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
             state.reserve(1).expect("reserved");
             state.disk = Box::new(Faulty { steps: Arc::clone(&steps), at, fault });
             for lease in [9, 30, 5, 60] {
-                // After a failure those are allowed that are on record all the same.
+                // After a failure, the server still grants leases up to the durable maximum.
                 longest = match state.record_leases(secs(lease)) {
                     Ok(()) => secs(lease),
                     Err(error) => {

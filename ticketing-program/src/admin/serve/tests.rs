@@ -20,7 +20,7 @@ use crate::credentials::{Access, Loaded};
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 const LIVE: &[u8] = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-/// What none of these requests asks for.
+/// A stub server for requests that do not access server state.
 struct Nobody;
 
 impl Overseen for Nobody {
@@ -60,7 +60,7 @@ fn state() -> Arc<State> {
 #[tokio::test(start_paused = true)]
 async fn who_reads_or_writes_slowly_is_given_up() {
     for (request, limit) in [(LIVE, EXCHANGE), (&LIVE[..20], HEAD)] {
-        // Less than an answer fits in, and nobody reads.
+        // The buffer is too small for the response, and the client never reads.
         let (mut operator, stream) = duplex(LIVE.len());
         operator.write_all(request).await.expect("there is room");
         let start = Instant::now();
@@ -92,7 +92,7 @@ async fn beyond_so_many_connections_others_wait_for_one_to_end() {
     assert!(ask().await >= HEAD, "it waits until the first silent ones are given up");
 }
 
-/// A page that has asked for events, and how its connection ends.
+/// Opens a connection with a buffer of the given size. Returns the client's end and the task that serves it.
 fn watch(state: &Arc<State>, room: usize) -> (DuplexStream, JoinHandle<()>) {
     let (page, stream) = duplex(room);
     let state = Arc::clone(state);
@@ -104,7 +104,7 @@ fn watch(state: &Arc<State>, room: usize) -> (DuplexStream, JoinHandle<()>) {
 
 const WATCH: &[u8] = b"GET /api/events HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-/// Something new each second.
+/// Returns a state that publishes an event every second.
 fn with_news() -> Arc<State> {
     let state = state();
     let told = Arc::clone(&state);

@@ -1,28 +1,31 @@
-// What is shown, and how it is written.
+// DOM and formatting helpers.
 
 export const find = (id) => document.getElementById(id);
 
-/** An element with these properties and this content. */
+/** Creates an element with the given properties and children. */
 export function make(name, properties = {}, ...content) {
   const element = Object.assign(document.createElement(name), properties);
   element.append(...content);
   return element;
 }
 
-/** Writes only what is new: a selection stays, and a screen reader says nothing twice. */
+/**
+ * Sets an element's text only if it changed, which preserves the selection and avoids repeated screen reader
+ * announcements.
+ */
 export function write(element, text) {
   if (element.textContent !== String(text)) element.textContent = text;
 }
 
-/** Shows a message, or takes it away. */
+/** Shows a message in an element, or hides the element if there is no message. */
 export function say(element, text) {
   write(element, text ?? "");
   element.hidden = !text;
 }
 
 /**
- * Has the children of an element show these items. Each keeps the child that it had before, and so does the focus; if that
- * child is gone, the section has it.
+ * Renders `items` as the children of `parent`. Each item reuses the child with the same name, which preserves
+ * focus. If the focused child is removed, focus moves to the enclosing section.
  */
 export function each(parent, items, name, create, fill) {
   const focused = parent.contains(document.activeElement) ? document.activeElement : null;
@@ -42,7 +45,7 @@ export function each(parent, items, name, create, fill) {
   }
 }
 
-/** Has the cells of a row, or the terms of a list, say this. */
+/** Sets the text of each cell. */
 export function fillCells(cells, texts) {
   texts.forEach((text, at) => write(cells[at], text));
 }
@@ -76,10 +79,10 @@ export const unescapeKey = (text) =>
 const numbers = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 export const count = (number) => numbers.format(number);
 
-/** One thing, or several. */
+/** Formats a count with its singular or plural noun. */
 export const some = (number, one, more) => `${count(number)} ${number === 1 ? one : more}`;
 
-/** A span of seconds, as exactly as anybody wants to know it. */
+/** Formats a duration in seconds, with less precision for longer durations. */
 export function span(seconds) {
   const text = (number, unit) => `${number}\u00a0${unit}`;
   if (seconds < 0.9995) return text(Math.round(seconds * 1000), "ms");
@@ -90,19 +93,22 @@ export function span(seconds) {
   return parts.filter(([number]) => number > 0).map((part) => text(...part)).join("\u00a0");
 }
 
-/** The time of day where the reader is. */
+/** Formats a timestamp as the local time of day. */
 export const clock = (time) => new Date(time).toLocaleTimeString("en-GB");
 
-/** Who holds or waits, as far as that is known. */
+/** Returns the address of a holder or waiter, or a placeholder if it has none. */
 export function from(party) {
   // A lock outlives the connection that acquired it.
   return party.peer ?? (party.connection === null ? "(unknown)" : "(disconnected)");
 }
 
-/** The label of a holder or waiter, or else its address. Isolates keep a right-to-left label from reordering its neighbours. */
+/**
+ * Returns the label of a holder or waiter, or else its address. Unicode isolates keep a right-to-left label
+ * from reordering the surrounding text.
+ */
 export const who = (party) => (party.label ? `\u2068${escaped(party.label)}\u2069` : from(party));
 
-/** Draws numbers from the left to the right, the greatest of them at the top. */
+/** Draws a sparkline, scaled to the largest value. */
 export function draw(svg, values) {
   const greatest = Math.max(1, ...values);
   const points = values.map((value, at) => `${at},${(20 - (value / greatest) * 19).toFixed(2)}`);

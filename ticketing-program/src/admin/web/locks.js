@@ -1,26 +1,29 @@
-// The table of locks, one lock in full, and breaking it.
+// The lock table, the lock details dialog and the form for breaking a lock.
 
 import { clock, count, each, fillCells, find, from, make, plain, say, some, span, unescapeKey, who, write } from "./elements.js";
 import { Refusal, ask, forgetToken, look } from "./server.js";
 
 const PAGE = 50;
-/** The server looks at each lock for a page of them: it rests for so many times as long as that takes. */
+/**
+ * Listing a page scans every lock on the server, so the next refresh waits this many times as long as the
+ * request took.
+ */
 const REST = 10;
 const TYPING_MS = 200;
 const OPERATOR = "operator";
 
-/** The key behind which this page of the table begins, on top of those of the pages before it. */
+/** The stack of `after` keys for the pages visited. The current page's key is last. */
 let begins = [];
-/** The last key that is shown; `null` while other locks are looked for. */
+/** The last key on the current page, or `null` while another page is loading. */
 let lastKey = null;
-/** Answers to earlier questions are of no interest. */
+/** The ID of the latest request. Responses to earlier requests are ignored. */
 let question = 0;
 let nextLook = 0;
 let typing = null;
-/** The lock that is shown in full, as it was seen. */
+/** The last known state of the lock in the details dialog. */
 let opened = null;
 
-/** Brings the table up to date if it is time, or if somebody wants to see other locks. */
+/** Reloads the table if a refresh is due or the user requested one. */
 export async function refreshLocks(isWanted = false) {
   const start = performance.now();
   if (!isWanted && start < nextLook) return;
@@ -33,7 +36,7 @@ export async function refreshLocks(isWanted = false) {
     const found = await look(`api/locks?${query}`);
     if (mine !== question) return;
     if (found.locks.length === 0 && found.before > 0) {
-      // All that this page had are released.
+      // All locks on this page were released, so return to the first page.
       begins = [];
       return refreshLocks(true);
     }
@@ -71,7 +74,7 @@ function createRow(lock) {
   return make("tr", {}, head, ...cells, make("td", { className: "more" }, button));
 }
 
-/** The name of a lock, which shows it in full. */
+/** Creates a button that shows a lock's key and opens its details. */
 export function keyButton(lock) {
   return make("button", { type: "button", className: "key", onclick: () => open(lock, false) }, plain(lock.key));
 }
@@ -87,7 +90,7 @@ function open(lock, isToBreak) {
   if (isToBreak) askToBreak(true);
 }
 
-/** Brings the lock up to date that is shown in full, but not what somebody is about to break. */
+/** Refreshes the details dialog, unless the user is confirming a break. */
 export function refreshOpened() {
   if (find("lock").open && find("break").hidden) lookAtOpened();
 }
@@ -163,13 +166,13 @@ async function breakOpened(event) {
   refreshLocks(true);
 }
 
-/** What is shown, and what was asked for, is no place to go on from. */
+/** Discards the request in flight and the cursor for the next page. */
 function turn() {
   ++question;
   lastKey = null;
 }
 
-/** Shows the first page of other locks, as soon as somebody has stopped typing. */
+/** Returns to the first page and reloads it after `delay`, which debounces typing. */
 function startAnew(delay) {
   begins = [];
   turn();

@@ -1,11 +1,11 @@
-// The page: what the server tells each second, and what is asked of it beside that.
+// The web UI's entry point. Renders the server's event stream and polls the cluster status.
 
 import { clock, count, draw, each, fillCells, find, make, say, some, span, who, write } from "./elements.js";
 import { keyButton, refreshLocks, refreshOpened } from "./locks.js";
 import { Refusal, events, hasToken, isSeen, look, useToken } from "./server.js";
 
 const RETRY_MS = 1000;
-/** How often the nodes of a cluster are asked how they are. */
+/** The polling interval for the cluster status. */
 const CLUSTER_MS = 5000;
 
 let version = null;
@@ -13,7 +13,7 @@ let lastEvent = null;
 let nextCluster = 0;
 
 function show(server) {
-  // A page of another version may know other things.
+  // Reload after a server upgrade, because the scripts may no longer match the API.
   version ??= server.version;
   if (server.version !== version) location.reload();
   const { node, recent } = server;
@@ -54,7 +54,7 @@ function show(server) {
   if (node) refreshCluster();
 }
 
-/** How the server is, in a word. */
+/** Sets the readiness badge. */
 function label(word, kind) {
   write(find("readiness"), word);
   find("readiness").className = `badge ${kind}`;
@@ -117,7 +117,7 @@ async function refreshCluster() {
   nextCluster = performance.now() + CLUSTER_MS;
 }
 
-/** Says that what is shown is old, and since when. */
+/** Shows that the connection is lost and when the displayed data was received. */
 function lose(error) {
   console.warn(error);
   const why = error instanceof Refusal ? error.message : "the server is unreachable";
@@ -128,7 +128,7 @@ function lose(error) {
   document.title = "Disconnected: Ticketing";
 }
 
-/** Asks for the token. Who gives none is asked again, for without it the server says nothing. */
+/** Prompts for the admin token. If the user dismisses the dialog, the next 401 response reopens it. */
 function askForToken() {
   const dialog = find("token-dialog");
   say(find("token-fault"), hasToken() ? "The server rejected this token." : null);

@@ -1,10 +1,10 @@
-// Asking the server, and following what it tells.
+// The admin API client: requests and the event stream.
 
 const TOKEN = "token";
-/** The server says something each second. */
+/** The timeout for the event stream. The server sends an event every second. */
 const SILENCE_MS = 5000;
 
-/** An answer that is a refusal. */
+/** An error response from the server. */
 export class Refusal extends Error {
   constructor(status, message) {
     super(message);
@@ -12,7 +12,7 @@ export class Refusal extends Error {
   }
 }
 
-/** The tab forgets it when it is closed. */
+/** Stores the token until the tab is closed. */
 export const useToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
@@ -20,7 +20,7 @@ export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 export async function ask(path, options = {}) {
   const headers = { "Content-Type": "application/json" };
   const token = sessionStorage.getItem(TOKEN);
-  // A header has bytes, and no letters.
+  // Header values are byte strings, so send each UTF-8 byte as one character.
   if (token) headers.Authorization = `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}`;
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
@@ -31,8 +31,8 @@ export async function ask(path, options = {}) {
 export const look = async (path) => (await ask(path)).json();
 
 /**
- * What the server tells, until it ends, is silent, or nobody looks. An EventSource would do the same, but has no way to show
- * a token.
+ * Yields the server's events until the stream closes or times out, or the tab is hidden. Uses `fetch`,
+ * because `EventSource` cannot send a token.
  */
 export async function* events() {
   const ending = new AbortController();
@@ -63,7 +63,7 @@ export async function* events() {
   }
 }
 
-/** Ends when somebody looks at the page. */
+/** Resolves when the tab is visible. */
 export function isSeen() {
   return new Promise((resolve) => {
     const look = () => {
