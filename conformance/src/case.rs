@@ -160,7 +160,7 @@ impl Stop {
         Self::Disturbed(Failure { got: got.into(), right: vec![right.into()] })
     }
 
-    /// The same where what is wrong may be due to lateness.
+    /// Turns a failure into [`Stop::Late`], for checks that a scheduling delay can also break.
     pub(crate) fn perhaps_late(self) -> Self {
         match self {
             Self::Failed(failure) => Self::Late(failure),

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use crate::case::CaseInfo;
 use crate::{client, server};
 
-/// The protocol, and what else a server may speak.
+/// The specification and its optional parts.
 const DOCUMENTS: [&str; 3] =
     [include_str!("../SPEC.md"), include_str!("../WIRES.md"), include_str!("../EXTENSION.md")];
-/// Between these lines of each document stands its table.
+/// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
-/// Clauses that cannot be seen from outside, and why.
+/// Clauses that no case covers, each with the reason.
 const UNSEEN: &[(&str, &str)] = &[
     ("TR-1", "the peer's socket options and default port are not observable"),
     ("TR-11", "these socket options take effect only during a network failure"),

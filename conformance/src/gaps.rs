@@ -129,7 +129,7 @@ mod tests {
         let gaps = Gaps::parse(text).unwrap();
         let mut cases =
             [case("locks/a", false), case("locks/b", true), case("framing/a", true), case("queue/b", false)];
-        // Nothing that fits the last one ran, so nobody knows.
+        // No case matches the last entry, so that entry is not stale.
         assert_eq!(gaps.apply(&mut cases), ["framing/a"]);
         assert!(matches!(&cases[0].outcome, Outcome::KnownGap { reason, .. } if reason == "soon"));
         assert_eq!(cases[1].outcome, Outcome::Passed);

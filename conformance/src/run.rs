@@ -1,5 +1,5 @@
-//! Runs cases: first those that want to be alone, then the quick ones a few at a time and all others beside them, then
-//! those that have to be last.
+//! The case scheduler. Isolated cases run first, one at a time. Quick cases then run on a thread pool,
+//! concurrently with the slow ones. Cases that stop the server run last.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,40 +14,41 @@ use crate::select::Selection;
 use crate::transcript::Transcript;
 use crate::watch::Watch;
 
-/// How often a case runs again that this machine has disturbed.
+/// The maximum number of retries of a case that was late or disturbed.
 const MORE_TRIES: u64 = 4;
 
-/// How often something may be late in a case though this machine was not: once may be a hiccup.
+/// How many late attempts are tolerated when the test machine shows no delay that explains them.
 const HICCUPS: u64 = 1;
 
-/// Between the starts of two slow cases.
+/// The interval between the starts of two slow cases.
 const STAGGER: Duration = Duration::from_millis(10);
 
-/// What a long case may take besides.
+/// The extra time allowed for a long case.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Which try it is, from 0, is its second argument: what an earlier one has left on the server is not in its way.
+/// The body of a case. The second argument is the attempt number, starting at 0, which lets a retry avoid the
+/// locks that earlier attempts left on the server.
 type Body = dyn Fn(&Transcript, u64) -> Verdict + Send + Sync;
 
-/// A case and what it takes to run it.
+/// A case that is ready to run.
 struct Job {
     info: CaseInfo,
-    /// May run several times; each time it gets an empty transcript.
+    /// Called once per attempt, with an empty transcript.
     body: Box<Body>,
 }
 
-/// How jobs are run.
+/// Scheduling parameters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
-    /// How many quick cases run at once.
+    /// The number of quick cases that run concurrently.
     pub(crate) quick_at_once: usize,
-    /// After this long a case that has not ended is given up.
+    /// The time after which an attempt is abandoned.
     pub(crate) limit: Duration,
-    /// What the cases allow for lateness.
+    /// The allowed lateness of a timed event.
     pub(crate) tolerance: Duration,
 }
 
-/// What is judged, by which cases.
+/// The subject, case selection and known gaps of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     pub(crate) subject: String,
@@ -56,7 +57,7 @@ pub(crate) struct Course {
 }
 
 impl Course {
-    /// Runs those of `cases` that are selected, each by `body`, if `set_up` finds something that can be judged.
+    /// Calls `set_up` and, if it succeeds, runs each selected case through `body`.
     pub(crate) fn run<C: 'static>(
         self,
         seed: u64,
@@ -84,7 +85,7 @@ impl Course {
     }
 }
 
-/// Runs all; the reports are in the order of the jobs.
+/// Runs all jobs and returns their reports in the same order.
 fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
     let watch = Watch::start();
     let mut jobs: Vec<_> = jobs.into_iter().enumerate().collect();
@@ -101,7 +102,7 @@ fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
     thread::scope(|scope| {
         for job in long.into_iter().chain(slow) {
             scope.spawn(|| run_one(job));
-            // All at once they would overrun a short backlog.
+            // Starting all cases together would overflow a short listen backlog.
             thread::sleep(STAGGER);
         }
         for _ in 0..plan.quick_at_once {
@@ -149,7 +150,7 @@ fn run_job(job: Job, plan: Plan, watch: &Watch) -> CaseReport {
     }
 }
 
-/// On a thread of its own, so that a case that hangs can be given up.
+/// Runs one attempt on its own thread, so that a case that hangs can be abandoned.
 fn run_once(job: &Arc<Job>, tries: u64, limit: Duration) -> (Verdict, Transcript) {
     let transcript = Transcript::new();
     let (sender, receiver) = mpsc::channel();
@@ -159,7 +160,7 @@ fn run_once(job: &Arc<Job>, tries: u64, limit: Duration) -> (Verdict, Transcript
         let verdict = result.unwrap_or_else(|panic| {
             Err(Stop::failed(format!("the case panicked: {}", panic_text(&*panic)), "no panic"))
         });
-        // Nobody listens any more if the case was given up.
+        // The receiver is gone if the attempt timed out.
         _ = sender.send(verdict);
     });
     let verdict = receiver.recv_timeout(limit).unwrap_or_else(|_| {
@@ -227,10 +228,10 @@ mod tests {
     #[test]
     fn a_late_answer_on_a_late_machine_is_inconclusive() {
         let late = || vec![job("a/late", |_, _| Err(Stop::late("after 9 s", "after 5 s")))];
-        // Any lateness at all is too much.
+        // With zero tolerance, the machine always counts as overloaded.
         let reports = run(late(), Plan { tolerance: Duration::ZERO, ..PLAN });
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
-        // No lateness ever is.
+        // With a huge tolerance, the machine never counts as overloaded.
         let reports = run(late(), Plan { tolerance: Duration::from_secs(100_000), ..PLAN });
         assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
     }

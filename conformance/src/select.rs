@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(long.map(|cases| cases.len()), Ok(4));
     }
 
-    /// A filter that is misspelt would otherwise be a run without a failure.
+    /// Otherwise a misspelled filter would silently select the wrong cases.
     #[test]
     fn a_prefix_that_fits_nothing_is_an_error() {
         assert_eq!(ids(&["a/", "c/"], &[], false), Err(NoMatch { prefix: "c/".to_owned() }));

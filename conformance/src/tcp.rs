@@ -1,4 +1,4 @@
-//! A TCP stream, with every way to end it.
+//! A shared TCP stream that supports half-close and reset.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-/// How often a reader looks whether its stream is over.
+/// How often a blocked reader checks whether the stream was closed locally.
 const GLANCE: Duration = Duration::from_millis(100);
 
-/// A TCP stream that several threads share, and that all of them let go when it is over: only then a reset goes out.
+/// A TCP stream shared between threads. Readers return once it is closed, because the kernel sends a reset
+/// only after every handle is dropped.
 #[derive(Clone)]
 pub(crate) struct TcpEnd {
     stream: Arc<TcpStream>,
@@ -30,7 +31,7 @@ impl TcpEnd {
         self.stream.shutdown(how)
     }
 
-    /// Once the last clone is dropped, the kernel sends a reset in place of an end of stream.
+    /// Makes the kernel send a reset instead of a FIN when the last clone is dropped.
     pub(crate) fn reset(&self) -> io::Result<()> {
         SockRef::from(&*self.stream).set_linger(Some(Duration::ZERO))?;
         self.is_over.store(true, Ordering::Relaxed);

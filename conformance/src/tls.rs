@@ -1,4 +1,4 @@
-//! A stream inside TLS, of either side.
+//! A TLS stream, for both clients and servers.
 
 use std::io::{self, Cursor, Read, Write};
 use std::net::Shutdown;
@@ -8,11 +8,11 @@ use rustls::Connection;
 
 use crate::tcp::TcpEnd;
 
-/// How much ciphertext is read at once.
+/// The size of one ciphertext read.
 const READ_LEN: usize = 4 * 1024;
 
-/// Both halves of a connection inside TLS. Nobody waits for the socket with the TLS state locked: a writer that is
-/// blocked must not keep a reader from its work.
+/// Both halves of a TLS connection. The TLS state is never locked during socket I/O, so a blocked writer
+/// cannot stall the reader.
 #[derive(Clone)]
 pub(crate) struct TlsStream {
     incoming: TcpEnd,
@@ -22,7 +22,7 @@ pub(crate) struct TlsStream {
 }
 
 impl TlsStream {
-    /// Nothing was said on it yet.
+    /// Wraps a connection whose TLS handshake has not started.
     pub(crate) fn new(tcp: TcpEnd, connection: Connection) -> Self {
         Self {
             incoming: tcp.clone(),
@@ -31,12 +31,12 @@ impl TlsStream {
         }
     }
 
-    /// Sends what TLS has to say by itself.
+    /// Sends pending TLS records, such as handshake messages and alerts.
     pub(crate) fn send_records(&self) -> io::Result<()> {
         self.send(&mut lock(&self.outgoing))
     }
 
-    /// The end of writing says `close_notify`.
+    /// Shuts the stream down. [`Shutdown::Write`] sends `close_notify` first.
     pub(crate) fn shutdown(&self, how: Shutdown) -> io::Result<()> {
         if how == Shutdown::Write {
             let mut outgoing = lock(&self.outgoing);
@@ -56,7 +56,7 @@ impl TlsStream {
         outgoing.write_all(&records)
     }
 
-    /// Takes ciphertext in; none is the end of the transport.
+    /// Feeds ciphertext to the TLS state. An empty slice means EOF.
     fn process(&self, ciphertext: &[u8]) -> io::Result<()> {
         let mut records = Cursor::new(ciphertext);
         let mut tls = lock(&self.tls);
@@ -64,7 +64,7 @@ impl TlsStream {
             tls.read_tls(&mut records)?;
             if let Err(error) = tls.process_new_packets() {
                 drop(tls);
-                // The alert may still tell the peer; that it failed is what counts.
+                // Try to send the alert, but report the original error.
                 _ = self.send_records();
                 return Err(io::Error::other(error));
             }
@@ -73,7 +73,7 @@ impl TlsStream {
             }
         }
         drop(tls);
-        // If somebody is writing, the records of TLS itself go out with the next write.
+        // If a write is in progress, the pending records go out with the next write.
         match self.outgoing.try_lock() {
             Ok(mut outgoing) => self.send(&mut outgoing),
             Err(_) => Ok(()),

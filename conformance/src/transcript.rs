@@ -5,9 +5,9 @@ use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// More lines than this say no more to a reader; the first ones are left out.
+/// The maximum number of lines kept. The oldest lines are dropped first.
 const MAX_LINES: usize = 200;
-/// How many bytes of a line are kept.
+/// The maximum number of bytes kept per line.
 const MAX_BYTES: usize = 256;
 
 /// The direction of a transcript entry.
@@ -94,13 +94,13 @@ impl Transcript {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
-    /// All lines of `who` so far are its handshake, which went as it should.
+    /// Marks all lines recorded so far for `who` as a successful handshake.
     pub(crate) fn authenticated(&self, who: &str) {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.iter_mut().filter(|line| line.who == who).for_each(|line| line.is_handshake = true);
     }
 
-    /// Forgets what was collected; the time goes on.
+    /// Discards the recorded lines without resetting the clock.
     pub(crate) fn clear(&self) {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }

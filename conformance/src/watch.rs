@@ -1,4 +1,4 @@
-//! How late this machine itself is: what a case may not blame on others.
+//! Measures scheduling delays on the test machine, so that they are not blamed on the implementation.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the watch sleeps at a time.
+/// The interval between samples.
 const NAP: Duration = Duration::from_millis(20);
-/// How far back it remembers.
+/// The number of samples kept.
 const MEMORY: usize = 10_000;
 
-/// Measures by how much sleeps are overslept, until it is dropped.
+/// Measures how late a sleeping thread wakes up. Stops when dropped.
 pub(crate) struct Watch {
     naps: Arc<Mutex<VecDeque<(Instant, Duration)>>>,
     is_over: Arc<AtomicBool>,
@@ -36,7 +36,7 @@ impl Watch {
         watch
     }
 
-    /// The greatest lateness that was seen since a moment.
+    /// Returns the longest delay measured since `start`.
     pub(crate) fn lateness_since(&self, start: Instant) -> Duration {
         let naps = self.naps.lock().unwrap_or_else(PoisonError::into_inner);
         naps.iter()

@@ -289,7 +289,7 @@ impl Decoder {
     }
 }
 
-/// What bytes from the suite mean: the frames in them, if that is what they are.
+/// Describes bytes sent by the suite for the transcript, decoding them as requests where possible.
 pub(crate) fn meaning(bytes: &[u8]) -> String {
     const MAX_FRAMES: usize = 4;
     let mut decoder = Decoder::default();

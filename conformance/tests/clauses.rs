@@ -1,4 +1,4 @@
-//! SPEC.md and the cases agree.
+//! Checks that the specification and the cases are consistent.
 
 use ticketing_conformance::clauses;
 

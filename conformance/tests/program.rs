@@ -1,4 +1,4 @@
-//! The program, as its users meet it: what it says, and what it exits with.
+//! Tests of the binary's output and exit codes.
 
 #[path = "broken_servers/fault.rs"]
 #[expect(dead_code, reason = "other tests need more of it")]
@@ -19,7 +19,7 @@ use model::{Cluster, Running, SECRET};
 use socket2::{Domain, Socket, Type};
 use ticketing_conformance::server::Limits;
 
-/// A file that goes away with the test.
+/// A temporary file that is deleted on drop.
 struct File(PathBuf);
 
 impl File {
@@ -44,7 +44,7 @@ fn program(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_ticketing-conformance")).args(arguments).output().unwrap()
 }
 
-/// An address at which nobody listens, as long as its socket is there.
+/// Returns an address that refuses connections, and the socket that reserves its port.
 fn nobody() -> (Socket, String) {
     let port = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     port.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
@@ -52,7 +52,7 @@ fn nobody() -> (Socket, String) {
     (port, address.to_string())
 }
 
-/// A report that is not written is no success.
+/// A run whose report cannot be written must not succeed.
 #[test]
 fn what_cannot_be_written_is_an_error() {
     let (_port, address) = nobody();
@@ -88,7 +88,7 @@ fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The program's run against a server, with its secret.
+/// Runs the binary against `server` with the given secret file.
 fn judge(server: &Running, secret: &File, arguments: &[&str]) -> Output {
     let address = server.address.to_string();
     program(&[&["server", &address, "--secret-file", secret.path()], arguments].concat())
@@ -101,7 +101,7 @@ fn expect_no_judgement(output: &Output, reason: &str) {
     assert_eq!(text.lines().count(), 1, "{text}");
 }
 
-/// A server that does the same with every connection.
+/// Starts a server that calls `act` on every connection.
 fn serve(act: fn(TcpStream, &mut Vec<TcpStream>)) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (sender, receiver) = mpsc::channel();

@@ -1,4 +1,4 @@
-//! Certificates of the scripted servers, made for each case.
+//! Certificates for the scripted servers, generated per case.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rustls::pki_types::PrivateKeyDer;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// An authority that signs certificates. All have the same name.
+/// A certificate authority. All instances have the same subject name.
 pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -28,7 +28,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A server whose certificate holds for this name, and, if it is over, held until the year 2000.
+    /// Returns a server configuration with a certificate for `name`, optionally one that expired in 2000.
     pub(super) fn server(&self, name: &str, is_over: bool) -> Result<Arc<ServerConfig>> {
         let mut params = CertificateParams::new([name.to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, "Ticketing conformance server");

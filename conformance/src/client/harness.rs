@@ -1,4 +1,4 @@
-//! One case at work: the scripted servers, the client under test, and what was seen of it.
+//! The context of a client case: the scripted servers, the client under test and its observed events.
 
 mod ask;
 mod times;
@@ -19,12 +19,12 @@ use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
 
-/// The longest that the protocol gives a client for something that a case waits for (`CC-4`).
+/// The longest protocol timeout that a case waits for (`CC-4`).
 const LONGEST: Duration = Duration::from_secs(10);
-/// What clients authenticate with.
+/// The shared secret of the scripted servers.
 pub(super) const SECRET: &str = "the secret of this installation";
 
-/// The context of a case.
+/// The context of a client case.
 pub(super) struct Harness {
     launcher: Arc<dyn Launch>,
     transcript: Transcript,
@@ -36,16 +36,16 @@ pub(super) struct Harness {
     next_token: u64,
 }
 
-/// A command that was given.
+/// A command that was sent to the shim.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     id: u64,
-    /// Just before it was given.
+    /// The time just before the command was written.
     pub(super) at: Instant,
     what: String,
 }
 
-/// How a call ended.
+/// The result of a call and its arrival time.
 #[derive(Clone, Debug)]
 pub(super) struct Ending {
     pub(super) at: Instant,
@@ -60,7 +60,7 @@ pub(super) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A client of these nodes, with the secret that they want.
+/// Returns client options with these addresses and the correct secret.
 pub(super) fn to(addresses: Vec<String>) -> Setting {
     Setting { addresses, secret: Some(SECRET.to_owned()), ..Setting::default() }
 }
@@ -76,17 +76,17 @@ impl Harness {
             shim: None,
             settings,
             next_id: 0,
-            // So that more can follow, and each takes seven bytes or so.
+            // Tokens fill about seven bytes, which leaves room to increment them.
             next_token: settings.seed >> 8,
         }
     }
 
-    /// Adds nodes that receive connections so, and makes the client, which is told all their addresses.
+    /// Starts one node per greeting and creates a client with all their addresses.
     pub(super) fn open(&mut self, greetings: &[Greeting]) -> Verdict {
         self.open_with(greetings, None)
     }
 
-    /// The same; the client may have so many acquires in flight.
+    /// Like [`open`](Self::open), with a limit on acquires in flight.
     pub(super) fn open_with(&mut self, greetings: &[Greeting], max_in_flight: Option<usize>) -> Verdict {
         let mut addresses = Vec::new();
         for greeting in greetings {
@@ -95,12 +95,12 @@ impl Harness {
         self.open_as(Setting { max_in_flight, ..to(addresses) })
     }
 
-    /// Adds a node of which the client need not be told.
+    /// Starts a node and returns its address, without telling the client.
     pub(super) fn add_node(&mut self, greeting: Greeting) -> Result<String, Stop> {
         self.add_secured_node(greeting, Security::default())
     }
 
-    /// The same, with this security.
+    /// Like [`add_node`](Self::add_node), with optional TLS.
     pub(super) fn add_secured_node(
         &mut self,
         greeting: Greeting,
@@ -112,7 +112,7 @@ impl Harness {
         }
     }
 
-    /// Makes the client.
+    /// Starts the shim and creates the client.
     pub(super) fn open_as(&mut self, setting: Setting) -> Verdict {
         let shim = self.launcher.launch().map_err(|error| {
             Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
@@ -122,13 +122,14 @@ impl Harness {
         self.expect(&call, "opened").map(drop)
     }
 
-    /// One node, of which every connection is ready at once; waits until one is.
+    /// Opens a client with one node, and waits for the first completed handshake.
     pub(super) fn open_ready(&mut self) -> Result<Peer, Stop> {
         self.open(&[Greeting::Challenge])?;
         self.responded()
     }
 
-    /// One node, which takes up one connection and lets the others wait for their challenge: all requests go over it.
+    /// Opens a client with one node that challenges only the first connection, so all requests use that
+    /// connection.
     pub(super) fn open_narrow(&mut self) -> Result<Peer, Stop> {
         self.open(&[Greeting::Silence])?;
         let peer = self.connected()?;
@@ -137,7 +138,7 @@ impl Harness {
         Ok(peer)
     }
 
-    /// So many nodes; waits until a connection to each is ready.
+    /// Opens a client with `nodes` nodes, and waits for a completed handshake with each.
     pub(super) fn open_cluster(&mut self, nodes: usize) -> Result<Vec<Peer>, Stop> {
         self.open(&vec![Greeting::Challenge; nodes])?;
         (0..nodes).map(|node| self.responded_at(node)).collect()
@@ -153,7 +154,7 @@ impl Harness {
         match shim.send(&line) {
             Ok(()) => Ok(call),
             Err(error) => {
-                // It has ended or is about to; then its code says more.
+                // The shim has probably exited, and its exit code is more informative than the write error.
                 let until = Instant::now() + self.settings.tolerance;
                 match self.timeline.take(until, |_| None::<()>) {
                     Err(missing) => Err(Self::stop(&missing, "a shim that reads commands from stdin")),
@@ -204,7 +205,8 @@ impl Harness {
         self.call("the close", |id| Command::Close { id })
     }
 
-    /// Waits for an event that was not taken yet. The patience judges nobody: what has a time is held against that.
+    /// Waits for an unconsumed event that `pick` accepts. The timeout is generous, because cases check timing
+    /// separately.
     pub(super) fn take<T>(
         &self,
         what: &str,
@@ -229,12 +231,12 @@ impl Harness {
         }
     }
 
-    /// What was seen so far, taken or not.
+    /// Returns all matching events so far, including consumed ones.
     pub(super) fn seen<T>(&self, pick: impl FnMut(&Event) -> Option<T>) -> Vec<(Instant, T)> {
         self.timeline.seen(pick)
     }
 
-    /// The next connection.
+    /// Waits for the next connection.
     pub(super) fn connected(&self) -> Result<Peer, Stop> {
         let connected = self.take("a connection", |event| match event {
             Event::Connected(peer) => Some(*peer),
@@ -243,12 +245,12 @@ impl Harness {
         connected.map(|(_, peer)| peer)
     }
 
-    /// The next connection that has answered its challenge.
+    /// Waits for the next connection that answers its challenge.
     pub(super) fn responded(&self) -> Result<Peer, Stop> {
         self.responded_where(|_| true).map(|(_, peer)| peer)
     }
 
-    /// The next connection to a node that has answered its challenge.
+    /// Waits for the next connection to `node` that answers its challenge.
     pub(super) fn responded_at(&self, node: usize) -> Result<Peer, Stop> {
         self.responded_where(|peer| peer.node == node).map(|(_, peer)| peer)
     }
@@ -264,12 +266,12 @@ impl Harness {
         })
     }
 
-    /// The next acquire at any node.
+    /// Waits for the next acquire at any node.
     pub(super) fn asked(&self) -> Result<Asked, Stop> {
         self.asked_where("an acquire", |_| true)
     }
 
-    /// The next acquire of this key.
+    /// Waits for the next acquire of `key`.
     pub(super) fn asked_for(&self, key: &str) -> Result<Asked, Stop> {
         let what = format!("an acquire of {}", readable(key.as_bytes()));
         self.asked_where(&what, |asked| asked.key == key.as_bytes())
@@ -283,7 +285,7 @@ impl Harness {
         asked.map(|(_, asked)| asked)
     }
 
-    /// The next release of exactly this token and key.
+    /// Waits for the next release with this token and key.
     pub(super) fn given_back(&self, token: u64, key: &str) -> Result<GivenBack, Stop> {
         let what = format!("a release of {} with token {token}", readable(key.as_bytes()));
         let given_back = self.take(&what, |event| match event {
@@ -293,7 +295,7 @@ impl Harness {
         given_back.map(|(_, given_back)| given_back)
     }
 
-    /// When the client ended this connection.
+    /// Waits for the client to close this connection, and returns the time of the EOF.
     pub(super) fn ended(&self, peer: Peer) -> Result<Instant, Stop> {
         let what = format!("the client closes connection {} of node {}", peer.number, peer.node);
         let ended =
@@ -301,7 +303,7 @@ impl Harness {
         ended.map(|(at, ())| at)
     }
 
-    /// How a call ends, whatever it is.
+    /// Waits for the result of a call.
     pub(super) fn ending(&self, call: &Call) -> Result<Ending, Stop> {
         let (at, answer) = self.take(&format!("a result for {}", call.what), |event| match event {
             Event::Answered(answer) if answer.id == call.id => Some(answer.clone()),
@@ -310,7 +312,7 @@ impl Harness {
         Ok(Ending { at, answer })
     }
 
-    /// How a release ends, or that it is sent again before it does.
+    /// Waits for the result of a release or for a resend of that release, whichever comes first.
     pub(super) fn ending_or_again(
         &self,
         release: &Call,
@@ -324,12 +326,12 @@ impl Harness {
         Ok(next.map(|answer| Ending { at, answer }))
     }
 
-    /// A call has to end so.
+    /// Checks that a call returns `result`.
     pub(super) fn expect(&self, call: &Call, result: &str) -> Result<Ending, Stop> {
         self.expect_one_of(call, &[result])
     }
 
-    /// A call has to end in one of these ways.
+    /// Checks that a call returns one of `results`.
     pub(super) fn expect_one_of(&self, call: &Call, results: &[&str]) -> Result<Ending, Stop> {
         let ending = self.ending(call)?;
         match results.contains(&ending.answer.result.as_str()) {
@@ -341,7 +343,7 @@ impl Harness {
         }
     }
 
-    /// An acquire has to end as a ticket with this token.
+    /// Checks that an acquire returns a ticket with this token.
     pub(super) fn expect_ticket(&self, call: &Call, token: u64) -> Result<Ending, Stop> {
         let ending = self.expect(call, "ticket")?;
         match ending.answer.token {
@@ -350,13 +352,13 @@ impl Harness {
         }
     }
 
-    /// A token that was not given yet.
+    /// Returns an unused token.
     pub(super) fn token(&mut self) -> u64 {
         self.next_token += 1;
         self.next_token
     }
 
-    /// Grants what was asked for; gives the token.
+    /// Grants an acquire and returns the token.
     pub(super) fn grant(&mut self, asked: &Asked) -> u64 {
         let token = self.token();
         self.grant_with(asked, token);
@@ -381,7 +383,7 @@ impl Harness {
         self.servers.reply(given_back.peer, &Reply::Released { token, key: key.clone() });
     }
 
-    /// A ticket for `key` that the client was given: its call and its token.
+    /// Makes the client acquire `key`, and grants it. Returns the call and the token.
     pub(super) fn hold(&mut self, key: &str) -> Result<(Call, u64), Stop> {
         let call = self.acquire(&Ask::new(key).wait(secs(30)).lease(secs(60)))?;
         let asked = self.asked_for(key)?;
@@ -390,7 +392,7 @@ impl Harness {
         Ok((call, token))
     }
 
-    /// So many tickets for keys that begin so, asked for at once: the call, the token and the key of each.
+    /// Makes the client acquire `count` keys concurrently, and grants them. Returns each call, token and key.
     pub(super) fn hold_all(&mut self, prefix: &str, count: usize) -> Result<Vec<(Call, u64, String)>, Stop> {
         let keys: Vec<_> = (0..count).map(|number| format!("{prefix}{number}")).collect();
         let ask = |key: &String| Ask::new(key).wait(secs(60)).lease(secs(120));
@@ -407,7 +409,7 @@ impl Harness {
         Ok(tickets)
     }
 
-    /// Drops tickets, one right behind the other.
+    /// Drops the tickets back to back, then waits for the shim's responses.
     pub(super) fn drop_all(&mut self, tickets: &[(Call, u64, String)]) -> Verdict {
         let drop_one = |(ticket, ..): &(Call, u64, String)| {
             let of = ticket.id;
@@ -417,8 +419,8 @@ impl Harness {
         calls.iter().try_for_each(|call| self.expect(call, "dropped").map(drop))
     }
 
-    /// Two requests behind all that the client was told, answered one after the other: what it wanted to send before
-    /// them, over whatever connection, has come when they have.
+    /// Completes two acquires in sequence. Afterwards, any request that the client queued earlier has
+    /// arrived, on whichever connection.
     pub(super) fn sentinel(&mut self) -> Verdict {
         for key in ["sentinel-1", "sentinel-2"] {
             let call = self.acquire(&Ask::new(key).wait(secs(30)))?;
@@ -429,7 +431,7 @@ impl Harness {
         Ok(())
     }
 
-    /// The first node takes connections as it should from now on: the client makes one, and uses it.
+    /// Makes the first node behave normally, and checks that the client reconnects and sends requests.
     pub(super) fn is_at_work_again(&mut self) -> Verdict {
         self.servers.set_greeting(0, Greeting::Challenge);
         let known = self.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
@@ -437,7 +439,7 @@ impl Harness {
         self.sentinel()
     }
 
-    /// No acquire of `key` came but those that the case has taken. To be asked behind a [sentinel](Self::sentinel).
+    /// Checks that no unconsumed acquire of `key` has arrived. Call [`sentinel`](Self::sentinel) first.
     pub(super) fn never_asked(&self, key: &str) -> Verdict {
         let rogue = self.timeline.untaken(|event| match event {
             Event::Asked(asked) if asked.key == key.as_bytes() => Some(asked.peer),
@@ -450,7 +452,7 @@ impl Harness {
         })
     }
 
-    /// No release with this token came but those that the case has taken.
+    /// Checks that no unconsumed release with this token has arrived.
     pub(super) fn never_given_back(&self, token: u64) -> Verdict {
         let rogue = self.timeline.untaken(|event| match event {
             Event::GivenBack(given_back) if given_back.token == token => Some(()),
@@ -461,7 +463,7 @@ impl Harness {
         })
     }
 
-    /// The client has not ended this connection so far.
+    /// Checks that the client has not closed this connection.
     pub(super) fn still_open(&self, peer: Peer) -> Verdict {
         let ended = self
             .timeline

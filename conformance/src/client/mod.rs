@@ -32,9 +32,9 @@ use harness::Harness;
 use servers::Greeting;
 pub use shim::{Launch, Program, Shim};
 
-/// How many quick cases run at once, unless something else is said. They wait more than they work.
+/// The default number of quick cases that run concurrently. They spend most of their time waiting.
 const QUICK_AT_ONCE: usize = 24;
-/// What a case may take besides its patience.
+/// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns the metadata of all client cases, in report order.
@@ -43,7 +43,7 @@ pub fn cases() -> Vec<CaseInfo> {
     cases::all().map(|case| case.info()).collect()
 }
 
-/// What cases go by.
+/// The settings that the cases read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) timeout: Duration,
@@ -144,7 +144,8 @@ impl Suite {
             cases::all(),
             plan,
             || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
-            // The client runs on this machine, and nearly every case is about time.
+            // Any failure may be caused by load: the client shares this machine, and most cases depend on
+            // timing.
             move |case, transcript, _| case.run(&mut for_cases(transcript)).map_err(Stop::perhaps_late),
         )
     }
@@ -156,8 +157,8 @@ impl std::fmt::Debug for Suite {
     }
 }
 
-/// Whether there is anything to judge at all: a shim that makes a client which connects, says a line, sends what it is
-/// asked for, and tells of the answer.
+/// Checks, before the first case, that the shim's client connects, authenticates, sends acquires and reports
+/// their results.
 fn set_up(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     harness.responded()?;

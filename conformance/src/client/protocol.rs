@@ -1,12 +1,12 @@
-//! The line protocol between the suite and a shim: one JSON object per line, either way.
+//! The shim protocol: one JSON object per line in each direction.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// What a shim is told.
+/// A command to the shim.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub(super) enum Command {
-    /// Make the client.
+    /// Creates the client.
     Open {
         id: u64,
         #[serde(flatten)]
@@ -15,38 +15,39 @@ pub(super) enum Command {
         #[serde(skip_serializing_if = "Option::is_none")]
         token: Option<String>,
     },
-    /// Ask for a lock.
+    /// Acquires a lock.
     Acquire(Acquire),
-    /// Give the ticket of another command back.
+    /// Releases the ticket of the acquire with id `of`.
     Release { id: u64, of: u64 },
-    /// Drop it, without waiting for what becomes of it.
+    /// Drops that ticket without waiting for its release.
     Drop { id: u64, of: u64 },
-    /// Cancel an acquire.
+    /// Cancels the acquire with id `of`.
     Cancel { id: u64, of: u64 },
-    /// End the client.
+    /// Closes the client.
     Close { id: u64 },
 }
 
-/// What a client is made with. What is `None` is left to it.
+/// The options of a client. `None` selects the client's default.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub(super) struct Setting {
     /// `host:port` of every node.
     pub(super) addresses: Vec<String>,
-    /// What authenticates the client (`AU-2`).
+    /// The shared secret (`AU-2`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) secret: Option<String>,
-    /// `CC-5`
+    /// The limit on acquires in flight (`CC-5`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_in_flight: Option<usize>,
-    /// The owner of the first acquire (`CO-1`), as decimal text: not every JSON keeps 64 bits.
+    /// The owner of the first acquire (`CO-1`). It is a decimal string, because some JSON libraries lack
+    /// 64-bit integers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) first_owner: Option<String>,
-    /// All is inside TLS, and the only authorities that the client trusts are these, in PEM (`TR-2`).
+    /// Enables TLS, trusting only these PEM CA certificates (`TR-2`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ca: Option<String>,
 }
 
-/// What an acquire asks for. What is `None` is left to the client.
+/// The parameters of an acquire. `None` selects the client's default.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Acquire {
     pub(super) id: u64,
@@ -58,38 +59,38 @@ pub(super) struct Acquire {
     pub(super) lease_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) response_grace_ms: Option<u64>,
-    /// The variant that does not wait for a place in flight (`CC-5`).
+    /// Fail instead of waiting for an in-flight slot (`CC-5`).
     #[serde(rename = "try", skip_serializing_if = "core::ops::Not::not")]
     pub(super) is_try: bool,
 }
 
-/// What a shim says.
+/// A response from the shim.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub(super) struct Answer {
-    /// Of the command that it answers.
+    /// The id of the command.
     pub(super) id: u64,
-    /// A name of CLIENT's table of results, in `snake_case`.
+    /// A result name from SPEC.md, in `snake_case`.
     #[serde(deserialize_with = "result_name")]
     pub(super) result: String,
-    /// Whether the client says that it is certain.
+    /// Whether the client reports the result as certain.
     #[serde(default)]
     pub(super) certain: Option<bool>,
-    /// With a ticket: its token, as a number or as decimal text.
+    /// For `ticket`: the token, as a number or a decimal string.
     #[serde(default, deserialize_with = "number_or_text")]
     pub(super) token: Option<u64>,
-    /// With a ticket: how much of the lease the client can vouch for, in milliseconds.
+    /// For `ticket`: the remaining validity, in milliseconds.
     #[serde(default)]
     pub(super) remaining_ms: Option<u64>,
-    /// With `unsupported_duration`: `wait`, `lease`, `min_work_budget` or `response_grace`.
+    /// For `unsupported_duration`: `wait`, `lease`, `min_work_budget` or `response_grace`.
     #[serde(default)]
     pub(super) field: Option<String>,
-    /// With `unsupported_duration`: the greatest value.
+    /// For `unsupported_duration`: the field's maximum.
     #[serde(default)]
     pub(super) max_ms: Option<u64>,
-    /// With `invalid_key`: `empty`, `too_long`, `space`, `lf` or `cr`.
+    /// For `invalid_key`: `empty`, `too_long`, `space`, `lf` or `cr`.
     #[serde(default)]
     pub(super) rule: Option<String>,
-    /// With `invalid_key` and `too_long`: how many bytes there were.
+    /// For `invalid_key` with `too_long`: the key length in bytes.
     #[serde(default)]
     pub(super) bytes: Option<u64>,
 }

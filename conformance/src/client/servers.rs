@@ -1,4 +1,4 @@
-//! Scripted servers: they greet as they are told and write down what they are asked. What they answer is the case's.
+//! Scripted servers. They send a configured greeting and record requests; the case sends the replies.
 
 use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -12,18 +12,18 @@ use super::timeline::{Asked, Event, GivenBack, Peer, Timeline};
 use crate::transcript::{Transcript, readable};
 use crate::wire::{self, Decoder, Message as _, Reply, Request};
 
-/// How a node receives a connection.
+/// A node's behavior on a new connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Greeting {
-    /// With a challenge.
+    /// Sends a challenge.
     Challenge,
-    /// With nothing. The case may [greet](Servers::greet) later.
+    /// Sends nothing. The case may call [`Servers::greet`] later.
     Silence,
-    /// With these bytes.
+    /// Sends these bytes.
     Bytes(Vec<u8>),
-    /// With a close.
+    /// Closes the connection.
     Close,
-    /// With a challenge, and as soon as the response is there with these bytes and a close.
+    /// Sends a challenge. After the response, sends these bytes and closes.
     CloseWith(Vec<u8>),
 }
 
@@ -43,7 +43,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// By node.
+    /// Indexed by node.
     greetings: Vec<Greeting>,
     connections: Vec<Connection>,
     nonces: u64,
@@ -62,7 +62,7 @@ impl Shared {
 }
 
 impl Servers {
-    /// Without nodes yet. Clients are to authenticate with `secret`.
+    /// Creates an empty set of nodes that expect `secret`.
     pub(super) fn new(timeline: &Arc<Timeline>, transcript: &Transcript, secret: &[u8]) -> Self {
         let shared = Shared {
             timeline: Arc::clone(timeline),
@@ -74,7 +74,7 @@ impl Servers {
         Self { shared: Arc::new(shared), nodes: Vec::new() }
     }
 
-    /// Adds a node with this security.
+    /// Starts a node on a loopback port and returns its address.
     pub(super) fn add(&mut self, greeting: Greeting, security: Security) -> io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -86,17 +86,17 @@ impl Servers {
         Ok(address)
     }
 
-    /// `host:port` of a node.
+    /// Returns a node's `host:port`.
     pub(super) fn address(&self, node: usize) -> String {
         self.nodes[node].to_string()
     }
 
-    /// How a node receives the connections that come from now on.
+    /// Sets a node's greeting for future connections.
     pub(super) fn set_greeting(&self, node: usize, greeting: Greeting) {
         self.shared.lock().greetings[node] = greeting;
     }
 
-    /// Sends a challenge on a connection that was received with silence.
+    /// Sends the challenge on a connection that got [`Greeting::Silence`].
     pub(super) fn greet(&self, peer: Peer) {
         challenge(&self.shared, peer);
     }
@@ -106,18 +106,18 @@ impl Servers {
         self.say(peer, &reply.encode(), reply.to_string());
     }
 
-    /// Sends any bytes.
+    /// Sends arbitrary bytes.
     pub(super) fn say(&self, peer: Peer, bytes: &[u8], meaning: impl Into<String>) {
         say(&self.shared, peer, bytes, meaning.into());
     }
 
-    /// Closes a connection as a server does: behind what was sent, and what the client still says is read (`TR-9`).
+    /// Closes a connection gracefully: shuts down writing and keeps reading (`TR-9`).
     pub(super) fn close(&self, peer: Peer) {
         self.shared.transcript.event(&name(peer), "closed by the server");
         self.with(peer, Socket::end_writing);
     }
 
-    /// Ends a connection's transport, without a word of TLS (`TR-12`).
+    /// Half-closes the transport without a TLS `close_notify` (`TR-12`).
     pub(super) fn cut(&self, peer: Peer) {
         self.shared.transcript.event(&name(peer), "closed by the server without close_notify");
         self.with(peer, Socket::cut);
@@ -141,7 +141,7 @@ impl Drop for Servers {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Release);
         for node in &self.nodes {
-            // Its thread stands in `accept`.
+            // Wake the node's thread, which is blocked in `accept`.
             _ = TcpStream::connect(node);
         }
         for connection in self.shared.lock().connections.drain(..) {
@@ -162,7 +162,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
         }
         let at = Instant::now();
         let peer = Peer { node, number };
-        // Without it nothing is wrong, only later.
+        // `TCP_NODELAY` affects only latency, so a failure is harmless.
         _ = stream.set_nodelay(true);
         let Ok(stream) = security.secure(stream) else { return };
         let reading = stream.clone();
@@ -198,7 +198,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
     }
 }
 
-/// Sends a challenge whose nonce no other connection of the case has.
+/// Sends a challenge with a nonce that is unique within the case.
 fn challenge(shared: &Shared, peer: Peer) {
     let nonce = {
         let mut state = shared.lock();
@@ -219,13 +219,13 @@ fn say(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
         connection.map(|connection| connection.stream.clone())
     };
     shared.transcript.sent(&name(peer), bytes, meaning);
-    // A client that has gone is seen by who reads.
+    // The reader thread detects a disconnected client.
     if let Some(stream) = stream {
         stream.say(bytes);
     }
 }
 
-/// What the first record of TLS begins with. No line and no frame does.
+/// The first byte of a TLS handshake record. No handshake line or frame starts with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8]>) {

@@ -1,4 +1,4 @@
-//! The other end of the line protocol: a client, with a shim around it.
+//! Starts shims and exchanges lines with them.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader, PipeReader, PipeWriter, Read, Write};
@@ -11,7 +11,7 @@ use super::protocol::Answer;
 use super::timeline::{Event, Timeline};
 use crate::transcript::Transcript;
 
-/// The exit code of a shim that cannot do what it is told.
+/// The exit code of a shim that does not support a command or option.
 pub(super) const NOT_IMPLEMENTED: i32 = 89;
 
 /// Starts a new shim for each case.
@@ -97,7 +97,7 @@ impl Launch for Program {
     }
 }
 
-/// A shim at work: what it says goes to the timeline. It is killed at the case's end.
+/// A shim whose responses are added to the timeline. Dropping this value kills the shim's process.
 pub(super) struct Running {
     commands: Option<Box<dyn Write + Send>>,
     child: Arc<Mutex<Option<Child>>>,
@@ -138,7 +138,7 @@ impl Running {
         Self { commands: Some(commands), child }
     }
 
-    /// Gives the shim a line.
+    /// Writes one command line.
     pub(super) fn send(&mut self, line: &str) -> io::Result<()> {
         let commands = self.commands.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         commands.write_all(format!("{line}\n").as_bytes())?;
@@ -150,13 +150,13 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(child) = self.child.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            // It may have ended by itself.
+            // The process may already have exited.
             _ = child.kill();
         }
     }
 }
 
-/// The exit code of a child that has closed its output.
+/// Waits for a child that has closed its stdout, and returns its exit code.
 fn reap(child: &Mutex<Option<Child>>) -> Option<i32> {
     loop {
         let mut child = child.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,5 @@
-//! An address on this machine that takes no connection and refuses none, and a look at who tries to connect to it.
+//! A loopback address that neither accepts nor refuses connections, and a monitor of the attempts to connect
+//! to it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,21 +12,21 @@ use socket2::{Domain, Socket, Type};
 
 use crate::case::Stop;
 
-/// How often the system is asked who connects.
+/// The interval between reads of `/proc/net/tcp`.
 const GLANCE: Duration = Duration::from_millis(50);
-/// For so long a connect has to hang before the address counts as silent.
+/// How long a connection attempt must hang before the backlog counts as full.
 const HANGS: Duration = Duration::from_millis(300);
-/// No backlog of 0 takes so many.
+/// An upper bound on the connections that a backlog of 0 admits.
 const MOST: usize = 16;
 
-/// A listener whose backlog is full: the system drops what more comes.
+/// A listener with a full backlog, so that the kernel drops further SYNs.
 pub(super) struct SilentAddress {
     pub(super) address: SocketAddr,
     _listener: Socket,
     _backlog: Vec<TcpStream>,
 }
 
-/// When a connect was seen first, and when no more.
+/// The times at which a connection attempt appeared and disappeared.
 #[derive(Clone, Copy)]
 pub(super) struct Seen {
     pub(super) first: Instant,
@@ -37,7 +38,7 @@ impl SilentAddress {
         let not_run = |error: io::Error| {
             Stop::not_run(format!("cannot simulate an unresponsive address on this machine: {error}"))
         };
-        // Without it nobody could be seen.
+        // Fail early if `/proc/net/tcp` is unavailable.
         connecting(0).map_err(not_run)?;
         Self::listen().map_err(not_run)
     }
@@ -60,8 +61,8 @@ impl SilentAddress {
         Err(io::Error::other("the OS accepts connections beyond the listen backlog"))
     }
 
-    /// Who tries to connect, by local port, for so long; it ends early when the first one has given up and another one
-    /// has begun.
+    /// Records connection attempts by local port for up to `time`. Returns early once an attempt has ended
+    /// and a later one has started.
     pub(super) fn watch(&self, time: Duration) -> Result<BTreeMap<u16, Seen>, Stop> {
         let mut seen: BTreeMap<u16, Seen> = BTreeMap::new();
         let until = Instant::now() + time;
@@ -88,7 +89,7 @@ impl SilentAddress {
     }
 }
 
-/// The local ports of those who are about to connect to this port on loopback.
+/// Returns the local ports of the sockets in `SYN_SENT` to this loopback port.
 fn connecting(port: u16) -> io::Result<Vec<u16>> {
     const SYN_SENT: &str = "02";
     let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());

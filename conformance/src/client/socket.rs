@@ -1,4 +1,4 @@
-//! A scripted server's end of a connection, plain or inside TLS.
+//! A scripted server's end of a connection, with or without TLS.
 
 use std::io::{self, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
@@ -7,7 +7,7 @@ use crate::tcp::TcpEnd;
 #[cfg(feature = "tls")]
 use crate::tls::TlsStream;
 
-/// Whether a node's connections are inside TLS; plain by default.
+/// A node's optional TLS configuration. The default is plaintext.
 #[derive(Clone, Default)]
 pub(super) struct Security {
     #[cfg(feature = "tls")]
@@ -15,7 +15,7 @@ pub(super) struct Security {
 }
 
 impl Security {
-    /// Puts a connection that came inside of it.
+    /// Wraps an accepted connection, in TLS if configured.
     pub(super) fn secure(&self, stream: TcpStream) -> io::Result<Socket> {
         let tcp = TcpEnd::new(stream);
         #[cfg(feature = "tls")]
@@ -32,7 +32,8 @@ impl Security {
     }
 }
 
-/// A connection that several threads share. Ways to end it that fail are of one that has ended.
+/// A connection shared between threads. Errors from closing it are ignored, because they mean that it is
+/// already closed.
 #[derive(Clone)]
 pub(super) struct Socket {
     tcp: TcpEnd,
@@ -41,7 +42,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// Says these bytes; of a peer that has gone whoever reads will hear.
+    /// Writes bytes and ignores errors. The reader thread detects a disconnected peer.
     pub(super) fn say(mut self, bytes: &[u8]) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &mut self.tls {
@@ -51,7 +52,7 @@ impl Socket {
         _ = self.tcp.write_all(bytes);
     }
 
-    /// Ends writing, behind all that was said.
+    /// Shuts down writing, with `close_notify` if the connection uses TLS.
     pub(super) fn end_writing(&self) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -61,17 +62,17 @@ impl Socket {
         self.cut();
     }
 
-    /// Ends the transport for writing, without a word of TLS.
+    /// Shuts down writing without a TLS `close_notify`.
     pub(super) fn cut(&self) {
         _ = self.tcp.shutdown(Shutdown::Write);
     }
 
-    /// Ends both directions.
+    /// Shuts down both directions.
     pub(super) fn end(&self) {
         _ = self.tcp.shutdown(Shutdown::Both);
     }
 
-    /// The close of the last handle becomes a reset; who reads has one, and ends now.
+    /// Arranges a reset when the last handle is dropped, and wakes the reader so that it drops its handle.
     pub(super) fn reset(&self) {
         _ = self.tcp.reset();
         _ = self.tcp.shutdown(Shutdown::Read);

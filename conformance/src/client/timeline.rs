@@ -1,18 +1,18 @@
-//! What a client and its shim did, in the order in which it was seen.
+//! The events of a client and its shim, in the order observed.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
 use super::protocol::Answer;
 
-/// One connection of a client: the node that it came to, and its number in the order of accept.
+/// A client connection, identified by its node and its accept order at that node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Peer {
     pub(super) node: usize,
     pub(super) number: usize,
 }
 
-/// An acquire as it stood on the wire.
+/// An acquire frame received from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Asked {
     pub(super) peer: Peer,
@@ -23,7 +23,7 @@ pub(super) struct Asked {
     pub(super) key: Vec<u8>,
 }
 
-/// A release as it stood on the wire.
+/// A release frame received from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct GivenBack {
     pub(super) peer: Peer,
@@ -32,11 +32,11 @@ pub(super) struct GivenBack {
     pub(super) key: Vec<u8>,
 }
 
-/// Something that was seen.
+/// An observed event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Event {
     Connected(Peer),
-    /// The first line of a client, as it came.
+    /// The client's handshake line, verbatim.
     Responded {
         peer: Peer,
         line: Vec<u8>,
@@ -44,15 +44,15 @@ pub(super) enum Event {
     },
     Asked(Asked),
     GivenBack(GivenBack),
-    /// Bytes that are no frame, and what is wrong with them.
+    /// A malformed frame and a description of the error.
     Noise {
         peer: Peer,
         what: String,
     },
-    /// The client's end of stream.
+    /// EOF from the client.
     Ended(Peer),
     Answered(Answer),
-    /// The shim ended; its exit code, if it is known.
+    /// The shim exited, with its exit code if known.
     Exited(Option<i32>),
 }
 
@@ -63,18 +63,18 @@ struct Entry {
     is_taken: bool,
 }
 
-/// Why what was waited for did not come.
+/// The reason an expected event did not arrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Missing {
-    /// It did not come in time.
+    /// The timeout expired.
     TimedOut,
-    /// The client sent bytes that are no frame.
+    /// The client sent a malformed frame.
     Noise(String),
-    /// The shim ended.
+    /// The shim exited.
     Exited(Option<i32>),
 }
 
-/// All that was seen. Each event is taken once.
+/// The log of observed events. Each event can be consumed once.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     entries: Mutex<Vec<Entry>>,
@@ -88,7 +88,7 @@ impl Timeline {
         self.grown.notify_all();
     }
 
-    /// Takes the first event that was not taken yet and that `pick` wants, and waits for it until then.
+    /// Consumes the first unconsumed event that `pick` accepts, waiting for one until `until`.
     pub(super) fn take<T>(
         &self,
         until: Instant,
@@ -115,13 +115,13 @@ impl Timeline {
         }
     }
 
-    /// What was seen so far, taken or not, with its time.
+    /// Returns all matching events with their times, including consumed ones.
     pub(super) fn seen<T>(&self, mut pick: impl FnMut(&Event) -> Option<T>) -> Vec<(Instant, T)> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.iter().filter_map(|entry| Some((entry.at, pick(&entry.event)?))).collect()
     }
 
-    /// The first event that nobody has taken and that `pick` wants.
+    /// Returns the first unconsumed event that `pick` accepts, without consuming it.
     pub(super) fn untaken<T>(&self, mut pick: impl FnMut(&Event) -> Option<T>) -> Option<T> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.iter().filter(|entry| !entry.is_taken).find_map(|entry| pick(&entry.event))
@@ -129,7 +129,7 @@ impl Timeline {
 }
 
 impl Entry {
-    /// Whether nothing more is to be expected behind it.
+    /// Returns the error if this event makes further waiting pointless.
     fn ends_all(&self) -> Option<Missing> {
         match &self.event {
             Event::Noise { peer, what } => {

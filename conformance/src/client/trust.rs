@@ -1,14 +1,14 @@
-//! Whom a client may trust, and servers that it may not.
+//! Valid and invalid server certificates for the TLS cases.
 
 #[cfg(feature = "tls")]
 use super::certificates::Authority;
 use super::socket::Security;
 use crate::case::Stop;
 
-/// What a server shows.
+/// The certificate that a server presents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Certificate {
-    /// It speaks plain text.
+    /// The server does not use TLS.
     None,
     Right,
     OfAnotherAuthority,
@@ -16,7 +16,7 @@ pub(super) enum Certificate {
     Expired,
 }
 
-/// The authority that a client trusts, and another one.
+/// The CA that the client trusts, and one that it does not.
 pub(super) struct Trust {
     #[cfg(feature = "tls")]
     trusted: Authority,
@@ -35,7 +35,7 @@ impl Trust {
         self.trusted.pem()
     }
 
-    /// Of a node at `localhost`.
+    /// Returns the TLS configuration for a node at `localhost`.
     pub(super) fn security(&self, certificate: Certificate) -> Result<Security, Stop> {
         let server = match certificate {
             Certificate::None => return Ok(Security::default()),

@@ -1,4 +1,4 @@
-//! The subcommand `client`.
+//! The `client` subcommand.
 
 use std::ffi::OsString;
 
@@ -6,7 +6,7 @@ use ticketing_conformance::client::{self, Program, Suite};
 
 use crate::common::{Result, RunOptions};
 
-/// `client`
+/// Arguments of the `client` subcommand.
 #[derive(clap::Args)]
 pub(crate) struct Client {
     /// Command that starts the client's shim (run once per case)

@@ -1,4 +1,4 @@
-//! What the subcommands share.
+//! Options and file helpers shared by the subcommands, and the `table` subcommand.
 
 use std::error::Error;
 use std::fs;
@@ -13,13 +13,13 @@ use ticketing_conformance::gaps::Gaps;
 use ticketing_conformance::report::{self, Report};
 use ticketing_conformance::select::Selection;
 
-/// What a wrong command line, or a report that cannot be written, exits with.
+/// The exit code for a usage error or a report that cannot be written.
 pub(crate) const USAGE: u8 = 2;
 
-/// What a subcommand ends with; an error is about the command line, or about what cannot be written.
+/// The result of a subcommand. An error makes the process exit with [`USAGE`].
 pub(crate) type Result<T = ExitCode> = std::result::Result<T, Box<dyn Error>>;
 
-/// Options of every run.
+/// Options shared by `server` and `client`.
 #[derive(clap::Args)]
 pub(crate) struct RunOptions {
     /// Run only case ids with this prefix (repeatable)
@@ -73,7 +73,7 @@ impl RunOptions {
         }
     }
 
-    /// Checks the selection and the known gaps. If only the list is wanted, shows it, and that is all.
+    /// Validates the selection and the known gaps. With `--list`, prints the cases and returns the exit code.
     pub(crate) fn list(&self, cases: Vec<CaseInfo>) -> Result<Option<ExitCode>> {
         self.gaps()?.check(&cases)?;
         let cases = self.selection().apply(cases, |case| *case)?;
@@ -104,7 +104,7 @@ impl RunOptions {
         self.seed.unwrap_or_else(|| fastrand::u64(..))
     }
 
-    /// Writes the report wherever it is wanted.
+    /// Writes the requested reports and returns the exit code.
     pub(crate) fn finish(&self, report: &Report) -> Result {
         let outputs = [(&self.json, report::json(report)), (&self.junit, report::junit(report))];
         let mut is_on_stdout = false;
@@ -139,7 +139,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
         return match written {
-            // A reader such as `head` has seen enough.
+            // A reader such as `head` closed the pipe early.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written.map_err(|error| format!("cannot write to standard output: {error}").into()),
         };
@@ -147,7 +147,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()).into())
 }
 
-/// `table`
+/// Arguments of the `table` subcommand.
 #[derive(clap::Args)]
 pub(crate) struct Table {
     /// Replace the table in this copy of SPEC.md or WIRES.md

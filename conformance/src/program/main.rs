@@ -1,4 +1,4 @@
-//! `ticketing-conformance`: judges any implementation of the Ticketing protocol.
+//! The `ticketing-conformance` binary, which tests any implementation of the Ticketing protocol.
 
 mod args;
 mod client;

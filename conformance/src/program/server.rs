@@ -1,4 +1,4 @@
-//! The subcommand `server`.
+//! The `server` subcommand.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -9,7 +9,7 @@ use ticketing_conformance::server::{self, Limits, Node, Suite, TlsConnector, Wir
 
 use crate::common::{Result, RunOptions, read, read_without_bom};
 
-/// `server`
+/// Arguments of the `server` subcommand.
 #[derive(clap::Args)]
 pub(crate) struct Server {
     /// Server address, or the address of every cluster node
@@ -91,7 +91,8 @@ impl Server {
         if self.cluster {
             suite = suite.cluster();
         }
-        // Of several nodes one is named each time: a command that is not told which could end all, or none.
+        // For a cluster, the command gets the address of the node to stop. Without it, the command might stop
+        // every node or none.
         if let Some(command) = self.stop {
             suite = match self.addresses.len() {
                 0 | 1 => suite.stop(move || run_shell(&command, "")),
@@ -129,7 +130,7 @@ impl Server {
     }
 }
 
-/// The first of a name's addresses where somebody listens; if nobody does, the first one.
+/// Resolves `name` to its first address that accepts a connection, or to its first address if none does.
 fn resolve(name: &str) -> io::Result<SocketAddr> {
     let addresses: Vec<_> = name.to_socket_addrs()?.collect();
     let first = addresses.first().ok_or_else(|| io::Error::other("the hostname resolved to no addresses"))?;

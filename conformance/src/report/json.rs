@@ -1,4 +1,4 @@
-//! For programs.
+//! The JSON report.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ struct LineJson<'a> {
     at_ms: u64,
     who: &'a str,
     direction: crate::transcript::Direction,
-    /// The beginning, if `len` says that there were more.
+    /// The data in hexadecimal. It is truncated if `len` is greater than the number of bytes shown.
     hex: String,
     len: usize,
     meaning: &'a str,

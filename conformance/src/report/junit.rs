@@ -1,4 +1,4 @@
-//! For CI: JUnit's XML. What does not fail the run is no failure there either.
+//! The JUnit XML report. Only outcomes that fail the run are reported as failures.
 
 use std::fmt::{self, Write as _};
 
@@ -81,7 +81,7 @@ fn write_failure(out: &mut String, case: &CaseReport, kind: &str, failure: &Fail
     write!(out, "</failure>")
 }
 
-/// Text inside of XML. What XML has no way to write becomes U+FFFD.
+/// XML-escaped text. Characters that XML cannot represent become U+FFFD.
 struct Escaped<'a>(&'a str);
 
 impl fmt::Display for Escaped<'_> {

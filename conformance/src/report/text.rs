@@ -1,4 +1,4 @@
-//! For people: what failed, and why.
+//! The human-readable report.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use super::{CaseReport, Report};
 use crate::case::{Failure, Level, Outcome};
 use crate::transcript::Line;
 
-/// How many lines of a transcript are shown: its end.
+/// The number of lines shown from the end of a transcript.
 const MAX_LINES: usize = 24;
 
 /// Renders a human-readable report of the cases that did not pass.
@@ -53,7 +53,7 @@ fn groups(report: &Report) -> Vec<Group<'_>> {
     groups
 }
 
-/// Whether two failures differ in nothing but their cases and in times.
+/// Returns whether two failures are identical apart from their case ids, timestamps and handshakes.
 fn are_alike(one: (&CaseReport, &Failure), other: (&CaseReport, &Failure)) -> bool {
     let is_same_kind = std::mem::discriminant(&one.0.outcome) == std::mem::discriminant(&other.0.outcome);
     let said = |line: &Line| (line.who.clone(), line.direction, line.bytes.clone(), line.meaning.clone());
@@ -63,7 +63,7 @@ fn are_alike(one: (&CaseReport, &Failure), other: (&CaseReport, &Failure)) -> bo
     is_same_kind && one.1 == other.1 && lines(one.0) == lines(other.0)
 }
 
-/// The first line of a failure: which cases, and what is wrong.
+/// Writes the one-line summary of a group of failures.
 fn write_name(out: &mut String, group: &Group<'_>) -> std::fmt::Result {
     let (case, Failure { got, right }) = group[0];
     let word = match &case.outcome {
@@ -114,14 +114,14 @@ fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut b
     writeln!(out)
 }
 
-/// What a transcript shows.
+/// One entry of a displayed transcript.
 enum Step<'a> {
     Line(&'a Line),
-    /// All of one handshake; never empty.
+    /// All lines of one handshake. Never empty.
     Handshake(Vec<&'a Line>),
 }
 
-/// Each handshake stands where it ended.
+/// Collapses each handshake into one step, placed at the handshake's last line.
 fn steps(transcript: &[Line]) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
     for (at, line) in transcript.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What a case has at hand: connections, keys and owners of its own, and the settings of the run.
+//! The context of a server case: its connections, keys, owners and settings.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,13 +13,12 @@ use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
 
-/// The context of a case.
 pub(crate) struct Bench {
     connectors: Connectors,
     settings: Arc<Settings>,
     transcript: Transcript,
     random: fastrand::Rng,
-    /// What all keys of this case in this run begin with.
+    /// The prefix of all keys, unique to this case, attempt and run.
     prefix: String,
     peers: usize,
 }
@@ -32,8 +31,8 @@ impl Bench {
         case_id: &str,
         tries: u64,
     ) -> Self {
-        // Each case draws from a row of its own, so that it does not matter which others run, and each of its tries
-        // too: what an earlier one has locked is still held.
+        // Seed per case, so that the selection does not affect a case's keys, and per attempt, because an
+        // earlier attempt's locks may still be held.
         let mut random = fastrand::Rng::with_seed(settings.seed ^ fnv(case_id) ^ tries);
         let prefix = format!("c{:012x}-", random.u64(..1 << 48));
         Self { connectors, settings, transcript, random, prefix, peers: 0 }
@@ -43,12 +42,12 @@ impl Bench {
         &self.settings
     }
 
-    /// A connection on which nothing was said.
+    /// Opens a connection without starting the handshake.
     pub(crate) fn stranger(&mut self) -> Result<Peer, Stop> {
         self.stranger_over(Wire::Text)
     }
 
-    /// The same, over this wire.
+    /// Opens a connection to the given protocol variant without starting the handshake.
     pub(crate) fn stranger_over(&mut self, wire: Wire) -> Result<Peer, Stop> {
         let Some(connector) = self.connectors.get(wire) else {
             return Err(Stop::not_run(format!("requires a server address for {}", wire.name())));
@@ -57,14 +56,15 @@ impl Bench {
         self.adopt(link)
     }
 
-    /// A connection over T2 that has sent its response. What it asks is [`acquire_t2`](crate::wire::acquire_t2).
+    /// Opens a T2 connection and sends the challenge response. Encode its acquires with
+    /// [`acquire_t2`](crate::wire::acquire_t2).
     pub(crate) fn t2(&mut self) -> Result<Peer, Stop> {
         let mut peer = self.stranger_over(Wire::T2)?;
         peer.authenticate()?;
         Ok(peer)
     }
 
-    /// A connection over V3 that was let in.
+    /// Opens and authenticates a V3 connection.
     pub(crate) fn v3(&mut self) -> Result<v3::Peer, Stop> {
         let mut peer = v3::Peer::new(self.stranger_over(Wire::V3)?);
         peer.authenticate()?;
@@ -89,19 +89,20 @@ impl Bench {
         }
     }
 
-    /// A connection that has sent its response.
+    /// Opens a connection and sends the challenge response.
     pub(crate) fn peer(&mut self) -> Result<Peer, Stop> {
         let mut peer = self.stranger()?;
         peer.authenticate()?;
         Ok(peer)
     }
 
-    /// A connection over T2 or the protocol of SPEC.md, for what both have in common.
+    /// Opens a T2 connection if possible, or else a base-protocol one. Use it only for frames that both
+    /// share.
     pub(crate) fn other_than_v3(&mut self) -> Result<Peer, Stop> {
         if self.connectors.get(Wire::T2).is_some() { self.t2() } else { self.peer() }
     }
 
-    /// A connection beneath TLS, and nothing said on it.
+    /// Opens a plaintext connection to a TLS server.
     pub(crate) fn beneath_tls(&mut self) -> Result<Peer, Stop> {
         match self.connectors.get(Wire::Text).and_then(|connector| connector.connect_beneath()) {
             Some(link) => self.adopt(link),
@@ -109,13 +110,13 @@ impl Bench {
         }
     }
 
-    /// The cluster that is judged.
+    /// Returns the cluster under test.
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Stop> {
         let cluster = self.settings.cluster.as_ref().map(Arc::clone);
         cluster.ok_or_else(|| Stop::not_run("requires the addresses of all cluster nodes"))
     }
 
-    /// A connection to one of its nodes that has sent its response.
+    /// Connects to a cluster node and sends the challenge response.
     pub(crate) fn node(&mut self, node: usize) -> Result<Peer, Stop> {
         let link = self.cluster()?.nodes[node].connect();
         let mut peer = self.adopt(link)?;
@@ -123,7 +124,7 @@ impl Bench {
         Ok(peer)
     }
 
-    /// Ends one of its nodes.
+    /// Stops a cluster node.
     pub(crate) fn stop_node(&self, node: usize) -> Verdict {
         let stop = self.settings.stop_node.as_ref();
         let stop = stop.ok_or_else(|| Stop::not_run("requires a command that stops a node (--stop)"))?;
@@ -134,7 +135,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Has the server shut down in good order.
+    /// Starts a graceful shutdown of the server.
     pub(crate) fn stop_server(&self) -> Verdict {
         match &self.settings.stop {
             Some(stop) => stop().map_err(|error| Stop::not_run(format!("cannot stop the server: {error}"))),
@@ -160,28 +161,28 @@ impl Bench {
         }
     }
 
-    /// A key that nobody else uses; `name` tells those of one case apart.
+    /// Returns a key that is unique to this case. `name` distinguishes the keys within the case.
     pub(crate) fn key(&self, name: &str) -> Vec<u8> {
         format!("{}{name}", self.prefix).into_bytes()
     }
 
-    /// A key that nobody else uses, of so many bytes.
+    /// Returns a key of `len` bytes that is unique to this case.
     pub(crate) fn key_of_len(&self, len: usize) -> Vec<u8> {
         let mut key = self.key("");
         key.resize(len, b'x');
         key
     }
 
-    /// A fresh owner. No byte of it is 0a: that has a case of its own.
+    /// Returns a random owner with no `0a` byte, because a separate case tests that byte.
     pub(crate) fn owner(&mut self) -> u64 {
         u32::from_be_bytes(std::array::from_fn(|_| self.random.u8(b'\n' + 1..))).into()
     }
 
-    /// Asks, without waiting, for a key on a connection of its own; whether it was free. If so, it is free again.
+    /// Returns whether `key` is free, by acquiring it on a new connection with wait 0 and releasing it.
     pub(crate) fn is_free(&mut self, key: &[u8]) -> Result<bool, Stop> {
         let mut peer = self.peer()?;
         let owner = self.owner();
-        // It is given back at once, and a lease that ends before that would look like a fault.
+        // Use a long lease: expiry before the release below would look like a server bug.
         peer.acquire(0, 60, owner, key)?;
         match peer.hear("A or T")? {
             Heard::Reply(Reply::Acquired { token, owner: echoed, key: name })
@@ -197,7 +198,7 @@ impl Bench {
         }
     }
 
-    /// That nobody holds a key.
+    /// Checks that `key` is free.
     pub(crate) fn expect_free(&mut self, key: &[u8], why: &str) -> Verdict {
         match self.is_free(key)? {
             true => Ok(()),
@@ -205,7 +206,7 @@ impl Bench {
         }
     }
 
-    /// That somebody holds a key.
+    /// Checks that `key` is held.
     pub(crate) fn expect_held(&mut self, key: &[u8], why: &str) -> Verdict {
         match self.is_free(key)? {
             false => Ok(()),
@@ -213,7 +214,8 @@ impl Bench {
         }
     }
 
-    /// That the suite itself has kept to its times: what it looks at next only holds until then.
+    /// Checks that at most `span` has passed since `start`. Otherwise the suite is too slow for its next
+    /// check to be valid.
     pub(crate) fn not_later_than(&self, start: Instant, span: Duration) -> Verdict {
         match start.elapsed() <= span {
             true => Ok(()),
@@ -221,7 +223,7 @@ impl Bench {
         }
     }
 
-    /// What was seen, where the suite itself may be the one that was late if it took longer than a span from `start`.
+    /// Returns `seen`, but treats a failure as lateness if more than `span` has passed since `start`.
     pub(crate) fn seen_within<T>(
         &self,
         start: Instant,
@@ -231,7 +233,7 @@ impl Bench {
         if start.elapsed() > span { seen.map_err(Stop::perhaps_late) } else { seen }
     }
 
-    /// That something which is due `after` a span from `start`, and has not come yet, may still come in time.
+    /// Checks that a pending event, due at `start + after`, is not yet later than the tolerance allows.
     pub(crate) fn not_overdue(&self, start: Instant, after: Duration) -> Verdict {
         let elapsed = start.elapsed();
         if elapsed <= after + self.settings.tolerance {
@@ -241,13 +243,13 @@ impl Bench {
         Err(Stop::late(format!("no event after {:.3} s", elapsed.as_secs_f64()), right))
     }
 
-    /// Whether something that is due `after` a span from `start` came in time at `at`: not before, and not later than
-    /// the tolerance allows.
+    /// Checks that an event due at `start + after` and observed at `at` was neither early nor later than the
+    /// tolerance allows.
     pub(crate) fn in_time(&self, what: &str, start: Instant, after: Duration, at: Instant) -> Verdict {
         let elapsed = at.saturating_duration_since(start);
         let right = format!("{what} after {:.1} s", after.as_secs_f64());
         let got = format!("{what} after {:.3} s", elapsed.as_secs_f64());
-        // Clocks of two hosts may differ a little in their rate.
+        // Allow for clock drift between the two hosts.
         if elapsed + after / 1000 + Duration::from_millis(2) < after {
             Err(Stop::failed(got, right))
         } else if elapsed > after + self.settings.tolerance {

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and which of them leads.
+//! The nodes of a cluster and its current leader.
 
 use std::fmt;
 use std::io;
@@ -38,7 +38,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// All of them. Whoever connects to the cluster reaches the one that was last seen to lead.
+/// The cluster under test. As a [`Connector`], it connects to the last known leader.
 pub(crate) struct Cluster {
     pub(super) nodes: Vec<Node>,
     leader: AtomicUsize,
@@ -50,7 +50,7 @@ impl Cluster {
         Self { nodes, leader: AtomicUsize::new(0), stopped: Mutex::default() }
     }
 
-    /// The place of the node that was last seen to lead.
+    /// Returns the index of the last known leader.
     pub(super) fn leader(&self) -> usize {
         self.leader.load(Ordering::Relaxed)
     }
@@ -59,18 +59,18 @@ impl Cluster {
         self.leader.store(node, Ordering::Relaxed);
     }
 
-    /// A node was told to end. It may go on taking connections for a while.
+    /// Records that a node was told to stop. It may still accept connections for a while.
     pub(super) fn told_to_end(&self, node: usize) {
         self.stopped.lock().unwrap_or_else(PoisonError::into_inner).push(node);
     }
 
-    /// The places of the nodes that were not told to end.
+    /// Returns the indices of the nodes that were not told to stop.
     pub(super) fn left(&self) -> Vec<usize> {
         let stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         (0..self.nodes.len()).filter(|node| !stopped.contains(node)).collect()
     }
 
-    /// The places of the others.
+    /// Returns the indices of all nodes except the leader.
     pub(super) fn followers(&self) -> impl Iterator<Item = usize> + use<> {
         let leader = self.leader();
         (0..self.nodes.len()).filter(move |&node| node != leader)

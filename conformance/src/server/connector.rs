@@ -1,4 +1,4 @@
-//! How the suite reaches a server: any pair of `Read` and `Write`.
+//! Connections to the server under test, over any `Read` and `Write` pair.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -9,9 +9,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::tcp::TcpEnd;
 
-/// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// In bytes.
+/// The socket receive buffer size, in bytes.
 const RECEIVE_BUFFER: usize = 64 * 1024;
 
 /// Opens connections to the server under test. Implemented for closures that return a [`TcpStream`] or a
@@ -59,7 +58,7 @@ pub struct Link {
     pub(super) ends: Ends,
 }
 
-/// The ways to end a connection. It is closed when they are dropped.
+/// The callbacks that close a connection. Dropping this value shuts the connection down.
 #[derive(Default)]
 pub(super) struct Ends {
     pub(super) shutdown: Option<Hook<Shutdown>>,
@@ -70,7 +69,7 @@ pub(super) struct Ends {
 impl Drop for Ends {
     fn drop(&mut self) {
         if let Some(shutdown) = &self.shutdown {
-            // It may be closed already.
+            // The connection may already be closed.
             _ = shutdown(Shutdown::Both);
         }
     }

@@ -1,4 +1,5 @@
-//! Whether the server serves anybody at all. Where it does not, nobody can tell what it refuses, and why.
+//! Control checks that the server serves a well-behaved client. Without them, a server that rejects
+//! everything would pass the cases that expect a rejection.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,8 +11,7 @@ use super::wires::Wire;
 use crate::case::{Failure, Stop, Verdict};
 use crate::wire::Reply;
 
-/// Before the first case: whether there is anything to judge, a server that says a line, takes the response, and answers
-/// a request.
+/// Checks, before the first case, that the server completes the handshake and answers a request.
 pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
     let reason = |stop: Stop| match stop {
         Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => failure.got,
@@ -43,7 +43,7 @@ pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
     }
 }
 
-/// Before each case: that a client which does nothing wrong is served, so that a refusal means something.
+/// Checks, before each case, that the server serves a well-behaved client.
 pub(super) fn is_served(bench: &mut Bench, wire: Wire) -> Verdict {
     const WHO: &str = "on a well-behaved control connection";
     if wire == Wire::Text && bench.cluster().is_ok() {
@@ -64,13 +64,13 @@ pub(super) fn is_served(bench: &mut Bench, wire: Wire) -> Verdict {
     }
 }
 
-/// Waits until one of a cluster's nodes serves: that one is reached from then on.
+/// Waits until a cluster node serves requests, and records that node as the leader.
 pub(super) fn find_leader(bench: &mut Bench) -> Verdict {
     const PAUSE: Duration = Duration::from_millis(100);
     let cluster = bench.cluster()?;
     let deadline = Instant::now() + bench.settings().timeout;
     loop {
-        // Who was told to end may serve for another moment. Who has led most likely does.
+        // Skip stopped nodes, which may briefly keep serving. Try the last known leader first.
         let mut left = cluster.left();
         left.sort_by_key(|&node| node != cluster.leader());
         for node in left {
@@ -87,14 +87,14 @@ pub(super) fn find_leader(bench: &mut Bench) -> Verdict {
     }
 }
 
-/// What the release of a key that nobody holds gets.
+/// Sends a release of an unheld key and returns the reply.
 fn first_answer(bench: &Bench, peer: &mut Peer) -> Result<Heard, Stop> {
     let key = bench.key("k");
     peer.release(1, &key)?;
     peer.hear("N, not held")
 }
 
-/// A wrong answer is the cases' matter.
+/// Returns whether the server executed the request. Checking that the reply is correct is left to the cases.
 fn is_service(heard: &Heard) -> bool {
     matches!(heard, Heard::Reply(reply) if !matches!(reply, Reply::Error { .. } | Reply::Moved { .. }))
 }

@@ -1,4 +1,4 @@
-//! What the suite is told of a server's limits.
+//! The declared limits of the server under test.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,8 +24,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Each with the least value that leaves room for all other cases, which run one after the other with those of
-    /// limits, and then at once.
+    /// Returns each limit with its name and the minimum value that leaves enough capacity for the other
+    /// cases, which run concurrently.
     fn named(&mut self) -> [(&'static str, u32, &mut Option<u32>); 7] {
         [
             ("keys", 400, &mut self.keys),

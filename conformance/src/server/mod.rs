@@ -35,9 +35,9 @@ pub use tls::TlsConnector;
 use wires::Connectors;
 pub use wires::Wire;
 
-/// How many quick cases run at once.
+/// The number of quick cases that run concurrently.
 const QUICK_AT_ONCE: usize = 8;
-/// A case has this long, besides its patience.
+/// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(45);
 
 /// Returns the metadata of all server cases, in report order.
@@ -46,7 +46,7 @@ pub fn cases() -> Vec<CaseInfo> {
     cases::all().map(|case| case.info()).collect()
 }
 
-/// What cases go by.
+/// The settings that the cases read.
 pub(crate) struct Settings {
     pub(crate) secret: Vec<u8>,
     pub(crate) timeout: Duration,
@@ -69,9 +69,9 @@ impl Settings {
     }
 }
 
-/// Has a server shut down.
+/// A callback that shuts the server down.
 type Stopper = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
-/// Ends the node at an address.
+/// A callback that stops the node at an address.
 type NodeStopper = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
 
 /// Configures and runs the server cases.
@@ -219,7 +219,8 @@ impl Suite {
         let wires = connectors.clone();
         let prefixes = course.selection.prefixes.clone();
         let is_asked_for = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
-        // A server alone has ended when the last cases begin, and those of clusters are among them.
+        // Omit the cluster cases for a standalone server. Some run last, when that server has already
+        // stopped.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))
         };

@@ -1,4 +1,4 @@
-//! One connection of a case to the server.
+//! A test connection to the server.
 
 mod raw;
 
@@ -14,14 +14,14 @@ use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::{self, Decoder, Reply, meaning};
 
-/// How many reads are kept for a case that does not listen; then nothing more is read.
+/// The number of reads buffered ahead of the case. When the buffer is full, the reader thread stops reading.
 const READS_AHEAD: usize = 4;
 
-/// What a server says.
+/// A reply from the server, or the end of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Heard {
     Reply(Reply),
-    /// The end of the stream.
+    /// EOF.
     End,
     /// The connection was reset.
     Reset,
@@ -37,7 +37,8 @@ impl std::fmt::Display for Heard {
     }
 }
 
-/// A connection. Bytes that come are only read as far as the case listens.
+/// A test connection. It reads only slightly ahead of the case, so a case that stops receiving causes
+/// back-pressure.
 pub(crate) struct Peer {
     name: String,
     secret: Vec<u8>,
@@ -48,9 +49,9 @@ pub(crate) struct Peer {
     written: Receiver<io::Result<()>>,
     from_reader: Receiver<Chunk>,
     decoder: Decoder,
-    /// What came before its turn, and is still to be heard.
+    /// Replies that arrived while the case waited for a different one.
     early: VecDeque<Reply>,
-    /// How the stream ended, once it has.
+    /// How the stream ended, or `None` while it is open.
     over: Option<Heard>,
     last_at: Instant,
     threads: [JoinHandle<()>; 2],
@@ -97,22 +98,22 @@ impl Peer {
         }
     }
 
-    /// How long it waits for what has to come.
+    /// Returns the timeout for an expected event.
     pub(crate) const fn patience(&self) -> Duration {
         self.patience
     }
 
-    /// When the bytes of what was heard last had come.
+    /// Returns the arrival time of the most recently read bytes.
     pub(crate) const fn heard_at(&self) -> Instant {
         self.last_at
     }
 
-    /// Goes back to an earlier [`heard_at`](Self::heard_at).
+    /// Restores an earlier value of [`heard_at`](Self::heard_at).
     pub(crate) const fn set_heard_at(&mut self, at: Instant) {
         self.last_at = at;
     }
 
-    /// Reads the challenge, whatever it says, and gives the line.
+    /// Reads the challenge line without validating it.
     pub(crate) fn challenge_line(&mut self) -> Result<Vec<u8>, Stop> {
         const RIGHT: &str = "a challenge: one line of at most 192 bytes";
         let deadline = Instant::now() + self.patience;
@@ -132,7 +133,7 @@ impl Peer {
         }
     }
 
-    /// Reads the challenge, and gives its nonce: what stands behind the first space (`AU-2`).
+    /// Reads the challenge and returns its nonce, which follows the first space (`AU-2`).
     pub(crate) fn challenge(&mut self) -> Result<Vec<u8>, Stop> {
         let line = self.challenge_line()?;
         match line.iter().position(|&byte| byte == b' ') {
@@ -143,13 +144,13 @@ impl Peer {
         }
     }
 
-    /// The line that answers a challenge with this nonce.
+    /// Returns the response line for `nonce`.
     pub(crate) fn response(&self, nonce: &[u8]) -> Vec<u8> {
         format!("{}\n", wire::response(&self.secret, nonce)).into_bytes()
     }
 
-    /// Goes through the handshake. The report does not show the response: with it and the nonce anyone could try out
-    /// secrets.
+    /// Performs the handshake. The transcript omits the response, which would allow offline guessing of the
+    /// secret.
     pub(crate) fn authenticate(&mut self) -> Verdict {
         let nonce = self.challenge()?;
         let response = self.response(&nonce);
@@ -158,13 +159,13 @@ impl Peer {
         Ok(())
     }
 
-    /// Writes bytes that the report does not show.
+    /// Writes bytes without recording them in the transcript.
     pub(super) fn send_secretly(&mut self, bytes: &[u8], what: &str) -> Verdict {
         self.transcript.event(&self.name, format!("sends {what}, {} bytes", bytes.len()));
         self.write(bytes)
     }
 
-    /// Writes bytes, and waits until the transport has taken them.
+    /// Writes bytes and waits until the transport has accepted them.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> Verdict {
         let meaning = meaning(bytes);
         self.send_meaning(bytes, &meaning)
@@ -179,7 +180,8 @@ impl Peer {
         self.hand_over(bytes);
         match self.written.recv_timeout(self.patience) {
             Ok(Ok(())) => Ok(()),
-            // The server closed: what it said before that is still to be read, and tells more.
+            // The server closed the connection. Keep going: its last replies explain more than the write
+            // error.
             Ok(Err(error)) => {
                 self.transcript.event(&self.name, format!("writing failed: {error}"));
                 Ok(())
@@ -191,18 +193,18 @@ impl Peer {
         }
     }
 
-    /// Writes bytes in the background.
+    /// Queues bytes for writing and returns immediately.
     pub(crate) fn post(&mut self, bytes: &[u8], meaning: &str) {
         self.transcript.sent(&self.name, bytes, meaning);
         self.hand_over(bytes);
     }
 
     fn hand_over(&self, bytes: &[u8]) {
-        // A writer that has ended says why in `written`.
+        // Write errors are reported through `written`.
         _ = self.to_writer.send(bytes.to_vec());
     }
 
-    /// Whether the transport has taken all of what was posted last, after this long at most.
+    /// Waits up to `patience` for the last posted write, and returns whether it completed.
     pub(crate) fn is_taken(&mut self, patience: Duration) -> Result<bool, Stop> {
         match self.written.recv_timeout(patience) {
             Ok(Ok(())) => Ok(true),
@@ -213,7 +215,7 @@ impl Peer {
         }
     }
 
-    /// Writes the same again and again, reading nothing, until that fails.
+    /// Writes `bytes` repeatedly, without reading, until the server closes the connection.
     pub(crate) fn flood_until_cut(&mut self, bytes: &[u8], meaning: &str, patience: Duration) -> Verdict {
         const MOST: usize = 16 << 20;
         const GLANCE: Duration = Duration::from_millis(200);
@@ -251,12 +253,13 @@ impl Peer {
         self.send(&wire::release(token, key))
     }
 
-    /// The next thing that the server says. `right` is what would be right.
+    /// Receives the next reply or the end of the connection. `right` describes the expected event for the
+    /// failure message.
     pub(crate) fn hear(&mut self, right: &str) -> Result<Heard, Stop> {
         self.hear_until(Instant::now() + self.patience, right)
     }
 
-    /// The same, with another patience.
+    /// Like [`hear`](Self::hear), with a custom timeout.
     pub(crate) fn hear_within(&mut self, patience: Duration, right: &str) -> Result<Heard, Stop> {
         self.hear_until(Instant::now() + patience, right)
     }
@@ -267,14 +270,14 @@ impl Peer {
         }
         loop {
             match self.hear_any_until(deadline, right)? {
-                // It may come at any time, and answers nothing (`RD-3`).
+                // `L` may arrive at any time and is not a reply to a request (`RD-3`).
                 Heard::Reply(Reply::LeaderChanged { .. }) => self.has_heard_leader = true,
                 other => return Ok(other),
             }
         }
     }
 
-    /// The next thing that the server says is an `L`: the address in it.
+    /// Expects an `L` as the next frame and returns its address.
     pub(crate) fn hear_leader_until(&mut self, deadline: Instant, right: &str) -> Result<Vec<u8>, Stop> {
         match self.hear_any_until(deadline, right)? {
             Heard::Reply(Reply::LeaderChanged { leader }) => Ok(leader),
@@ -301,22 +304,22 @@ impl Peer {
         }
     }
 
-    /// Whether an `L` was among what was heard.
+    /// Returns whether an `L` was skipped while waiting for a reply.
     pub(crate) const fn has_heard_leader(&self) -> bool {
         self.has_heard_leader
     }
 
-    /// Whether the connection has ended, as far as it was heard.
+    /// Returns whether EOF or a reset has been read.
     pub(crate) const fn is_over(&self) -> bool {
         self.over.is_some()
     }
 
-    /// This reply, and nothing before it.
+    /// Checks that the next reply equals `reply`.
     pub(crate) fn expect(&mut self, reply: &Reply) -> Verdict {
         self.expect_within(self.patience, reply)
     }
 
-    /// The same, with another patience.
+    /// Like [`expect`](Self::expect), with a custom timeout.
     pub(crate) fn expect_within(&mut self, patience: Duration, reply: &Reply) -> Verdict {
         let right = reply.to_string();
         match self.hear_within(patience, &right)? {
@@ -325,12 +328,12 @@ impl Peer {
         }
     }
 
-    /// An `E` with this reason.
+    /// Checks that the next reply is an `E` with this reason.
     pub(crate) fn expect_error(&mut self, reason: &str) -> Verdict {
         self.expect(&Reply::error(reason))
     }
 
-    /// The end of the connection, by an end of stream or a reset.
+    /// Checks that the next event is EOF or a reset.
     pub(crate) fn expect_closed(&mut self) -> Verdict {
         match self.hear("the connection is closed")? {
             Heard::End | Heard::Reset => Ok(()),
@@ -338,7 +341,7 @@ impl Peer {
         }
     }
 
-    /// The end of the connection, whatever is said before it.
+    /// Discards replies until EOF or a reset.
     pub(crate) fn expect_closed_after_replies(&mut self) -> Verdict {
         loop {
             if let Heard::End | Heard::Reset = self.hear("the connection is closed")? {
@@ -347,12 +350,12 @@ impl Peer {
         }
     }
 
-    /// A grant for this owner and key; gives its token.
+    /// Expects a grant for this owner and key, and returns its token.
     pub(crate) fn granted(&mut self, owner: u64, key: &[u8]) -> Result<u64, Stop> {
         self.granted_within(self.patience, owner, key)
     }
 
-    /// The same, with another patience.
+    /// Like [`granted`](Self::granted), with a custom timeout.
     pub(crate) fn granted_within(&mut self, patience: Duration, owner: u64, key: &[u8]) -> Result<u64, Stop> {
         let right = format!("A, acquired {}: owner {owner}", readable(key));
         match self.hear_within(patience, &right)? {
@@ -365,14 +368,14 @@ impl Peer {
         }
     }
 
-    /// An acquire that is granted; gives its token.
+    /// Acquires a free key and returns the token.
     pub(crate) fn take(&mut self, lease: u8, owner: u64, key: &[u8]) -> Result<u64, Stop> {
         self.acquire(0, lease, owner, key)?;
         self.granted(owner, key)
     }
 
-    /// A release that ends a hold. Grants that it brings to this connection may come before its answer (`TR-6`), and are
-    /// heard afterwards.
+    /// Releases a hold and waits for the `R`. Grants that overtake the `R` (`TR-6`) are kept for later
+    /// receives.
     pub(crate) fn give_back(&mut self, token: u64, key: &[u8]) -> Verdict {
         self.release(token, key)?;
         let released = Reply::Released { token, key: key.to_vec() };
@@ -388,31 +391,32 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends the release of a hold that never was, and waits for its `N`: the connection lives, what was sent before has
-    /// taken effect, and nothing else was said until then.
+    /// Sends a no-op release and expects its `N` as the next reply. This proves that the connection is open,
+    /// that earlier requests have taken effect, and that no other reply came first.
     pub(crate) fn sentinel(&mut self, key: &[u8]) -> Verdict {
         self.release(1, key)?;
         self.expect(&Reply::NotHeld { token: 1, key: key.to_vec() })
     }
 
-    /// Ends writing. What the server says may still be heard.
+    /// Half-closes the connection. Replies can still be received.
     pub(crate) fn end_writing(&mut self) -> Verdict {
         self.end(|ends| ends.shutdown.as_ref().map(|end| end(Shutdown::Write)), "half-close")
     }
 
-    /// Ends the transport beneath TLS, without `close_notify`.
+    /// Half-closes the underlying transport without a TLS `close_notify`.
     pub(crate) fn cut(&mut self) -> Verdict {
         self.end(|ends| ends.cut.as_ref().map(|cut| cut(())), "close without close_notify")
     }
 
-    /// Resets the connection. Once it returns, the reset is on its way.
+    /// Resets the connection. The reset has been sent when this returns.
     pub(crate) fn reset(mut self) -> Verdict {
         self.end(|ends| ends.reset.as_ref().map(|end| end(())), "reset")?;
         let Self { to_writer, from_reader, threads, mut ends, .. } = self;
-        // An end of stream must not come before it. It goes out when the last one lets the socket go.
+        // Skip the shutdown, which would send a FIN first. The reset goes out when the last socket handle is
+        // dropped.
         ends.shutdown = None;
         drop((ends, to_writer, from_reader));
-        // A thread that panicked has let go, too.
+        // A thread that panicked has also dropped its handle.
         threads.into_iter().for_each(|thread| _ = thread.join());
         Ok(())
     }
@@ -431,7 +435,7 @@ impl Peer {
         }
     }
 
-    /// Bytes that are no reply.
+    /// Records the undecodable input in the transcript and returns the failure.
     fn wrong(&self, what: &str, right: &str) -> Stop {
         let rest = self.decoder.rest();
         self.transcript.received(self.last_at, &self.name, rest, what);

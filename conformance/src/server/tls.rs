@@ -1,4 +1,4 @@
-//! A connector for servers inside TLS.
+//! A connector for TLS servers.
 
 use std::fmt;
 use std::io;

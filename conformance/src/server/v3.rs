@@ -1,4 +1,4 @@
-//! A connection of a case over the binary wire V3.
+//! A test connection that uses the V3 binary protocol.
 
 use std::time::Instant;
 
@@ -7,10 +7,10 @@ use crate::case::{Stop, Verdict};
 use crate::transcript::{hex, readable};
 use crate::wire::v3::{self, Frame, HELLO_LEN, Hello};
 
-/// What stands before a frame's body.
+/// The length of a frame header: the op and the body length.
 const HEAD_LEN: usize = 3;
 
-/// A connection. Its requests have the ids 1, 2, 3.
+/// A V3 connection. Request ids count up from 1.
 pub(crate) struct Peer {
     pub(crate) stream: peer::Peer,
     last_id: u64,
@@ -21,7 +21,7 @@ impl Peer {
         Self { stream, last_id: 0 }
     }
 
-    /// Reads what the server says first.
+    /// Reads the server greeting.
     pub(crate) fn hello(&mut self) -> Result<Hello, Stop> {
         const RIGHT: &str = "`TCKCLI3`, 00, version 3, mode, slot and nonce";
         let Some(bytes) = self.stream.take_bytes(HELLO_LEN, RIGHT)? else {
@@ -31,7 +31,8 @@ impl Peer {
         Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), RIGHT))
     }
 
-    /// Goes through the handshake. The report does not show the proof: with it and the nonce anyone could try out secrets.
+    /// Performs the handshake. The transcript omits the proof, which would allow offline guessing of the
+    /// secret.
     pub(crate) fn authenticate(&mut self) -> Verdict {
         let hello = self.hello()?;
         if hello.mode != 0 {
@@ -46,7 +47,7 @@ impl Peer {
         Ok(())
     }
 
-    /// This byte.
+    /// Checks that the next byte equals `byte`.
     pub(crate) fn expect_byte(&mut self, byte: u8, right: &str) -> Verdict {
         let got = match self.stream.take_bytes(1, right)? {
             Some(bytes) if bytes == [byte] => {
@@ -59,7 +60,7 @@ impl Peer {
         Err(Stop::failed(got, right))
     }
 
-    /// Sends a request; gives its id.
+    /// Sends a request and returns its id.
     pub(crate) fn ask(&mut self, op: u8, fields: Vec<u8>) -> Result<u64, Stop> {
         self.last_id += 1;
         let frame = Frame::new(op, self.last_id, fields);
@@ -67,7 +68,7 @@ impl Peer {
         Ok(self.last_id)
     }
 
-    /// The next frame, but for `L`, which may come at any time.
+    /// Receives the next frame, skipping any `L`.
     pub(crate) fn hear(&mut self, right: &str) -> Result<Frame, Stop> {
         loop {
             let Some(mut bytes) = self.stream.take_bytes(HEAD_LEN, right)? else {
@@ -86,7 +87,7 @@ impl Peer {
         }
     }
 
-    /// This reply to this request, and nothing before it.
+    /// Checks that the next frame has this op, id and fields.
     pub(crate) fn expect(&mut self, op: u8, id: u64, fields: &[u8]) -> Verdict {
         let reply = Frame::new(op, id, fields);
         let right = reply.to_string();
@@ -94,7 +95,7 @@ impl Peer {
         if heard == reply { Ok(()) } else { Err(Stop::failed(heard.to_string(), right)) }
     }
 
-    /// The grant of this request; gives its token. `op` is that of the request.
+    /// Expects the grant for the request with this op and id, and returns its token.
     pub(crate) fn granted(&mut self, op: u8, id: u64) -> Result<u64, Stop> {
         let right = format!("{}, id {id}, a token", op.escape_ascii());
         let heard = self.hear(&right)?;
@@ -106,31 +107,32 @@ impl Peer {
         }
     }
 
-    /// An acquire of a free key; gives its token.
+    /// Acquires a free key and returns the token.
     pub(crate) fn take(&mut self, lease: u8, key: &[u8]) -> Result<u64, Stop> {
         let id = self.ask(b'A', v3::acquire(0, lease, key))?;
         self.granted(b'A', id)
     }
 
-    /// An acquire without a wait of a key that is not to be had.
+    /// Checks that an acquire of `key` with wait 0 gets `T`.
     pub(crate) fn expect_taken(&mut self, key: &[u8]) -> Verdict {
         let id = self.ask(b'A', v3::acquire(0, 5, key))?;
         self.expect(b'T', id, &[])
     }
 
-    /// A release that ends a hold.
+    /// Releases a hold and checks for `R`.
     pub(crate) fn give_back(&mut self, token: u64, key: &[u8]) -> Verdict {
         let id = self.ask(b'R', v3::release(token, key))?;
         self.expect(b'R', id, &[])
     }
 
-    /// The release of a hold that never was, and its `N`: the connection lives, and nothing else was said until then.
+    /// Sends a no-op release and expects its `N` as the next reply. This proves that the connection is open
+    /// and that no other reply came first.
     pub(crate) fn sentinel(&mut self, key: &[u8]) -> Verdict {
         let id = self.ask(b'R', v3::release(1, key))?;
         self.expect(b'N', id, &[])
     }
 
-    /// The end of the connection, and nothing said before it.
+    /// Checks that the server closes the connection without sending anything.
     pub(crate) fn expect_silent_close(&mut self) -> Verdict {
         const RIGHT: &str = "a silent close";
         match self.stream.take_bytes(1, RIGHT)? {
@@ -139,7 +141,7 @@ impl Peer {
         }
     }
 
-    /// When the bytes of what was heard last had come.
+    /// Returns the arrival time of the most recently read bytes.
     pub(crate) const fn heard_at(&self) -> Instant {
         self.stream.heard_at()
     }

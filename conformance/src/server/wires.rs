@@ -1,4 +1,4 @@
-//! What a server speaks, and where.
+//! Protocol variants and their connectors.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub enum Wire {
 impl Wire {
     const ALL: [Self; 3] = [Self::Text, Self::V3, Self::T2];
 
-    /// The wire that the case with this id is about.
+    /// Returns the variant that the case with this id tests.
     pub(super) fn of(id: &str) -> Self {
         match id.split('/').next() {
             Some("v3") => Self::V3,
@@ -27,7 +27,7 @@ impl Wire {
         }
     }
 
-    /// As reports call it.
+    /// Returns the name used in reports.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Text => "the protocol of SPEC.md",
@@ -37,7 +37,7 @@ impl Wire {
     }
 }
 
-/// How the suite reaches a server over each wire.
+/// An optional connector for each protocol variant.
 #[derive(Clone, Default)]
 pub(super) struct Connectors([Option<Arc<dyn Connector>>; 3]);
 
@@ -51,7 +51,7 @@ impl Connectors {
         self.0[wire as usize].as_ref()
     }
 
-    /// The wires that there is a connector for.
+    /// Returns the variants that have a connector.
     pub(super) fn known(&self) -> impl Iterator<Item = Wire> {
         Wire::ALL.into_iter().filter(|wire| self.get(*wire).is_some())
     }

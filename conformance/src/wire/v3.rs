@@ -76,7 +76,7 @@ impl Frame {
     pub fn encode(&self) -> Vec<u8> {
         let id = self.id.map(u64::to_be_bytes);
         let body = [id.as_ref().map_or(&[][..], |id| &id[..]), &self.fields].concat();
-        // The length wraps where a case says too much.
+        // The length wraps if a case builds an oversized frame.
         [&[self.op][..], &(body.len() as u16).to_be_bytes(), &body].concat()
     }
 
@@ -122,7 +122,7 @@ pub fn release(token: u64, key: &[u8]) -> Vec<u8> {
 /// Encodes a key set in the given order, for use in place of a single key.
 #[must_use]
 pub fn set(keys: &[&[u8]]) -> Vec<u8> {
-    // Numbers wrap where a case says too much.
+    // The count and the lengths wrap if a case exceeds 255.
     let each = keys.iter().flat_map(|key| [&[key.len() as u8], *key].concat());
     [keys.len() as u8].into_iter().chain(each).collect()
 }

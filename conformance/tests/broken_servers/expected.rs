@@ -1,8 +1,8 @@
-//! Which cases each fault fails.
+//! The cases that each server mutant must fail.
 
 use crate::fault::Fault;
 
-/// In the order of the suite.
+/// Each mutant with exactly the cases that it fails, in report order.
 pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
     (Fault::FixedNonce, &["handshake/fresh-nonces", "handshake/replayed-response"]),
     (Fault::ShortNonce, &["handshake/challenge"]),
@@ -325,8 +325,8 @@ const OWNER: &str = "fields/each-byte-of-an-owner";
 const KEY: &str = "fields/each-byte-of-a-key";
 const RESPONSE: &str = "handshake/each-character-of-the-response";
 
-/// The case that must see each of these faults, whatever others see of it: those that leave out a part of a field, and clocks that
-/// a busy machine has run out in other cases, too.
+/// Mutants that must fail the given case and may also fail others. They ignore part of a field, or have a
+/// timer that can also fire in other cases on a busy machine.
 pub(crate) const IN_PART: &[(Fault, &str)] = &[
     (Fault::IdleTimeout(10), "handshake/quiet-afterwards"),
     (Fault::FrameTimerOutlivesFrame, "framing/finished-frame-has-no-timer"),
@@ -378,7 +378,7 @@ const LONGEST: &str = "slow/longest-wait-and-lease";
 const LEASE: &str = "slow/lease-of-a-minute";
 const WAIT: &str = "slow/wait-of-a-minute";
 
-/// Faults that take long to be seen, and exactly those of the cases that take a minute which they fail.
+/// Mutants that take a minute to detect, each with exactly the `slow/` cases that it fails.
 pub(crate) const LONG: &[(Option<Fault>, &[&str])] = &[
     (None, &[]),
     (Some(Fault::IdleTimeout(30)), &[QUIET, LONGEST, LEASE, WAIT]),
@@ -395,7 +395,7 @@ const NAMED: &str = "cluster/leader-is-named";
 const FAIL_OVER: &str = "cluster/fail-over";
 const NO_LEADER: &str = "cluster/no-leader";
 
-/// Faults of clusters, and exactly those of the cases about them that they fail.
+/// Cluster mutants, each with exactly the `cluster/` cases that it fails.
 pub(crate) const CLUSTERS: &[(Option<Fault>, &[&str])] = &[
     (None, &[]),
     (Some(Fault::NamesNoLeader), &[NAMED, FAIL_OVER, NO_LEADER]),

@@ -1,6 +1,6 @@
-//! One fault each.
+//! The server mutants.
 
-/// What is wrong with a model server.
+/// A bug injected into the model server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
     // The handshake.
@@ -15,7 +15,7 @@ pub(crate) enum Fault {
     NoHandshakeTimeout,
     HandshakeTimeoutPerByte,
     HandshakeTimeoutSaysSo,
-    /// After so many seconds.
+    /// Closes a connection that is idle for this many seconds.
     IdleTimeout(u64),
     // Framing.
     LineFeedInHeader,
@@ -42,7 +42,7 @@ pub(crate) enum Fault {
     KeyBeforeLease,
     BadKeyCloses,
     TokensPerKey,
-    // A part of a field, by a mask or by where it stands.
+    // Partial use of a field, selected by a bit mask or a byte offset.
     ComparesTokensBy(u64),
     EchoesOwnersBy(u64),
     TellsWaitersApartBy(u64),
@@ -67,7 +67,7 @@ pub(crate) enum Fault {
     LeaseFromRequest,
     ForgetsNoDeadline,
     HoldsEndWithConnection,
-    /// At most, in seconds.
+    /// Caps leases at this many seconds.
     LeasesUpTo(u64),
     WaitsUpTo(u64),
     // Queues.
@@ -103,19 +103,19 @@ pub(crate) enum Fault {
     GrantsAtTheEnd,
     ServesWithoutMajority,
     SilentWithoutLeader,
-    /// Only the first connection is served, all others meet this.
+    /// Serves only the first connection, and treats all others as specified.
     ServesOnlyTheFirst(Instead),
 }
 
-/// What a connection meets in place of service.
+/// The treatment of a connection that is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Instead {
     Close,
     Silence,
-    /// The response, be it right, gets an `E` with this reason.
+    /// Even a correct response gets an `E` with this reason.
     Refusal(&'static str),
     /// Each request gets an `E` with this reason.
     Error(&'static str),
-    /// The handshake is as it should be, and frames are read and not answered.
+    /// The handshake succeeds, but requests are never answered.
     DeafEar,
 }

@@ -1,4 +1,5 @@
-//! Servers that are wrong in one way each: exactly the cases that are about it fail. One that is right passes them all.
+//! Mutation tests of the server suite. The correct model passes every case, and each mutant fails exactly the
+//! cases listed for it.
 
 mod expected;
 mod fault;
@@ -86,7 +87,7 @@ fn two_runs_at_once_do_not_disturb_each_other() {
     });
 }
 
-/// What comes from the server comes 50 ms late.
+/// A stream that delays each read by 50 ms.
 struct Distant(TcpStream);
 
 impl Read for Distant {
@@ -123,7 +124,7 @@ const AT_ONCE: usize = 8;
 fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
     check_staggered(EXPECTED, AT_ONCE, Duration::from_secs(1), |(fault, expected)| {
         let mut report = judge(Some(*fault), Selection::default());
-        // Where this machine is late itself, what is wrong by a moment cannot be seen.
+        // Scheduling delays can hide a small timing bug, so rerun the expected failures that passed.
         for _ in 0..3 {
             let failed = report.failed_ids();
             let unseen = expected.iter().filter(|id| !failed.contains(id));
@@ -143,7 +144,7 @@ fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
     });
 }
 
-/// A part of a field that is not looked at is seen by the case about it, wherever it stands.
+/// Whichever part of a field a server ignores, the case for that field detects it.
 #[test]
 #[ignore = "some mutants are detected only by a 10 s timeout"]
 fn a_field_that_is_compared_or_copied_in_part_is_seen() {
@@ -166,7 +167,7 @@ fn assert_detected(mutants: &[(Fault, &str)]) {
     });
 }
 
-/// All wait for most of the time, so they do at once.
+/// The mutants run concurrently, because they mostly sleep.
 #[test]
 #[ignore = "takes over a minute"]
 fn what_takes_a_minute_is_seen() {
@@ -202,7 +203,7 @@ fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
     });
 }
 
-/// What is refused has to be seen beside something that is not: a server that serves nobody passes no case.
+/// Every case that expects a rejection must also check that a valid request is served.
 #[test]
 #[ignore = "waits for every case to time out"]
 fn a_server_that_serves_nobody_passes_no_case() {
@@ -221,7 +222,7 @@ fn a_server_that_serves_nobody_passes_no_case() {
             let suite = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS);
             suite.timeout(Duration::from_secs(1)).run()
         };
-        // The first connection is served, within that second unless the machine is busy.
+        // Setup uses the first connection, which can miss the 1 s timeout on a busy machine.
         let mut reports = (0..5).map(|_| judge()).filter(|report| report.setup_error.is_none());
         let report = reports.next().expect("it is served");
         let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
@@ -230,7 +231,7 @@ fn a_server_that_serves_nobody_passes_no_case() {
     });
 }
 
-/// Which cases failed, and why those that should not have.
+/// Lists the failed cases, with details of the unexpected failures.
 fn surprise(fault: Fault, expected: &[&str], mut report: Report) -> String {
     let failed = report.failed_ids();
     report.cases.retain(|case| case.is_failed() && !expected.contains(&case.info.id));

@@ -1,4 +1,4 @@
-//! One peer of a model server: bytes to requests, answers to bytes.
+//! A connection of the model server: handshake, decoding and encoding.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use crate::fault::Fault;
 use crate::server::SECRET;
 use crate::table::{Acquire, Released};
 
-/// What a peer asks for.
+/// A decoded request.
 pub(crate) enum Request {
     Acquire(Acquire),
     Release { id: u64, token: u64, keys: Vec<Vec<u8>> },
@@ -26,7 +26,7 @@ pub(crate) struct Connection {
     since: Instant,
     input: Vec<u8>,
     is_open: bool,
-    /// The peer's end, or a failure.
+    /// Whether EOF or a read error has occurred.
     has_ended: bool,
     is_over: bool,
     latest_id: u64,
@@ -61,7 +61,7 @@ impl Connection {
         format!("{:043}", u128::from_be_bytes(self.hello.nonce))
     }
 
-    /// What a peer does not take at once it does not get: no case has that much to read.
+    /// Writes without buffering. No case produces enough output to fill the socket buffer.
     fn say(&mut self, bytes: &[u8]) {
         self.is_over |= self.stream.write_all(bytes).is_err();
     }
@@ -117,7 +117,8 @@ impl Connection {
         }
     }
 
-    /// What came behind is read, so that the end is no reset.
+    /// Discards the pipelined input, sends `bytes` and closes. The input has been read, so the close is not a
+    /// reset.
     fn reject(&mut self, bytes: &[u8]) {
         self.input.clear();
         self.say_and_close(bytes);
@@ -249,7 +250,7 @@ impl Connection {
         self.say(&reply);
     }
 
-    /// Of T2 alone.
+    /// Sends `B`. Only T2 uses this reply.
     pub(crate) fn refused(&mut self, acquire: &Acquire) {
         self.say(&Reply::Busy { owner: acquire.id, key: acquire.keys[0].clone() }.encode());
     }
@@ -282,7 +283,7 @@ fn key(name: &[u8]) -> Option<Vec<u8>> {
     is_good.then(|| name.to_vec())
 }
 
-/// Or the code of what is wrong with it.
+/// Decodes a key set, or returns the V3 error code.
 fn set(names: &[u8]) -> Result<Vec<Vec<u8>>, u8> {
     let (&count, mut rest) = names.split_first().ok_or(5)?;
     let mut keys = Vec::new();

@@ -1,6 +1,6 @@
-//! One fault each, and the cases that are about it.
+//! The V3 and T2 mutants, and the cases that each must fail.
 
-/// What is wrong with a model server.
+/// A bug injected into the model server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
     // V3.
@@ -30,7 +30,7 @@ pub(crate) enum Fault {
     TakesLocksFromOwners,
 }
 
-/// In the order of the suite.
+/// Each mutant with exactly the cases that it fails, in report order.
 pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
     (Fault::FixedNonce, &["v3/fresh-nonces"]),
     (Fault::RefusesSilently, &["v3/wrong-proof"]),

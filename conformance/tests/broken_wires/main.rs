@@ -1,5 +1,5 @@
-//! Servers of the wires V3 and T2 that are wrong in one way each: exactly the cases that are about it fail. One that is right
-//! passes them all.
+//! Mutation tests of the V3 and T2 cases. The correct model passes every case, and each mutant fails exactly
+//! the cases listed for it.
 
 mod connection;
 mod fault;
@@ -72,7 +72,7 @@ fn sampled_mutants_fail_cases_that_a_correct_server_passes() {
     });
 }
 
-/// A server may speak one wire alone, and is judged by the cases about it.
+/// A server that supports only one variant is tested with only that variant's cases.
 #[test]
 fn the_cases_of_a_wire_run_where_it_is_spoken() {
     let server = Running::start(None);

@@ -1,4 +1,4 @@
-//! A lock server for the text wire, V3 and T2, in the plainest way, which can have a fault.
+//! A minimal lock server for the base protocol, V3 and T2, with injectable bugs.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -13,15 +13,15 @@ use crate::connection::{Connection, Request};
 use crate::fault::Fault;
 use crate::table::Table;
 
-/// What clients must know.
+/// The shared secret.
 pub(crate) const SECRET: &[u8] = b"the secret of the model";
 
 const WIRES: [Wire; 3] = [Wire::Text, Wire::V3, Wire::T2];
 const NAP: Duration = Duration::from_millis(2);
 
-/// A server on a thread of its own, until it is dropped.
+/// A server on its own thread. Dropping it stops the server.
 pub(crate) struct Running {
-    /// Of the text wire, of V3 and of T2.
+    /// The addresses for the base protocol, V3 and T2.
     pub(crate) addresses: [SocketAddr; 3],
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -68,7 +68,7 @@ impl Drop for Running {
 
 struct Model {
     fault: Option<Fault>,
-    /// Only the first one is in use, unless each wire has its own.
+    /// Only the first table is used, except by the mutant that keeps one per variant.
     tables: [Table; 3],
     connections: BTreeMap<usize, Connection>,
     last: usize,

@@ -1,23 +1,23 @@
-//! Locks for sets of keys, in the plainest way.
+//! A minimal lock table for key sets.
 
 use std::time::{Duration, Instant};
 
 use crate::fault::Fault;
 
-/// Stands for each connection that has ended.
+/// The connection id of a hold whose connection has closed.
 const ENDED: usize = 0;
 
-/// Somebody who asks for keys.
+/// An acquire of one or more keys.
 #[derive(Clone)]
 pub(crate) struct Acquire {
     pub(crate) connection: usize,
-    /// The id or the owner, which the answer has.
+    /// The request id or owner to echo in the reply.
     pub(crate) id: u64,
-    /// Whether the same id and key are the same acquire.
+    /// Whether an acquire with the same id and keys is a repeat of this one, as in T2.
     pub(crate) is_once: bool,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) lease: Duration,
-    /// `None`: it waits for ever.
+    /// The wait deadline, or `None` to wait indefinitely.
     pub(crate) until: Option<Instant>,
 }
 
@@ -27,7 +27,7 @@ struct Hold {
     until: Instant,
 }
 
-/// How a release ends.
+/// The result of a release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Released {
     Yes,
@@ -47,7 +47,7 @@ impl Table {
         Self { fault, holds: Vec::new(), queue: Vec::new(), last_token: 1000 }
     }
 
-    /// Gives back who is to ask again.
+    /// Queues an acquire. If it is a repeat, may return the copy that must get `B`.
     pub(crate) fn acquire(&mut self, acquire: Acquire) -> Option<Acquire> {
         let is_same = |other: &Acquire| {
             acquire.is_once && other.is_once && (other.id, &other.keys) == (acquire.id, &acquire.keys)
@@ -97,7 +97,8 @@ impl Table {
         left.for_each(|hold| hold.acquire.connection = ENDED);
     }
 
-    /// Who is answered now: with a token, or with none because its wait is over.
+    /// Expires holds and serves the queue. Returns each completed acquire with its token, or `None` if it
+    /// timed out.
     pub(crate) fn settle(&mut self, now: Instant) -> Vec<(Acquire, Option<u64>)> {
         if self.fault == Some(Fault::EndsPartsOfSets) {
             let is_over = |hold: &&mut Hold| hold.until <= now;

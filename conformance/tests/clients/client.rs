@@ -1,5 +1,5 @@
-//! A small client that knows the protocol, and nothing of the suite but its codec. It can be broken in one way at a
-//! time; [`Fault::None`] is right.
+//! A minimal client with injectable bugs. It shares only the codec with the suite. [`Fault::None`] selects
+//! the correct behavior.
 
 mod calls;
 mod sending;
@@ -16,10 +16,10 @@ use ticketing_conformance::wire::{self, Decoder};
 use crate::fault::Fault;
 use crate::incoming::{self, Bad, Incoming};
 
-/// Gets the outcome of a call, once.
+/// The completion callback of a call.
 pub(crate) type Done = Box<dyn FnOnce(Outcome) + Send>;
 
-/// How a call ended: a name of the table of results, and a ticket if there is one.
+/// The result of a call: a result name from SPEC.md and its details.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Outcome {
     pub(crate) result: &'static str,
@@ -34,7 +34,7 @@ impl From<&'static str> for Outcome {
     }
 }
 
-/// What happened outside of the client's thread.
+/// An event from another thread.
 pub(crate) enum Input {
     Command(String),
     Connected { link: usize, session: u64, stream: Option<TcpStream> },
@@ -42,7 +42,7 @@ pub(crate) enum Input {
     NoMoreCommands,
 }
 
-/// What an acquire asks for, in milliseconds.
+/// The parameters of an acquire. Durations are in milliseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
     pub(crate) key: String,
@@ -61,12 +61,12 @@ struct Acquire {
     grace: Duration,
     called_at: Instant,
     deadline: Instant,
-    /// None for a ghost.
+    /// `None` once the caller has stopped waiting.
     done: Option<Done>,
     link: Option<usize>,
     sent_at: Instant,
     not_before: Option<Instant>,
-    /// Until when it waits for the leader's connection, once it has begun to.
+    /// The end of the wait for a connection to the leader, once that wait has started.
     for_leader_until: Option<Instant>,
     pauses: u32,
 }
@@ -75,11 +75,11 @@ struct Release {
     key: Vec<u8>,
     deadline: Instant,
     done: Option<Done>,
-    /// The link that granted, and its session.
+    /// The link and session that delivered the grant.
     from: Option<(usize, u64)>,
-    /// The links that have it and have not answered.
+    /// The links on which the release is unanswered.
     links: Vec<usize>,
-    /// When another link is to have it, too, or a pause is over.
+    /// The earliest time of the next send.
     not_before: Option<Instant>,
     pauses: u32,
 }
@@ -116,7 +116,7 @@ pub(crate) struct Client {
     next_owner: Option<u64>,
     acquires: BTreeMap<u64, Acquire>,
     releases: BTreeMap<u64, Release>,
-    /// By token, with the link and the session that granted.
+    /// The link and session that delivered each ticket, by token.
     tickets: BTreeMap<u64, (usize, u64)>,
     leader: Option<usize>,
     turns: usize,
@@ -163,9 +163,10 @@ impl Client {
         self.fault == fault
     }
 
-    // The loop.
+    // The event loop.
 
-    /// Waits for one input at least and takes all that there are; `None` when nobody commands any more.
+    /// Waits for input or a deadline, handles network events, and returns the received commands. Returns
+    /// `None` at EOF.
     pub(crate) fn turn(&mut self, inputs: &Receiver<Input>) -> Option<Vec<String>> {
         let mut commands = Vec::new();
         let first = match inputs.recv_timeout(self.time_left()) {
@@ -188,7 +189,7 @@ impl Client {
         Some(commands)
     }
 
-    /// What follows from what has come and from the time.
+    /// Handles expired deadlines, sends pending requests and completes a pending close.
     pub(crate) fn advance(&mut self) {
         self.keep_deadlines(Instant::now());
         self.send_all();
@@ -347,7 +348,7 @@ impl Client {
         }
     }
 
-    /// The request that an answer fits.
+    /// Returns the owner of the acquire that a reply matches.
     fn correlated(&self, link: usize, owner: u64, key: &[u8]) -> Option<u64> {
         let is_key = |it: &Acquire| match self.fault {
             Fault::ComparesKeysTo(len) => it.key.iter().take(len).eq(key.iter().take(len)),
@@ -484,7 +485,7 @@ impl Link {
 
     fn hang_up(&mut self) {
         if let Some(stream) = self.stream.take() {
-            // It may be over already.
+            // The connection may already be closed.
             _ = stream.shutdown(Shutdown::Both);
         }
     }

@@ -1,8 +1,8 @@
-//! Which cases have to see which fault.
+//! The cases that each client mutant must fail.
 
 use crate::fault::Fault;
 
-/// Each fault with exactly the cases that fail.
+/// Each mutant with exactly the cases that it fails.
 pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::None, &[]),
     (
@@ -358,7 +358,7 @@ pub(crate) const QUICK: &[(Fault, &str)] = &[
     (Fault::SendsCancelled, "client/cancel/unsent"),
 ];
 
-/// Clients that do nothing of a kind.
+/// Clients that never perform one essential step.
 pub(crate) const IDLE: &[Fault] = &[
     Fault::NeverConnects,
     Fault::NeverSends,
@@ -367,7 +367,7 @@ pub(crate) const IDLE: &[Fault] = &[
     Fault::EndsEachAs("closed"),
 ];
 
-/// Faults that take long to be seen, and exactly those of the cases that take a minute which they fail.
+/// Mutants that take a minute to detect, each with exactly the `client/slow/` cases that it fails.
 pub(crate) const LONG: &[(Fault, &[&str])] = &[
     (Fault::None, &[]),
     (Fault::ClosesQuietConnections, &["client/slow/longest-wait-and-lease", "client/slow/quiet-connections"]),

@@ -1,55 +1,55 @@
-//! The ways in which the small client can be broken.
+//! The client mutants.
 
-/// One fault. A client has at most one.
+/// A bug injected into the model client. A client has at most one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// Nothing is wrong.
+    /// The correct client.
     None,
     /// Wait and lease are rounded down to whole seconds (`CD-1`).
     RoundsDown,
-    /// What is out of range is put into it (`CD-1`).
+    /// Clamps out-of-range durations (`CD-1`).
     Clamps,
     /// `min_work_budget` is rounded up, too (`CD-2`).
     RoundsTheBudget,
-    /// What is left of the lease is not looked at when the grant comes (`CD-3`).
+    /// Ignores the remaining lease when a grant arrives (`CD-3`).
     IgnoresTheBudget,
     /// Validity is counted from the grant (`CD-3`).
     LeaseFromTheGrant,
     /// Validity is counted from the call (`CD-3`).
     LeaseFromTheCall,
-    /// Nothing is taken off for clocks of different rates (`CD-3`).
+    /// Makes no allowance for clock drift (`CD-3`).
     TrustsClocks,
     /// Keys with CR are sent (`CK-1`).
     SendsCr,
-    /// The frame carries the wait that was asked for, whatever is left of it (`CA-2`).
+    /// Sends the original wait instead of the remaining wait (`CA-2`).
     StampsAtTheCall,
-    /// What is left of the wait is rounded down (`CA-2`).
+    /// Rounds the remaining wait down (`CA-2`).
     StampIsRoundedDown,
-    /// A request that was sent ends as `timeout` at its deadline (`CA-4`).
+    /// Returns `timeout` for a sent request at its deadline (`CA-4`).
     OverdueIsTimeout,
     /// A connection with an overdue request stays open (`CA-4`).
     KeepsOverdueConnections,
     /// An overdue request closes all connections (`CA-4`).
     ClosesEveryConnection,
-    /// A connection with an overdue request is closed both ways at once (`CA-5`).
+    /// Closes an overdue request's connection without draining it (`CA-5`).
     ClosesWithoutReading,
-    /// A connection that is shut down is read for as long as it lasts (`CA-5`).
+    /// Drains a half-closed connection without a time limit (`CA-5`).
     ReadsOnForever,
     /// `response_grace` is ignored (`CA-12`).
     NoGrace,
-    /// `response_grace` holds also for what was not sent (`CA-12`).
+    /// Applies `response_grace` to unsent acquires (`CA-12`).
     GraceForUnsent,
-    /// A grant behind the deadline makes a ticket (`CA-7`).
+    /// Returns a ticket for a grant that arrives after the deadline (`CA-7`).
     LateGrantIsATicket,
-    /// A grant that makes no ticket is not released (`CR-3`).
+    /// Does not release a grant that it discards (`CR-3`).
     KeepsLateGrants,
-    /// `B` ends as `timeout` (`CA-8`).
+    /// Reports `B` as `timeout` (`CA-8`).
     BusyIsTimeout,
-    /// What was sent over a connection that is lost ends as `timeout` (`CA-9`).
+    /// Returns `timeout` for acquires in flight on a lost connection (`CA-9`).
     LossIsTimeout,
-    /// What was sent over a connection that is lost is sent again (`CA-3`).
+    /// Resends acquires that were in flight on a lost connection (`CA-3`).
     SendsAgainAfterALoss,
-    /// What was sent before a redirect ends as `indeterminate` (`CA-10`).
+    /// Returns `indeterminate` for redirected acquires (`CA-10`).
     RedirectIsALoss,
     /// A retry has a new owner (`CA-3`).
     AnotherOwnerForRetries,
@@ -57,97 +57,97 @@ pub(crate) enum Fault {
     RetriesWithoutPause,
     /// A redirect to an address that is not configured is followed (`CC-2`).
     FollowsStrangers,
-    /// Requests go to the connections in turn also where a leader is known (`CC-2`).
+    /// Uses round-robin even if the leader is known (`CC-2`).
     IgnoresTheLeader,
-    /// An acquire waits for a leader that is being connected to for as long as it has (`CC-2`).
+    /// Lets an acquire spend its whole wait on a pending connection to the leader (`CC-2`).
     WaitsForTheLeader,
-    /// A release is not sent again (`CR-2`).
+    /// Never resends a release (`CR-2`).
     ReleasesOnce,
-    /// A release goes over another connection only when its own is lost (`CR-2`).
+    /// Resends a release only if its connection is lost (`CR-2`).
     ReleasesOverOne,
-    /// A release goes to the connections in turn, whichever granted (`CR-2`).
+    /// Sends releases round-robin instead of on the connection that delivered the grant (`CR-2`).
     ReleasesAnywhere,
-    /// A release that is sent again has another 5 s (`CR-1`).
+    /// Restarts the 5 s release timeout on each resend (`CR-1`).
     ReleaseTimeStartsAnew,
-    /// A release without an answer is `released` (`CR-2`).
+    /// Reports an unanswered release as `released` (`CR-2`).
     SilenceIsReleased,
-    /// A ticket that is dropped is not released (`CR-3`).
+    /// Does not release dropped tickets (`CR-3`).
     KeepsDroppedTickets,
-    /// Acquires go before releases (`CR-4`).
+    /// Sends acquires before releases (`CR-4`).
     AcquiresFirst,
-    /// One address has one connection (`CC-1`).
+    /// Opens only one connection to a single address (`CC-1`).
     OneConnection,
-    /// Reconnects pause for 10 ms, always (`CC-3`).
+    /// Reconnects after a fixed 10 ms (`CC-3`).
     ReconnectsAtOnce,
-    /// A challenge is enough for a session to count as good (`CC-3`).
+    /// Resets the backoff as soon as a challenge arrives (`CC-3`).
     ForgivesShortSessions,
-    /// After `auth_failed` it connects as after any other end (`CC-3`).
+    /// Does not use the maximum backoff after `auth_failed` (`CC-3`).
     TriesRefusedTokensAgain,
-    /// A connection is given any time for its handshake (`CC-4`).
+    /// Has no handshake timeout (`CC-4`).
     WaitsForSilentServers,
     /// The response does not depend on the nonce (`AU-2`).
     WrongResponse,
-    /// Every challenge is answered (`AU-7`).
+    /// Responds to invalid challenges (`AU-7`).
     AnswersAnyChallenge,
-    /// The end of a frame is looked for in its header, too (`FR-2`).
+    /// Treats an LF in the fixed header as the end of the frame (`FR-2`).
     LooksForLfInHeaders,
-    /// Behind a malformed frame it goes on at the next LF (`FR-10`).
+    /// Resynchronizes at the next LF after a malformed frame (`FR-10`).
     GoesOnBehindBadFrames,
-    /// An `E` is taken for the answer to the oldest request (`FR-10`).
+    /// Attributes any `E` to the oldest request (`FR-10`).
     GuessesWhoseError,
-    /// All acquires have one owner, and answers are told apart by their keys (`CO-1`).
+    /// Uses one owner for all acquires and matches replies by key (`CO-1`).
     OneOwnerForAll,
     /// The first owner is 0 (`CO-1`).
     OwnersFromZero,
-    /// An acquire that was cancelled unsent is sent (`CA-11`).
+    /// Sends an acquire that was cancelled before it was sent (`CA-11`).
     SendsCancelled,
-    /// An acquire that was cancelled is forgotten, and so are grants that fit no request (`CA-11`, `CA-13`).
+    /// Forgets cancelled acquires and ignores grants that match no request (`CA-11`, `CA-13`).
     ForgetsGhosts,
-    /// A client that is closed takes acquires (`CC-6`).
+    /// Accepts acquires after close (`CC-6`).
     AcquiresBehindTheClose,
-    /// A client that is closed takes no releases (`CC-6`).
+    /// Rejects releases after close (`CC-6`).
     ClosesAtOnce,
-    /// Behind the greatest owner comes 1 (`CO-1`).
+    /// Wraps from the maximum owner to 1 (`CO-1`).
     OwnersWrap,
-    /// Only these bits of an owner are looked at in an answer (`CA-13`).
+    /// Compares only these bits of a reply's owner (`CA-13`).
     CorrelatesOwnersBy(u64),
-    /// Only so many bytes of a key are looked at in an answer (`CA-13`).
+    /// Compares only this many leading bytes of a reply's key (`CA-13`).
     ComparesKeysTo(usize),
-    /// Only the bytes of a key from this one on are looked at in an answer (`CA-13`).
+    /// Compares a reply's key only from this offset on (`CA-13`).
     ComparesKeysFrom(usize),
-    /// Only the length of a key is looked at in an answer (`CA-13`).
+    /// Compares only the length of a reply's key (`CA-13`).
     ComparesLengthsOfKeys,
-    /// Only these bits of a token are looked at in the answer to a release (`CR-2`).
+    /// Compares only these bits of the token in a release reply (`CR-2`).
     CorrelatesTokensBy(u64),
-    /// The key is not looked at in the answer to a release (`CR-2`).
+    /// Ignores the key in a release reply (`CR-2`).
     IgnoresKeysOfReleases,
-    /// Any number of releases that nobody waits for may be under way (`CR-3`).
+    /// Does not limit background releases (`CR-3`).
     NoBoundForReleases,
-    /// Half as many releases that nobody waits for may be under way (`CR-3`).
+    /// Limits background releases to 256 instead of 512 (`CR-3`).
     FewerPlaces,
-    /// It waits for 10 s for each address (`CC-4`).
+    /// Uses a 10 s connect timeout per address (`CC-4`).
     ConnectsForLong,
-    /// The authority of a certificate does not matter (`TR-2`).
+    /// Accepts certificates from any CA (`TR-2`).
     TrustsAnyone,
-    /// The name of a certificate does not matter (`TR-2`).
+    /// Accepts certificates for any name (`TR-2`).
     IgnoresNames,
-    /// The time of a certificate does not matter (`TR-2`).
+    /// Accepts expired certificates (`TR-2`).
     IgnoresExpiry,
-    /// Where TLS fails it speaks plain text (`TR-2`).
+    /// Falls back to plaintext if the TLS handshake fails (`TR-2`).
     FallsBackToPlainText,
-    /// Without `close_notify` the end of a stream is not seen (`TR-12`).
+    /// Ignores an EOF without `close_notify` (`TR-12`).
     WaitsForCloseNotify,
-    /// A connection that is quiet for 30 s is closed (`TR-5`).
+    /// Closes a connection 30 s after its handshake (`TR-5`).
     ClosesQuietConnections,
-    /// A wait of more than 60 s is one of 60 s (`CA-1`).
+    /// Caps waits at 60 s (`CA-1`).
     WaitsForAMinute,
-    /// It makes no connection.
+    /// Never connects.
     NeverConnects,
-    /// It sends no request.
+    /// Never sends a request.
     NeverSends,
-    /// Nobody is told how a call ends.
+    /// Never reports the result of a call.
     NeverTells,
-    /// It ends every acquire at once, as this.
+    /// Completes every acquire immediately with this result.
     EndsEachAs(&'static str),
 }
 

@@ -1,12 +1,12 @@
-//! What a client makes of the frames that the suite's codec cuts: which ones it accepts, and what they mean to it.
+//! Validation of the challenges and replies that the model client receives.
 
 use ticketing_conformance::wire::{self, Decoder, Message as _, Reply};
 
-/// What no server may send.
+/// A protocol violation by the server.
 #[derive(Debug)]
 pub(crate) struct Bad;
 
-/// What a server may send.
+/// A valid reply.
 #[derive(Debug)]
 pub(crate) enum Incoming {
     Acquired { token: u64, owner: u64, key: Vec<u8> },
@@ -16,7 +16,7 @@ pub(crate) enum Incoming {
     Error(String),
 }
 
-/// Takes the challenge out; gives its nonce.
+/// Decodes the challenge and returns its nonce.
 pub(crate) fn challenge(input: &mut Decoder, takes_all: bool) -> Result<Option<Vec<u8>>, Bad> {
     let Some(line) = input.line().transpose().map_err(|_| Bad)? else { return Ok(None) };
     let nonce = line.splitn(2, |&byte| byte == b' ').nth(1).unwrap_or_default();
@@ -25,7 +25,7 @@ pub(crate) fn challenge(input: &mut Decoder, takes_all: bool) -> Result<Option<V
     if is_right || takes_all { Ok(Some(nonce.to_vec())) } else { Err(Bad) }
 }
 
-/// Takes a reply out.
+/// Decodes the next reply.
 pub(crate) fn reply(input: &mut Decoder, by_count: bool) -> Result<Option<Incoming>, Bad> {
     if !by_count && has_lf_in_header(input.rest()) {
         return Err(Bad);
@@ -60,7 +60,7 @@ pub(crate) fn reply(input: &mut Decoder, by_count: bool) -> Result<Option<Incomi
     Ok(Some(incoming))
 }
 
-/// Whether one would cut the next frame in its header who looks for the first LF.
+/// Returns whether the next frame has an LF in its fixed header.
 fn has_lf_in_header(input: &[u8]) -> bool {
     let mut frame = input.iter().skip_while(|&&byte| byte == b'\n');
     let header_len = frame.next().and_then(|&op| Reply::header_len(op)).unwrap_or_default();

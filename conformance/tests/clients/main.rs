@@ -1,5 +1,5 @@
-//! The suite for clients, tested: a client that is right passes every case, and each of many that are broken in one way
-//! fails exactly the cases named for it.
+//! Mutation tests of the client suite. The correct model passes every case, and each mutant fails exactly the
+//! cases listed for it.
 
 mod client;
 mod expected;
@@ -23,14 +23,15 @@ use ticketing_conformance::client::Suite;
 use ticketing_conformance::report;
 use ticketing_conformance::select::Selection;
 
-/// How many clients are judged at once.
+/// The number of mutants tested concurrently.
 const AT_ONCE: usize = 8;
-/// Of each, so many cases at once besides the slow ones: they are threads, which wait nearly all the time.
+/// The number of concurrent quick cases per mutant. It can be high, because the cases are mostly idle
+/// threads.
 const CASES_AT_ONCE: usize = 40;
-/// How long a case waits for what has to come: here it often does not.
+/// The timeout for an expected event. It is short, because mutants often trigger it.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// What judges many clients at once does so one after the other: where a machine is late, some faults cannot be seen.
+/// Serializes the tests that run many clients, because scheduling delays can hide timing bugs.
 static MACHINE: Mutex<()> = Mutex::new(());
 
 #[test]
@@ -58,16 +59,18 @@ fn what_takes_a_minute_is_seen() {
     check_all(LONG, |&(fault, cases)| judge(fault, cases, selection.clone()));
 }
 
-/// What is wrong about the suite's judgement of a client, if anything.
+/// Runs the suite against a mutant. Returns a description of the mismatch unless exactly `cases` fail.
 fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<String> {
     let mut failed = BTreeSet::new();
     let mut text = String::new();
     let mut has_started = true;
     let mut inconclusive = Vec::new();
     let expected = BTreeSet::from_iter(cases.iter().copied());
-    // Where this machine was late itself, a case may have told nothing yet, or not have seen what is wrong by a moment.
+    // Scheduling delays can make a case inconclusive or hide a small timing bug. Rerun such cases with less
+    // concurrency.
     for at_once in [CASES_AT_ONCE, 4, 1, 1, 1] {
-        // No byte of a token is a line feed, which fails a client that looks for one in headers wherever it is granted something.
+        // This seed keeps LF bytes out of the tokens. Otherwise the mutant that scans headers for LF would
+        // fail unrelated cases.
         let suite = Suite::new(move || shim::launch(fault)).seed(0x1122_3344_5566_7700);
         let suite = suite.timeout(PATIENCE).at_once(at_once);
         let report = suite.subject(format!("{fault:?}")).select(selection.clone()).run();
@@ -94,7 +97,7 @@ fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<Strin
     ))
 }
 
-/// What a client does not do has to be seen beside something that it does: one that does nothing of a kind passes no case.
+/// Every case that checks for the absence of an action must also check that the client works.
 #[test]
 #[ignore = "waits for every case to time out"]
 fn a_client_that_does_nothing_passes_no_case() {
@@ -102,7 +105,7 @@ fn a_client_that_does_nothing_passes_no_case() {
     check_all(IDLE, |&fault| {
         let launched = AtomicUsize::new(0);
         let launch = move || match launched.fetch_add(1, Ordering::Relaxed) {
-            // Else there would be nothing to judge.
+            // The first client must be correct, so that setup succeeds.
             0 => shim::launch(Fault::None),
             _ => shim::launch(fault),
         };

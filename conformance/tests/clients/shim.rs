@@ -1,4 +1,4 @@
-//! The shim around the small client, on threads of this process.
+//! An in-process shim for the model client.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead as _, Write as _};
@@ -13,14 +13,14 @@ use crate::client::{Ask, Client, Done, Input, Outcome};
 use crate::fault::Fault;
 use crate::tls;
 
-/// Starts a client that is broken so.
+/// Starts a shim whose client has this bug.
 pub(crate) fn launch(fault: Fault) -> io::Result<Shim> {
     Shim::on_thread(move |commands, answers| {
         let (inbox, inputs) = mpsc::channel();
         let sender = inbox.clone();
         thread::spawn(move || {
             for line in commands.lines().map_while(Result::ok) {
-                // Who has gone does not want to know.
+                // The client may already have exited.
                 _ = sender.send(Input::Command(line));
             }
             _ = sender.send(Input::NoMoreCommands);
@@ -108,7 +108,7 @@ impl Work {
         }
     }
 
-    /// Tells the suite how a call ended.
+    /// Returns a callback that reports a call's result to the suite.
     fn done(&self, id: u64, key: String) -> Done {
         let (answers, tickets) = (Arc::clone(&self.answers), Arc::clone(&self.tickets));
         let is_told = self.fault != Fault::NeverTells;
@@ -140,6 +140,6 @@ fn answer(answers: &Mutex<io::PipeWriter>, id: u64, outcome: &Outcome) {
         line["rule"] = rule.into();
         line["bytes"] = bytes.into();
     }
-    // A case that has ended reads no more.
+    // The case may have finished and closed the pipe.
     _ = answers.lock().expect("no panic").write_all(format!("{line}\n").as_bytes());
 }

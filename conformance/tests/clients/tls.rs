@@ -1,4 +1,4 @@
-//! TLS for the small client: it stands between the client and the server, on threads of its own.
+//! TLS for the model client, implemented as a proxy on separate threads.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use rustls::{
 
 use crate::fault::Fault;
 
-/// How a client is inside TLS.
+/// Returns a client configuration that trusts `ca`.
 pub(crate) fn config(fault: Fault, ca: &str) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     let certificates = CertificateDer::pem_slice_iter(ca.as_bytes());
@@ -30,7 +30,7 @@ pub(crate) fn config(fault: Fault, ca: &str) -> Arc<ClientConfig> {
     Arc::new(config.with_no_client_auth())
 }
 
-/// Finds what is wrong with a certificate, and forgives what its fault says.
+/// A certificate verifier that ignores the error selected by its fault.
 #[derive(Debug)]
 struct Forgiving {
     fault: Fault,
@@ -94,7 +94,7 @@ impl ServerCertVerifier for Forgiving {
     }
 }
 
-/// Shakes hands; what is then said to the stream that it gives goes out inside TLS, and the other way round.
+/// Performs the TLS handshake and returns a plaintext stream that is proxied over the TLS connection.
 pub(crate) fn inside(
     mut server: TcpStream,
     config: &Arc<ClientConfig>,
@@ -123,7 +123,7 @@ pub(crate) fn inside(
     Some(client)
 }
 
-/// From the client to the server.
+/// Encrypts data from the client and forwards it to the server.
 fn seal(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnection>) {
     let mut buffer = [0; 4096];
     loop {
@@ -141,14 +141,14 @@ fn seal(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnecti
         }
         let is_sent = server.write_all(&records).is_ok();
         if len == 0 || !is_sent {
-            // It may be over already.
+            // The connection may already be closed.
             _ = server.shutdown(Shutdown::Write);
             return;
         }
     }
 }
 
-/// From the server to the client.
+/// Decrypts data from the server and forwards it to the client.
 fn open(mut server: TcpStream, mut client: TcpStream, tls: &Mutex<ClientConnection>, fault: Fault) {
     let mut buffer = [0; 4096];
     loop {
@@ -161,14 +161,14 @@ fn open(mut server: TcpStream, mut client: TcpStream, tls: &Mutex<ClientConnecti
             while !records.is_empty() && !is_bad {
                 is_bad = tls.read_tls(&mut records).is_err() || tls.process_new_packets().is_err();
             }
-            // What is at hand; then there is an error, which says only that there is no more.
+            // Read the buffered plaintext. The final error only means that no more is available.
             _ = tls.reader().read_to_end(&mut plain);
             let is_closed = tls.process_new_packets().is_ok_and(|state| state.peer_has_closed());
             is_bad || is_closed || (len == 0 && fault != Fault::WaitsForCloseNotify)
         };
         let is_said = client.write_all(&plain).is_ok();
         if is_over || !is_said {
-            // It may be over already.
+            // The connection may already be closed.
             _ = client.shutdown(Shutdown::Write);
             return;
         }

@@ -1,4 +1,4 @@
-//! `CA-3`, `CA-8`, `CA-9`, `CA-13`: what an answer is worth, and the lack of one.
+//! `CA-3`, `CA-8`, `CA-9`, `CA-13`: definite and indeterminate results.
 
 use super::super::harness::{Ask, Call, Harness, secs};
 use super::super::servers::Greeting;
@@ -133,7 +133,7 @@ fn granted(harness: &mut Harness) -> Verdict {
     harness.expect_ticket(&call, token).map(drop)
 }
 
-/// An acquire with much time that the server has.
+/// Opens a client and waits until the server receives an acquire with a long wait.
 fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
     harness.open_ready()?;
     let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;

@@ -1,4 +1,4 @@
-//! `CC-1` to `CC-5`: connections, and how many acquires they carry.
+//! `CC-1` to `CC-5`: connection management and the in-flight limit.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -166,7 +166,7 @@ fn come_back(harness: &mut Harness) -> Verdict {
         let (at, ()) = harness.take("a new connection", |event| {
             matches!(event, Event::Connected(peer) if peer.number > 2).then_some(())
         })?;
-        // Threads that work for the first time in a while may be kept waiting: the longest pause is time enough.
+        // Allow the maximum backoff, because threads that were idle may be scheduled late.
         harness.by("the reconnect", at, closed_at + millis(4_800))?;
     }
     harness.sentinel()
@@ -174,7 +174,8 @@ fn come_back(harness: &mut Harness) -> Verdict {
 
 fn backoff(harness: &mut Harness, greeting: Greeting) -> Verdict {
     const TIME: Duration = secs(6);
-    /// Either connection after 0, 0.1, 0.3, 0.7, 1.5 and 3.1 s makes 12; jitter may be anything.
+    /// Two connections with attempts at 0, 0.1, 0.3, 0.7, 1.5 and 3.1 s make 12. The range allows for any
+    /// jitter.
     const COUNT: std::ops::RangeInclusive<usize> = 4..=30;
     harness.open(&[greeting])?;
     harness.connected()?;
@@ -221,7 +222,7 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
             right,
         ));
     };
-    // It was seen some time after it began, and that was after the client was made.
+    // The attempt started between the creation of the client and its first sighting.
     harness.not_before("the connect timeout", gone, opened_at + TIME)?;
     harness.by("the connect timeout", gone, seen.first + TIME)?;
     match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
@@ -237,7 +238,7 @@ fn names(harness: &mut Harness) -> Verdict {
     harness.sentinel()
 }
 
-/// A client with room for two acquires, both of them sent; it also holds a ticket.
+/// Opens a client with an in-flight limit of two, gives it two tickets, and fills both slots.
 fn full(harness: &mut Harness) -> Result<Full, Stop> {
     harness.open_with(&[Greeting::Challenge], Some(2))?;
     harness.responded()?;
@@ -249,7 +250,7 @@ fn full(harness: &mut Harness) -> Result<Full, Stop> {
     Ok(Full { tickets, first, asked })
 }
 
-/// Locks that are held, one over each connection.
+/// The keys of the two tickets, one granted over each connection.
 const HELD: [&str; 2] = ["held-1", "held-2"];
 
 struct Full {
@@ -258,12 +259,13 @@ struct Full {
     asked: Asked,
 }
 
-/// The release shows that an acquire before it was not sent: releases need no place. As they go first, it is given only
-/// when the client has been through what it was told before.
+/// Checks that the third acquire was not sent, using releases as sentinels because they need no slot.
+/// Releases overtake acquires, so an invalid acquire first confirms that the client has processed the earlier
+/// commands.
 fn third_is_not_sent(harness: &mut Harness, full: &Full) -> Verdict {
     let refused = harness.acquire(&Ask::new("").wait(secs(60)))?;
     harness.ending(&refused)?;
-    // What was sent before has come before, over each of the two connections.
+    // On each connection, the release arrives after anything that was sent earlier.
     for ((ticket, token), key) in full.tickets.iter().zip(HELD) {
         let release = harness.release(ticket)?;
         let given_back = harness.given_back(*token, key)?;

@@ -1,4 +1,4 @@
-//! `CA-1` to `CA-6`: one deadline, and what becomes of a request there.
+//! `CA-1` to `CA-6`: the deadline of an acquire.
 
 use std::time::{Duration, Instant};
 
@@ -78,7 +78,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     .slow(),
 ];
 
-/// Of the 2 s for which a connection that is closed is read, what is left for the client.
+/// The suite must reply within this part of the 2 s drain period, leaving the rest for the client to read.
 const READING: Duration = secs(1);
 
 fn late_connection(harness: &mut Harness) -> Verdict {
@@ -120,7 +120,7 @@ fn closes_exactly_that_connection(harness: &mut Harness) -> Verdict {
     let ended_at = harness.ended(overdue)?;
     harness.on_time("the half-close", ended_at, call.at + secs(2))?;
     harness.sentinel()?;
-    // Time for the other one's end to be seen.
+    // Allow time to observe a close of the other connection.
     harness.pass(secs(1));
     peers.into_iter().filter(|&peer| peer != overdue).try_for_each(|peer| harness.still_open(peer))
 }
@@ -143,7 +143,7 @@ fn grant_while_closing(harness: &mut Harness) -> Verdict {
     }
 }
 
-/// One connection with an overdue request, and another request that has time.
+/// Sends two acquires on one connection: one that passes its deadline, and one with a long wait.
 fn overdue_and_other(harness: &mut Harness) -> Result<(Overdue, super::super::harness::Call), Stop> {
     let peer = harness.open_narrow()?;
     let overdue = harness.acquire(&Ask::new("overdue").wait(secs(1)))?;

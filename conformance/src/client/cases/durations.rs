@@ -1,4 +1,4 @@
-//! `CD`: what is checked before the send, and what a ticket is worth.
+//! `CD`: validation of durations, and ticket validity.
 
 use std::time::Duration;
 
@@ -162,7 +162,8 @@ fn budget_within_the_rounded_lease(harness: &mut Harness) -> Verdict {
 }
 
 fn budget_is_exact(harness: &mut Harness) -> Verdict {
-    // A busy machine may be too slow for the time that is left; a client that rounds is so each time.
+    // A busy machine may miss the 1 s margin occasionally. A client that rounds the budget misses it every
+    // time.
     const TRIES: usize = 5;
     harness.open_ready()?;
     for _ in 0..TRIES {
@@ -199,8 +200,8 @@ fn valid_from_the_send(harness: &mut Harness) -> Verdict {
     harness.grant(&asked);
     let ending = harness.expect(&call, "ticket")?;
     let remaining = remaining(&ending.answer)?;
-    // The request was sent between the challenge and its arrival, and the client looked at its clock between the
-    // grant and its answer.
+    // The client sent the request between the challenge and its arrival, and read its clock between the grant
+    // and the shim's response.
     let valid = secs(20) - millis(20);
     harness.not_before("the ticket's expiry", ending.at + remaining, greeted_at + valid)?;
     harness.not_before(
@@ -211,7 +212,7 @@ fn valid_from_the_send(harness: &mut Harness) -> Verdict {
 }
 
 fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
-    // A quarter of a second: a busy machine may lose it on the way, but not each time.
+    // Latency on a busy machine can hide a missing 250 ms margin, but not on every attempt.
     const TRIES: usize = 5;
     let valid = secs(250) - millis(250);
     harness.open_ready()?;

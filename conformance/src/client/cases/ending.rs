@@ -1,4 +1,4 @@
-//! `CA-11` and `CC-6`: callers that cancel, clients that are closed; and what results say of themselves.
+//! `CA-11` and `CC-6`: cancellation, closing the client, and the certainty of results.
 
 use super::super::harness::{Ask, Call, Ending, Harness, millis, secs};
 use super::super::servers::Greeting;
@@ -85,7 +85,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     .slow(),
 ];
 
-/// An acquire that the server has.
+/// Opens a client and waits until the server receives an acquire.
 fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
     harness.open_ready()?;
     let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
@@ -148,7 +148,7 @@ fn close_and_acquire(harness: &mut Harness) -> Verdict {
     harness.close()?;
     let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
     harness.expect(&call, "closed")?;
-    // The release shows that nothing was sent before it.
+    // Use the release as a sentinel, to show that no acquire was sent before it.
     harness.release(&ticket)?;
     harness.given_back(token, "held")?;
     harness.never_asked("k")
@@ -189,7 +189,7 @@ fn close_and_release_late(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("k")?;
     let close = harness.close()?;
-    // The call came a little later than `close.at`.
+    // Add a margin, because the client received the command slightly after `close.at`.
     harness.pass_until(close.at + millis(6_500));
     let release = harness.release(&ticket)?;
     harness.expect(&release, "unconfirmed")?;
@@ -226,7 +226,7 @@ fn uncertain(harness: &mut Harness) -> Verdict {
         let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
         (call, harness.asked_for("k")?)
     };
-    // The release over the same connection, if it was so, is sent again and stays unanswered.
+    // If the release used the same connection, the client resends it, and it stays unanswered.
     harness.servers.close(asked.peer);
     says(&harness.expect(&call, "indeterminate")?, false)?;
     says(&harness.expect(&release, "unconfirmed")?, false)

@@ -1,4 +1,4 @@
-//! `FR` and `ER` for clients: what they send, and what they make of what comes.
+//! `FR` and `ER` for clients: the encoding of requests and the decoding of replies.
 
 use super::super::harness::{Ask, Call, Harness, secs};
 use super::super::timeline::Asked;
@@ -89,7 +89,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     ),
 ];
 
-/// An acquire that the server has.
+/// Opens a client and waits until the server receives an acquire.
 fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
     harness.open_ready()?;
     let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;

@@ -1,4 +1,4 @@
-//! `CA-7` and `CA-12`: answers behind the deadline.
+//! `CA-7` and `CA-12`: replies after the deadline.
 
 use super::super::harness::{Ask, Harness, millis, secs};
 use super::super::servers::Greeting;
@@ -62,7 +62,7 @@ fn grant_is_late(harness: &mut Harness, ask: &Ask) -> Verdict {
     harness.open_ready()?;
     let call = harness.acquire(ask)?;
     let asked = harness.asked_for("k")?;
-    // The call came a little later than `call.at`; so did its deadline.
+    // Add a margin, because the call and its deadline started slightly after `call.at`.
     harness.pass_until(call.at + millis(3_500));
     let token = harness.grant(&asked);
     harness.expect(&call, "indeterminate")?;

@@ -1,4 +1,4 @@
-//! `AU`: how a client answers a challenge, and which ones it does not answer.
+//! `AU`: responses to valid challenges, and the rejection of invalid ones.
 
 use super::super::harness::{Ask, Harness, SECRET, secs, to};
 use super::super::protocol::Setting;

@@ -1,4 +1,4 @@
-//! All cases about clients, by room.
+//! The client cases, grouped by topic.
 
 mod certainty;
 mod connections;
@@ -18,7 +18,7 @@ mod tls;
 use super::harness::Harness;
 use crate::case::Case;
 
-/// All of them.
+/// Returns all cases in report order.
 pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
     let rooms = [
         durations::CASES,

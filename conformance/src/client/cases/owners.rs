@@ -1,4 +1,4 @@
-//! `CO`: the numbers by which a client tells answers apart, and that each byte of them counts; so of keys and tokens.
+//! `CO`: owner allocation, and matching replies by every byte of the owner, key and token.
 
 use std::collections::BTreeSet;
 
@@ -111,7 +111,7 @@ fn exhausted(harness: &mut Harness) -> Verdict {
         let ending = harness.expect(&call, "owners_exhausted")?;
         harness.by("owners_exhausted", ending.at, call.at)?;
     }
-    // The release shows that nothing was sent before it.
+    // Use the release as a sentinel, to show that no acquire was sent before it.
     let release = harness.release(&ticket)?;
     let given_back = harness.given_back(token, "a")?;
     harness.confirm(&given_back);
@@ -120,12 +120,12 @@ fn exhausted(harness: &mut Harness) -> Verdict {
     harness.never_asked("d")
 }
 
-/// A key of the greatest length.
+/// Returns a key of the maximum length.
 fn long_key() -> String {
     "x".repeat(128)
 }
 
-/// The long key with another byte at either end and in the middle, and a byte less.
+/// Returns near misses of the long key: with its first, middle or last byte changed, and one byte shorter.
 fn like_the_long_key() -> Vec<String> {
     let with_another = |at| {
         let mut key = long_key();
@@ -135,7 +135,8 @@ fn like_the_long_key() -> Vec<String> {
     vec![with_another(0), with_another(63), with_another(127), "x".repeat(127)]
 }
 
-/// A grant that is nearly the answer to an acquire: its token is released, and its connection ended.
+/// Sends a grant that almost matches an acquire. Checks that the client releases the token and closes the
+/// connection.
 fn grant_fits_nothing(harness: &mut Harness, change: impl FnOnce(Asked) -> Asked) -> Verdict {
     let key = long_key();
     let call = harness.acquire(&Ask::new(&key).wait(secs(60)).lease(secs(120)))?;
@@ -148,7 +149,7 @@ fn grant_fits_nothing(harness: &mut Harness, change: impl FnOnce(Asked) -> Asked
 }
 
 fn each_byte_of_the_owner(harness: &mut Harness) -> Verdict {
-    // Each try ends a connection, and the next one need not wait for another.
+    // Each round closes a connection. With one node per round, no round waits for a reconnect.
     harness.open_cluster(8)?;
     for byte in 0..8 {
         grant_fits_nothing(harness, |asked| Asked { owner: asked.owner ^ 0x80 << (8 * byte), ..asked })?;
@@ -180,8 +181,8 @@ fn each_byte_of_the_release(harness: &mut Harness) -> Verdict {
     Ok(())
 }
 
-/// Behind what is nearly its confirmation a release gets `N`. Whether a client ends the connection for the former, and
-/// sends the release again, is its own affair.
+/// Answers a release with an `R` that almost matches, then with `N`, and expects `not_held`. The client may
+/// close the connection after the `R` and resend the release.
 fn confirms_nothing(harness: &mut Harness, wrong: impl FnOnce(u64) -> Reply) -> Verdict {
     let key = long_key();
     let (ticket, token) = harness.hold(&key)?;

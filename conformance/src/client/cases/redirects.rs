@@ -1,4 +1,4 @@
-//! `RD` and `CA-10`: servers that send their clients elsewhere.
+//! `RD` and `CA-10`: redirects and leader announcements.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -118,7 +118,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     ),
 ];
 
-/// Answers with a redirect, which ends the connection.
+/// Sends a redirect and closes the connection.
 fn redirect(harness: &Harness, asked: &Asked, reply: &Reply) {
     harness.servers.reply(asked.peer, reply);
     harness.servers.close(asked.peer);
@@ -132,7 +132,7 @@ const fn other(node: usize) -> usize {
     1 - node
 }
 
-/// Two nodes, and an acquire that one of them has.
+/// Opens a client with two nodes and waits until one of them receives an acquire.
 fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
     harness.open_cluster(2)?;
     let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
@@ -259,7 +259,7 @@ fn capital_letters(harness: &mut Harness) -> Verdict {
     let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
     let asked = harness.asked_for("k")?;
     let leader = other(asked.peer.node);
-    // Behind `L` the answer shows that it was read.
+    // The reply follows the `L`, so its result proves that the client has read the `L`.
     harness.servers.reply(
         asked.peer,
         &Reply::LeaderChanged { leader: addresses[leader].replace("localhost", "LOCALhost").into_bytes() },
@@ -295,21 +295,21 @@ fn pauses(harness: &mut Harness) -> Verdict {
     harness.expect_ticket(&call, token).map(drop)
 }
 
-/// Tells a client of two nodes where the leader is; the node that it is.
+/// Opens a client with two nodes and announces a leader. Returns the leader's index.
 fn told_leader(harness: &mut Harness) -> Result<usize, Stop> {
     let (call, asked) = sent(harness)?;
     let leader = other(asked.peer.node);
     harness
         .servers
         .reply(asked.peer, &Reply::LeaderChanged { leader: harness.servers.address(leader).into_bytes() });
-    // Behind `L` the answer shows that it was read, and that it ended nothing.
+    // The ticket proves that the client has read the `L` and that the `L` did not complete the request.
     let token = harness.grant(&asked);
     harness.expect_ticket(&call, token)?;
     harness.still_open(asked.peer)?;
     Ok(leader)
 }
 
-/// The nodes that the next requests go to.
+/// Sends four acquires and returns the nodes that received them.
 fn where_requests_go(harness: &mut Harness) -> Result<BTreeSet<usize>, Stop> {
     let keys = ["a", "b", "c", "d"];
     keys.iter()

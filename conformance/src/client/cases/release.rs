@@ -1,4 +1,4 @@
-//! `CR`: how locks are given back.
+//! `CR`: releases.
 
 use std::time::{Duration, Instant};
 
@@ -112,7 +112,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     ),
 ];
 
-/// How many releases that compensate may be under way (`CR-3`).
+/// The maximum number of pending background releases (`CR-3`).
 const PLACES: usize = 512;
 
 fn released(harness: &mut Harness) -> Result<(Call, GivenBack), Stop> {
@@ -142,7 +142,7 @@ fn sent_again(harness: &mut Harness) -> Verdict {
     harness.expect(&release, "released").map(drop)
 }
 
-/// Four locks: whoever takes the connections in turn hits the right one each time in one of many runs at the most.
+/// Uses four locks, so that a round-robin client is unlikely to pick the right connection every time.
 fn where_it_was_granted(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     harness.responded()?;
@@ -155,7 +155,7 @@ fn where_it_was_granted(harness: &mut Harness) -> Verdict {
         harness.expect_ticket(&call, token)?;
         held.push((key, call, asked.peer, token));
     }
-    // In an order in which taking turns never fits.
+    // Release in an order that round-robin cannot match.
     held.swap(1, 2);
     for (key, call, peer, token) in held {
         let release = harness.release(&call)?;
@@ -239,7 +239,7 @@ fn not_starved(harness: &mut Harness) -> Verdict {
 }
 
 fn places(harness: &mut Harness) -> Verdict {
-    // Each has 5 s, and then makes room.
+    // Stay below the 5 s release timeout, after which the slots become free.
     const TIME: Duration = secs(4);
     harness.open_with(&[Greeting::Challenge], Some(2 * PLACES))?;
     harness.responded()?;

@@ -1,4 +1,4 @@
-//! What takes a minute: clocks that run longer than other cases last.
+//! Cases that take a minute, to test long waits, leases and idle periods.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::super::harness::{Ask, Harness, millis, secs};
 use super::super::timeline::Event;
 use crate::case::{Case, Stop, Verdict};
 
-/// Longer than what ends after a minute.
+/// Long enough to trigger any 60 s timeout.
 const LONG: Duration = secs(65);
 
 pub(super) const CASES: &[Case<Harness>] = &[
@@ -48,7 +48,7 @@ fn longest_wait_and_lease(harness: &mut Harness) -> Verdict {
     let token = harness.grant(&asked);
     let ending = harness.expect_ticket(&call, token)?;
     let remaining = Duration::from_millis(ending.answer.remaining_ms.unwrap_or_default());
-    // The lease counts from when the request was sent: after the call, and before it was seen.
+    // The lease counts from the send, which happened between the call and the request's arrival.
     let (ends, valid) = (ending.at + remaining, secs(250) - millis(250));
     harness.not_before("the ticket's expiry", ends, call.at + valid)?;
     harness.by("the ticket's expiry", ends, asked.at + valid)

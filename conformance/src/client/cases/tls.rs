@@ -1,4 +1,4 @@
-//! `TR-2`, `TR-12`: clients inside TLS.
+//! `TR-2`, `TR-12`: TLS clients.
 
 use super::super::harness::{Ask, Harness, secs, to};
 use super::super::protocol::Setting;
@@ -57,7 +57,7 @@ fn served(harness: &mut Harness) -> Verdict {
     harness.expect(&release, "released").map(drop)
 }
 
-/// A client of nodes with these certificates, which receive connections so.
+/// Starts one node per certificate, each with `greeting`, and opens a TLS client.
 fn open(harness: &mut Harness, greeting: &Greeting, certificates: &[Certificate]) -> Verdict {
     let trust = Trust::new()?;
     let mut addresses = Vec::new();
@@ -68,7 +68,7 @@ fn open(harness: &mut Harness, greeting: &Greeting, certificates: &[Certificate]
     harness.open_as(Setting { ca: Some(trust.ca()), ..to(addresses) })
 }
 
-/// Beside a node that is right, one that has to be refused.
+/// Checks that the client rejects a node with `certificate` while it uses a valid node.
 fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
     open(harness, &Greeting::Challenge, &[certificate, Certificate::Right])?;
     harness.responded_at(1)?;
@@ -77,7 +77,7 @@ fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
         _ => None,
     })?;
     harness.ended(peer)?;
-    // Whoever comes again may do so in another way.
+    // Allow time for a reconnect, which might fall back to a weaker mode.
     harness.pass(secs(1));
     harness.sentinel()?;
     let answered = harness.seen(|event| match event {

@@ -1,8 +1,8 @@
-//! What a case has a client ask for.
+//! A builder for acquire commands.
 
 use std::time::Duration;
 
-/// What an acquire is to ask for.
+/// The parameters of an acquire.
 #[derive(Clone, Debug)]
 pub(in crate::client) struct Ask {
     pub(super) key: String,
@@ -14,7 +14,7 @@ pub(in crate::client) struct Ask {
 }
 
 impl Ask {
-    /// For `key`, with a budget of 0, and the rest left to the client.
+    /// Creates an acquire of `key` with a work budget of 0 and the client's other defaults.
     pub(in crate::client) fn new(key: &str) -> Self {
         Self { key: key.into(), budget: Duration::ZERO, wait: None, lease: None, grace: None, is_try: false }
     }

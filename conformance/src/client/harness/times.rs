@@ -1,4 +1,4 @@
-//! Time that passes, and whether what came was in time.
+//! Delays and timing checks.
 
 use std::time::{Duration, Instant};
 
@@ -6,22 +6,23 @@ use super::super::timeline::Asked;
 use super::{Call, Harness};
 use crate::case::{Stop, Verdict};
 
-/// What the two ends of a lower bound may differ by: either clock counts in milliseconds.
+/// The slack on a lower bound, because both clocks may round to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(20);
 
 impl Harness {
-    /// Lets time pass: for a server that is slow.
+    /// Sleeps to simulate a slow server.
     pub(in crate::client) fn pass(&self, time: Duration) {
         self.transcript.event("server", format!("waits {} ms", time.as_millis()));
         std::thread::sleep(time);
     }
 
-    /// Lets time pass until then.
+    /// Sleeps until `until`.
     pub(in crate::client) fn pass_until(&self, until: Instant) {
         self.pass(until.saturating_duration_since(Instant::now()));
     }
 
-    /// The case itself has to have come here within that time: the client waits no longer.
+    /// Checks that at most `time` has passed since `since`. Otherwise the suite was too slow and the client
+    /// may have timed out.
     pub(in crate::client) fn in_time(&self, since: Instant, time: Duration) -> Verdict {
         let passed = since.elapsed();
         match passed <= time {
@@ -33,7 +34,7 @@ impl Harness {
         }
     }
 
-    /// Something may not happen before that moment.
+    /// Checks that an event observed at `at` did not happen before `earliest`.
     pub(in crate::client) fn not_before(&self, what: &str, at: Instant, earliest: Instant) -> Verdict {
         let early = earliest.saturating_duration_since(at);
         match early <= ROUNDING {
@@ -45,7 +46,7 @@ impl Harness {
         }
     }
 
-    /// Something has to happen until that moment, plus the tolerance.
+    /// Checks that an event observed at `at` happened by `latest`, plus the tolerance.
     pub(in crate::client) fn by(&self, what: &str, at: Instant, latest: Instant) -> Verdict {
         let late = at.saturating_duration_since(latest);
         match late <= self.settings.tolerance {
@@ -57,14 +58,14 @@ impl Harness {
         }
     }
 
-    /// Something happens at this moment, within what may be allowed.
+    /// Checks that an event observed at `at` was neither early nor late.
     pub(in crate::client) fn on_time(&self, what: &str, at: Instant, due: Instant) -> Verdict {
         self.not_before(what, at, due)?;
         self.by(what, at, due)
     }
 
-    /// The wait in a frame has to be what was left of `wait` when it was sent, rounded up. The call came at `call.at`
-    /// or a little later; the frame was sent after `earliest` and before it was seen.
+    /// Checks that the frame carries the remainder of `wait` at send time, rounded up. The call started at or
+    /// shortly after `call.at`, and the frame was sent between `earliest` and its arrival.
     pub(in crate::client) fn wait_is_what_remained(
         &self,
         asked: &Asked,
@@ -81,7 +82,7 @@ impl Harness {
                 format!("the remaining wait, rounded up: {least} to {most} s"),
             ));
         }
-        // Another second has begun: what was rounded down would look the same.
+        // The send window crosses a second boundary, so rounding down would produce an accepted value too.
         if least < left_at(earliest).as_millis().div_ceil(1000) {
             return Err(Stop::disturbed(
                 "the acquire arrived too late to check its wait",

@@ -1,4 +1,4 @@
-//! Peers that do not read.
+//! Clients that read slowly or not at all.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use super::super::peer::{Heard, Peer};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
-/// A connection that owes replies and has not taken a byte of them for so long is closed (`AD-6`).
+/// The server closes a connection whose pending output makes no progress for this long (`AD-6`).
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const CASES: &[Case<Bench>] = &[
@@ -36,9 +36,10 @@ pub(super) const CASES: &[Case<Bench>] = &[
     .slow(),
 ];
 
-/// Releases of nothing with a long key: as many bytes come back as go out, about 1 MB.
+/// The number of no-op releases per batch. With a 128-byte key, the requests and the replies are about 1 MB
+/// each.
 const BATCH: usize = 7_600;
-/// No transport holds so many of them.
+/// More batches than any transport can buffer.
 const MOST: usize = 16;
 const MEANING: &str = "7600 no-op releases, without reading replies";
 
@@ -53,7 +54,7 @@ fn slow_reader(bench: &mut Bench) -> Verdict {
     let batch = batch(&bench.key_of_len(128));
     let mut peer = bench.peer()?;
     peer.sentinel(&bench.key("before"))?;
-    // Until every buffer between the two is full, but not for so long that the server gives up.
+    // Fill all buffers between client and server, but stop before the server's write timeout.
     let mut batches = 0;
     let mut is_taken = true;
     while is_taken && batches < MOST && start.elapsed() < PAUSE {
@@ -79,7 +80,7 @@ fn slow_reader(bench: &mut Bench) -> Verdict {
     peer.sentinel(&bench.key("after"))
 }
 
-/// A holder with its token, and two who wait behind it in this order, as owners 2 and 3.
+/// Returns a holder, its token, and two waiters queued in order as owners 2 and 3.
 fn held_with_two_waiters(bench: &mut Bench, key: &[u8]) -> Result<(Peer, u64, Peer, Peer), Stop> {
     let mut holder = bench.peer()?;
     let token = holder.take(250, 1, key)?;
@@ -97,7 +98,8 @@ fn no_reader(bench: &mut Bench) -> Verdict {
     let (key, batch) = (bench.key("k"), batch(&bench.key_of_len(128)));
     let (mut holder, token, mut deaf, mut next) = held_with_two_waiters(bench, &key)?;
     let start = Instant::now();
-    // Nothing tells when the last byte was taken: some while after the flood began, and 10 s later is the close.
+    // The start of the stall is not observable. It follows the start of the flood, and the close comes 10 s
+    // later.
     let patience = WRITE_STALL_TIMEOUT + 2 * bench.settings().timeout;
     deaf.flood_until_cut(&batch, MEANING, patience)?;
     if start.elapsed() < WRITE_STALL_TIMEOUT {
@@ -112,16 +114,18 @@ fn no_reader(bench: &mut Bench) -> Verdict {
 fn undelivered_grant_is_released(bench: &mut Bench) -> Verdict {
     let (key, batch) = (bench.key("k"), batch(&bench.key_of_len(128)));
     let (mut holder, token, mut deaf, mut next) = held_with_two_waiters(bench, &key)?;
-    // While nothing moves, the server owes replies, and owes the grant behind them.
+    // Stall the connection, so that the grant is buffered behind replies that cannot be written.
     let mut batches = 0;
     loop {
         let start = Instant::now();
         deaf.post(&batch, MEANING);
         batches += 1;
         if !deaf.is_taken(Duration::from_secs(3))? {
-            // That is so if the server stands still, too: it does not if it answers another, and goes on with this one.
+            // A frozen server also blocks the write. Check that it serves another client, then wait for the
+            // write again.
             bench.peer()?.sentinel(&bench.key("awake"))?;
-            // It is cut off rightly once it has stalled for 10 s.
+            // After a 10 s stall the server may close the connection, so a slow suite must not count that as
+            // a failure.
             let is_taken = deaf.is_taken(Duration::from_secs(2));
             if !bench.seen_within(start, Duration::from_secs(9), is_taken)? {
                 break;

@@ -1,4 +1,4 @@
-//! Each byte of a token, an owner, a key and a response counts: whoever compares or copies only a part of them is wrong.
+//! Cases that detect a server that compares or copies only part of a token, owner, key or response.
 
 use super::super::bench::Bench;
 use super::super::peer::{Heard, Peer};
@@ -48,7 +48,8 @@ fn each_bit_of_a_token(bench: &mut Bench) -> Verdict {
     peer.give_back(token, &key)
 }
 
-/// An owner, and others that differ from it in one byte each. No byte is `0a`: that has a case of its own.
+/// Returns an owner and eight variants that each differ in one byte. No byte is `0a`, which a separate case
+/// tests.
 fn owners() -> Vec<u64> {
     const OWNER: u64 = 0x1122_3344_5566_7788;
     let others = (0..8).map(|byte| OWNER ^ 0x80 << (8 * byte));
@@ -59,12 +60,12 @@ fn each_byte_of_an_owner(bench: &mut Bench) -> Verdict {
     let [mut holder, mut peer] = [bench.peer()?, bench.peer()?];
     let (key, owners) = (bench.key("k"), owners());
     let token = holder.take(60, 1, &key)?;
-    // At once: `T` for each.
+    // With wait 0, each owner gets its own `T`.
     for &owner in &owners {
         peer.acquire(0, 60, owner, &key)?;
         peer.expect(&Reply::TimedOut { owner, key: key.clone() })?;
     }
-    // In the queue: each has a place of its own.
+    // With a wait, each owner gets its own queue position.
     let frames: Vec<u8> = owners.iter().flat_map(|&owner| wire::acquire(60, 60, owner, &key)).collect();
     peer.send(&frames)?;
     peer.sentinel(&bench.key("queued"))?;
@@ -76,7 +77,7 @@ fn each_byte_of_an_owner(bench: &mut Bench) -> Verdict {
     Ok(())
 }
 
-/// How many requests are on their way at once.
+/// The number of keys tested per pipelined batch.
 const AT_ONCE: usize = 16;
 
 fn each_byte_of_a_key(bench: &mut Bench) -> Verdict {
@@ -96,7 +97,7 @@ fn each_byte_of_a_key(bench: &mut Bench) -> Verdict {
     Ok(())
 }
 
-/// None of these keys is the one that `token` holds.
+/// Checks that none of `keys` is the key that `token` holds.
 fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
     let owner = |index: usize| index as u64 + 100;
     let frames: Vec<u8> = keys
@@ -135,7 +136,7 @@ fn each_character_of_the_response(bench: &mut Bench) -> Verdict {
         let mut peer = bench.stranger()?;
         let nonce = peer.challenge()?;
         let mut response = peer.response(&nonce);
-        // Of the last character's six bits these are part of the digest.
+        // `A` and `Q` differ in a bit that belongs to the digest, even in the last character.
         response[at] = if response[at] == b'A' { b'Q' } else { b'A' };
         peer.send_meaning(&response, &format!("a response that is wrong in character {}", at + 1))?;
         super::handshake::expect_refusal(&mut peer, "auth_failed")?;

@@ -1,4 +1,4 @@
-//! How a connection ends, and what still comes before.
+//! Connection close, and the replies that must precede it.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     .last(),
 ];
 
-/// The end of the stream; a reset is none.
+/// Expects EOF. A reset is a failure.
 fn expect_end(peer: &mut Peer) -> Verdict {
     match peer.hear("the end of the stream")? {
         Heard::End => Ok(()),
@@ -57,7 +57,7 @@ fn expect_end(peer: &mut Peer) -> Verdict {
     }
 }
 
-/// So many releases of keys that nobody holds, and what they get.
+/// Returns `count` releases of unheld keys and their expected replies.
 fn releases_of_nothing(bench: &Bench, count: usize) -> (Vec<u8>, Vec<Reply>) {
     let keys: Vec<_> = (0..count).map(|index| bench.key(&index.to_string())).collect();
     let frames = keys.iter().flat_map(|key| wire::release(1, key)).collect();
@@ -92,7 +92,7 @@ fn many_replies_before_the_end(bench: &mut Bench) -> Verdict {
 
 /// N16
 fn unread_input(bench: &mut Bench) -> Verdict {
-    // More than a connection keeps on its way.
+    // The replies exceed what the socket buffers hold.
     const FRAMES: usize = 2500;
     let key = bench.key_of_len(128);
     let frames = wire::release(1, &key).repeat(FRAMES);
@@ -100,7 +100,7 @@ fn unread_input(bench: &mut Bench) -> Verdict {
     let mut peer = bench.peer()?;
     let bytes = [&frames[..], b"Q", &[b'x'; 100_000]].concat();
     peer.send_meaning(&bytes, "2500 no-op releases, an unknown op, and 100 kB of garbage")?;
-    // Longer than the server reads and discards: whatever it destroys is destroyed now.
+    // Wait out the server's linger period, so that any reset has already discarded the unread output.
     sleep(Duration::from_millis(1500));
     super::expect_in_any_order(&mut peer, replies)?;
     peer.expect_error("bad_op")?;

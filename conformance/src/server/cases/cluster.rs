@@ -1,4 +1,4 @@
-//! What the nodes of a cluster say of each other, and what outlives the one that leads.
+//! Redirects, leader announcements and failover in a cluster.
 
 use std::time::Instant;
 
@@ -83,16 +83,16 @@ fn redirect_speaks_for_all(bench: &mut Bench) -> Verdict {
     holder.give_back(token, &held)
 }
 
-/// Waits until a node names this leader.
+/// Waits for an `L` that names `leader`.
 fn names(peer: &mut Peer, leader: &str) -> Verdict {
     let right = format!("L, leader changed to {}", readable(leader.as_bytes()));
     let deadline = Instant::now() + peer.patience();
-    // Another one may have led for a moment, or none.
+    // Skip announcements of a transient leader or of no leader.
     while peer.hear_leader_until(deadline, &right)? != leader.as_bytes() {}
     Ok(())
 }
 
-/// A connection to a node that was told who leads.
+/// Connects to a node and waits until it announces the current leader.
 fn told(bench: &mut Bench, node: usize) -> Result<Peer, Stop> {
     let (cluster, mut peer) = (bench.cluster()?, bench.node(node)?);
     names(&mut peer, &cluster.nodes[cluster.leader()].address)?;
@@ -151,7 +151,7 @@ fn fail_over(bench: &mut Bench) -> Verdict {
 fn no_leader(bench: &mut Bench) -> Verdict {
     let cluster = bench.cluster()?;
     let mut left = cluster.left();
-    // One that was down before counts as little as one that the suite has ended.
+    // Also exclude nodes that were already down before the run.
     left.retain(|&node| bench.node(node).is_ok());
     let mut quiet = Vec::new();
     while left.len() > cluster.nodes.len() / 2 {
@@ -172,7 +172,7 @@ fn no_leader(bench: &mut Bench) -> Verdict {
             peer.acquire(0, 60, owner, &key)?;
             match peer.hear("E, error \"no_leader\"")? {
                 Heard::Reply(Reply::Error { reason }) if reason == b"no_leader" => break,
-                // It may take the last leader for one a little longer.
+                // The node may briefly keep redirecting to the old leader.
                 Heard::Reply(Reply::Moved { .. }) | Heard::End | Heard::Reset
                     if Instant::now() < deadline => {}
                 other => return Err(Stop::failed(other.to_string(), "E, error \"no_leader\"")),

@@ -1,4 +1,4 @@
-//! What stands in frames: waits, leases, owners, keys, tokens.
+//! Frame fields: waits, leases, owners, keys and tokens.
 
 use super::super::bench::Bench;
 use super::super::peer::{Heard, Peer};
@@ -109,7 +109,7 @@ fn leases(bench: &mut Bench) -> Verdict {
     for lease in [1, 2, 30, 127, 128, 249, 250] {
         let key = bench.key(&lease.to_string());
         let token = peer.take(lease, 1, &key)?;
-        // A short one may be over by then.
+        // A short lease may already have expired.
         if lease > 2 {
             peer.give_back(token, &key)?;
         }
@@ -258,7 +258,7 @@ fn legal_keys(bench: &mut Bench) -> Verdict {
 fn key_of_128_bytes(bench: &mut Bench) -> Verdict {
     let mut peer = bench.peer()?;
     let longest = bench.key_of_len(128);
-    // Syllables of three bytes, to 128 bytes in all.
+    // Fill the key to exactly 128 bytes with three-byte characters.
     let padding = (128 - bench.key("").len()) % 3;
     let mut syllables = bench.key(&"x".repeat(padding));
     while syllables.len() < 128 {

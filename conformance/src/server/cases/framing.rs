@@ -1,4 +1,4 @@
-//! How bytes become frames, and how a server judges those that do not.
+//! Framing and the handling of malformed frames.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use super::super::peer::{Heard, Peer};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
-/// From a frame's op to its LF (`FR-6`).
+/// The time allowed from a frame's op to its LF (`FR-6`).
 const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const CASES: &[Case<Bench>] = &[
@@ -166,7 +166,7 @@ fn split_frames(bench: &mut Bench) -> Verdict {
 
 fn send_cut(peer: &mut Peer, frame: &[u8], cut: usize) -> Verdict {
     peer.send_meaning(&frame[..cut], "the first piece of a frame")?;
-    // So that the pieces are read one by one, mostly.
+    // Make it likely that the server reads the pieces separately.
     sleep(Duration::from_millis(5));
     peer.send_meaning(&frame[cut..], "the rest")
 }

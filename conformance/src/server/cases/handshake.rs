@@ -1,4 +1,4 @@
-//! The two lines before the first frame.
+//! The challenge-response handshake.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -10,7 +10,7 @@ use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire;
 
-/// From accept to the end of authentication (`TR-7`).
+/// The time allowed from accept to successful authentication (`TR-7`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const CASES: &[Case<Bench>] = &[
@@ -181,7 +181,7 @@ pub(super) fn needs_token(bench: &Bench) -> Verdict {
     }
 }
 
-/// A response of the right form that is wrong.
+/// Returns a well-formed but incorrect response.
 fn wrong(right: &[u8]) -> Vec<u8> {
     let mut wrong = right.to_vec();
     wrong[0] = if wrong[0] == b'A' { b'B' } else { b'A' };
@@ -233,7 +233,8 @@ fn spare_bits(bench: &mut Bench) -> Verdict {
     let mut peer = bench.stranger()?;
     let nonce = peer.challenge()?;
     let mut response = peer.response(&nonce);
-    // The last character has four bits of the digest and two to spare, which are 0: the next one is never the last.
+    // The last character holds four digest bits and two zero padding bits, so its successor in the alphabet
+    // exists and differs only in the padding.
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let next = ALPHABET.iter().position(|&character| character == response[42]).map(|at| ALPHABET[at + 1]);
     response[42] = next.unwrap_or(b'B');

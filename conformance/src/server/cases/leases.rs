@@ -1,4 +1,4 @@
-//! When a hold ends by itself.
+//! Lease expiry.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire::Reply;
 
-/// How often a key is asked for that should become free.
+/// The interval between probes of a key that should become free.
 const POLL: Duration = Duration::from_millis(100);
 
 pub(super) const CASES: &[Case<Bench>] = &[
@@ -76,7 +76,7 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-/// How many holds end at spread moments: each phase of a sweep of 5 s is hit.
+/// The number of holds with staggered deadlines, enough to cover every phase of a 5 s sweep.
 const PHASES: u64 = 4;
 
 /// T13
@@ -123,7 +123,7 @@ fn end_when_touched(bench: &mut Bench) -> Verdict {
     Ok(())
 }
 
-/// Asks for each key; those that are free are given back and need no more.
+/// Probes each key in `held`. Checks the expiry time of those that are free, and removes them from the list.
 fn ask_all(
     bench: &mut Bench,
     asker: &mut Peer,
@@ -143,7 +143,7 @@ fn ask_all(
     Ok(())
 }
 
-/// Asks without waiting, and gives back what it gets.
+/// Acquires `key` with wait 0 and releases it again. Returns whether it was granted.
 fn try_take(peer: &mut Peer, key: &[u8]) -> Result<bool, Stop> {
     peer.acquire(0, 60, 9, key)?;
     match peer.hear("A or T for owner 9")? {
@@ -205,7 +205,7 @@ fn release_too_late(bench: &mut Bench) -> Verdict {
     holder.expect(&Reply::NotHeld { token: old, key: key.clone() })?;
     bench.expect_held(&key, "a late release does not end the next hold")?;
     next.give_back(new, &key)?;
-    // Likewise where nobody waited, and the key was not touched since.
+    // Repeat with no waiter, so that nothing touches the key between expiry and release.
     let old = holder.take(1, 1, &key)?;
     sleep(Duration::from_millis(1200));
     holder.release(old, &key)?;
@@ -221,7 +221,7 @@ fn earlier_deadline_is_forgotten(bench: &mut Bench) -> Verdict {
     let given_back = holder.give_back(token, &key);
     bench.seen_within(start, Duration::from_millis(2900), given_back)?;
     let token = holder.take(60, 1, &key)?;
-    // Past the first deadline, and past a sweep of every 5 s.
+    // Wait past the first deadline and one 5 s sweep.
     sleep(Duration::from_secs(9));
     bench.expect_held(&key, "only the current lease can expire the hold")?;
     holder.give_back(token, &key)

@@ -1,4 +1,4 @@
-//! Gates and limits of a server whose limits are known. These cases have the server to themselves.
+//! Admission limits. These cases need the server's configured limits and exclusive use of the server.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -76,12 +76,12 @@ fn known(limit: Option<u32>, name: &str) -> Result<u32, Stop> {
     limit.ok_or_else(|| Stop::not_run(format!("requires --limits {name}=N")))
 }
 
-/// The least usage at which a gate is closed.
+/// Returns the lowest usage at which the server stops admitting requests (90%).
 const fn closing(limit: u32) -> u32 {
     (limit * 9).div_ceil(10)
 }
 
-/// The greatest usage at which a gate that was closed is open again.
+/// Returns the highest usage at which the server resumes admitting requests (below 75%).
 const fn opening(limit: u32) -> u32 {
     (limit * 3).div_ceil(4) - 1
 }
@@ -90,7 +90,7 @@ fn busy(owner: u64, key: &[u8]) -> Reply {
     Reply::Busy { owner, key: key.to_vec() }
 }
 
-/// An acquire that gets `B`. A grant is given back: what comes next must find room.
+/// Checks that an acquire gets `B`. Releases an unexpected grant, so that it does not affect later cases.
 fn expect_busy(peer: &mut Peer, wait: u8, owner: u64, key: &[u8]) -> Verdict {
     peer.acquire(wait, 20, owner, key)?;
     let right = busy(owner, key);
@@ -104,8 +104,8 @@ fn expect_busy(peer: &mut Peer, wait: u8, owner: u64, key: &[u8]) -> Verdict {
     }
 }
 
-/// An acquire that is granted as soon as there is room: who has a reply may know of it a moment before the server has
-/// noted that it is handed over.
+/// Acquires a free key, retrying on `B` within the tolerance. A client can receive a reply just before the
+/// server frees its in-flight slot.
 fn take_soon(bench: &Bench, peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
     const RIGHT: &str = "A, because capacity is available again";
     let start = Instant::now();
@@ -127,14 +127,14 @@ fn take_soon(bench: &Bench, peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u
     }
 }
 
-/// A connection that holds keys, and gives them back in any case: what comes next must find room.
+/// A connection that holds keys and releases them on drop, to free capacity for later cases.
 struct Holder {
     peer: Peer,
     held: Vec<(u64, Vec<u8>)>,
 }
 
 impl Holder {
-    /// Takes so many keys, each of which must be granted.
+    /// Acquires `count` keys, all of which must be granted.
     fn take(bench: &mut Bench, count: u32, lease: u8) -> Result<Self, Stop> {
         let mut holder = Self { peer: bench.peer()?, held: Vec::new() };
         holder.take_more(bench, count, lease)?;
@@ -154,7 +154,7 @@ impl Holder {
         self.held[index].1.clone()
     }
 
-    /// Gives the first one back.
+    /// Releases the oldest hold.
     fn give_back(&mut self) -> Verdict {
         let (token, key) = self.held.remove(0);
         self.peer.give_back(token, &key)
@@ -164,7 +164,7 @@ impl Holder {
 impl Drop for Holder {
     fn drop(&mut self) {
         let frames: Vec<u8> = self.held.iter().flat_map(|(token, key)| wire::release(*token, key)).collect();
-        // If the connection has failed, so has the case.
+        // If the connection is broken, the case has already failed.
         _ = self.peer.send(&frames);
         _ = self.peer.end_writing();
         _ = self.peer.expect_closed_after_replies();
@@ -184,7 +184,7 @@ fn keys(bench: &mut Bench) -> Verdict {
     other.acquire(60, 20, 4, &taken)?;
     other.sentinel(&bench.key("queued"))?;
     holder.give_back()?;
-    // An admitted waiter passes no gate.
+    // A waiter that was already admitted is granted regardless of the limit.
     let token = other.granted(4, &taken)?;
     other.give_back(token, &taken)?;
     while holder.held.len() > opening(limit) as usize {
@@ -199,7 +199,7 @@ fn keys(bench: &mut Bench) -> Verdict {
 fn expired_keys_do_not_count(bench: &mut Bench) -> Verdict {
     const LEASE: u8 = 3;
     let limit = known(bench.settings().limits.keys, "keys")?;
-    // When so many of them are over, the others are too few to keep the gate closed.
+    // Once this many holds expire, usage is below the low watermark.
     let enough = closing(limit) - opening(limit);
     let mut holder = Holder::take(bench, enough, LEASE)?;
     let start = Instant::now();
@@ -219,21 +219,22 @@ fn expired_keys_do_not_count(bench: &mut Bench) -> Verdict {
     }
 }
 
-/// A row of waiters on one held key each, so that no bound per key is met, over connections of which none is full.
+/// Waiters spread over several held keys and connections, to stay below the per-key and per-connection
+/// limits.
 struct Crowd {
     peers: Vec<Peer>,
     holder: Holder,
-    /// Which peer waits for the key of the same number, with which owner.
+    /// The index and owner of each waiter. The index selects both its connection and its key.
     waiting: Vec<(usize, u64)>,
 }
 
-/// The owners of a connection are this and those behind it.
+/// The owners on each connection count up from this value.
 const FIRST_OWNER: u64 = 100;
-/// How many waiters one key and one connection get.
+/// The number of waiters per key and per connection.
 const PER_KEY: u32 = 25;
 
 impl Crowd {
-    /// Lets `count` acquires wait, all of which must be admitted.
+    /// Queues `count` acquires, all of which must be admitted.
     fn gather(bench: &mut Bench, count: u32) -> Result<Self, Stop> {
         let holder = Holder::take(bench, count.div_ceil(PER_KEY), 250)?;
         let mut crowd = Self { peers: Vec::new(), holder, waiting: Vec::new() };
@@ -251,7 +252,7 @@ impl Crowd {
         Ok(crowd)
     }
 
-    /// Serves one waiter, so that there is one less.
+    /// Grants the oldest waiter.
     fn serve_one(&mut self) -> Verdict {
         let (index, owner) = self.waiting.remove(0);
         let (token, key) = &mut self.holder.held[index];
@@ -260,7 +261,7 @@ impl Crowd {
         Ok(())
     }
 
-    /// Serves all that are left.
+    /// Grants all remaining waiters.
     fn disperse(mut self) -> Verdict {
         while !self.waiting.is_empty() {
             self.serve_one()?;
@@ -335,7 +336,7 @@ fn waiters_of_one_key(bench: &mut Bench) -> Verdict {
     }
     let mut other = bench.peer()?;
     expect_busy(&mut other, 60, 2, &key)?;
-    // Wait 0 asks for no place, and another key has its own queue.
+    // An acquire with wait 0 needs no queue slot, so it gets `T` instead of `B`.
     other.acquire(0, 60, 3, &key)?;
     other.expect(&Reply::TimedOut { owner: 3, key: key.clone() })?;
     holder.give_back(token, &key)?;
@@ -343,7 +344,7 @@ fn waiters_of_one_key(bench: &mut Bench) -> Verdict {
     other.acquire(255, 60, 4, &key)?;
     other.sentinel(&bench.key("queued"))?;
     expect_busy(&mut other, 60, 5, &key)?;
-    // One that leaves by its end of stream makes room for all of its waiters.
+    // A half-close frees the slots of all waiters on that connection.
     let mut leaver = peers.pop().unwrap_or(other);
     leaver.end_writing()?;
     leaver.expect_closed()?;
@@ -373,7 +374,7 @@ fn in_flight_on_one_connection(bench: &mut Bench) -> Verdict {
     full.give_back(token, &key)
 }
 
-/// Whether a fresh connection is let in: a challenge, or a close.
+/// Returns whether a new connection gets a challenge instead of a close.
 fn is_let_in(peer: &mut Peer) -> Result<bool, Stop> {
     match peer.challenge() {
         Ok(_) => Ok(true),
@@ -382,7 +383,7 @@ fn is_let_in(peer: &mut Peer) -> Result<bool, Stop> {
     }
 }
 
-/// A fresh connection with its nonce, as soon as the server has seen that others have gone.
+/// Reconnects until the server has a free slot. Returns the connection and its nonce.
 fn let_in(bench: &mut Bench) -> Result<(Peer, Vec<u8>), Stop> {
     let deadline = Instant::now() + bench.settings().timeout;
     loop {
@@ -398,7 +399,8 @@ fn let_in(bench: &mut Bench) -> Result<(Peer, Vec<u8>), Stop> {
     }
 }
 
-/// Lets these connections go, and waits until the server has seen that, so that the next case finds room.
+/// Half-closes the connections and waits for the server to close them, so that the next case finds free
+/// slots.
 fn see_off(bench: &Bench, mut peers: Vec<Peer>) {
     let deadline = Instant::now() + bench.settings().timeout;
     peers.retain_mut(|peer| peer.end_writing().is_ok());
@@ -460,7 +462,7 @@ fn fill_unauthenticated(bench: &mut Bench, limit: u32, strangers: &mut Vec<Peer>
         nonce = its_nonce;
     }
     if is_let_in(&mut bench.stranger()?)? {
-        // The first of them have 10 s (TR-7), and then there is room.
+        // After 10 s the first connections time out (`TR-7`), which frees their slots.
         bench.not_later_than(start, Duration::from_secs(9))?;
         let got = format!("unauthenticated connection {} is admitted", limit + 1);
         return Err(Stop::failed(got, "a close immediately after accept"));

@@ -89,7 +89,7 @@ fn held_key_wait_0(bench: &mut Bench) -> Verdict {
     let (key, owner) = (bench.key("k"), bench.owner());
     let token = holder.take(60, 1, &key)?;
     peer.acquire(0, 60, owner, &key)?;
-    // Replies may come in any order, but once the second one is there, the acquire has taken effect.
+    // Replies may be reordered, but the sentinel's reply proves that the acquire has taken effect.
     let timed_out = Reply::TimedOut { owner, key: key.clone() };
     let sentinel = Reply::NotHeld { token: 1, key: bench.key("sentinel") };
     peer.release(1, &bench.key("sentinel"))?;
@@ -209,7 +209,7 @@ fn in_order(bench: &mut Bench) -> Verdict {
     let mut peer = bench.peer()?;
     let key = bench.key("k");
     let old = peer.take(60, 1, &key)?;
-    // Whatever the order of the answers: only in the order of the requests each of them is right.
+    // The replies may arrive in any order, but only in-order execution produces this set of replies.
     let frames = [
         wire::acquire(0, 60, 2, &key),
         wire::release(old, &key),

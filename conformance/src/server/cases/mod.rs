@@ -1,4 +1,4 @@
-//! The cases, by room.
+//! The server cases, grouped by topic.
 
 mod back_pressure;
 mod bytes;
@@ -24,7 +24,7 @@ use super::peer::{Heard, Peer};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
-/// All of them. Those of `limits` come first: they count what the server holds.
+/// Returns all cases in report order.
 pub(super) fn all() -> impl Iterator<Item = Case<Bench>> {
     [
         handshake::CASES,
@@ -53,13 +53,13 @@ pub(super) fn all() -> impl Iterator<Item = Case<Bench>> {
     .copied()
 }
 
-/// Exactly these replies, in any order (`TR-6`).
+/// Expects exactly these replies, in any order (`TR-6`).
 fn expect_in_any_order(peer: &mut Peer, replies: impl IntoIterator<Item = Reply>) -> Verdict {
     let mut due: Vec<Reply> = replies.into_iter().collect();
     while let Some(one) = due.last() {
         let right = format!("{one}, and {} more", due.len() - 1);
         match peer.hear(&right)? {
-            // The first of them is the likeliest.
+            // Search from the front, because replies usually arrive in order.
             Heard::Reply(reply) => match due.iter().position(|due| *due == reply) {
                 Some(at) => _ = due.remove(at),
                 None => return Err(Stop::failed(reply.to_string(), right)),

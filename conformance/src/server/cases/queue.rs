@@ -1,4 +1,4 @@
-//! Who is served when, and who leaves the queue.
+//! Queue order, and the removal of waiters.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -78,21 +78,22 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-/// A connection whose acquire stands in the queue.
+/// Opens a connection and queues an acquire on it.
 fn waiter(bench: &mut Bench, wait: u8, owner: u64, key: &[u8]) -> Result<Peer, Stop> {
     let mut peer = bench.peer()?;
     enqueue(bench, &mut peer, wait, owner, key)?;
     Ok(peer)
 }
 
-/// Both in one write, so that nothing can come between them, be the wait ever so short.
+/// Queues an acquire. It shares a write with its sentinel, so that even a short wait cannot expire between
+/// them.
 fn enqueue(bench: &Bench, peer: &mut Peer, wait: u8, owner: u64, key: &[u8]) -> Verdict {
     let sentinel = bench.key("queued");
     peer.send(&[wire::acquire(wait, 60, owner, key), wire::release(1, &sentinel)].concat())?;
     peer.expect(&Reply::NotHeld { token: 1, key: sentinel })
 }
 
-/// Each in turn is granted, and releases.
+/// Checks that the peers are granted in order, releasing each grant.
 fn expect_turns(peers: &mut [Peer], owner: impl Fn(usize) -> u64, key: &[u8]) -> Verdict {
     for (index, peer) in peers.iter_mut().enumerate() {
         let token = peer.granted(owner(index), key)?;
@@ -155,7 +156,7 @@ fn no_overtaking_at_expiry(bench: &mut Bench) -> Verdict {
     let queueing = enqueue(bench, &mut queued, 60, 2, &key);
     bench.not_later_than(start, Duration::from_millis(1900))?;
     queueing?;
-    // From before the expiry until after it, somebody asks for the key all the time.
+    // Keep trying to acquire the key from before the expiry until after it.
     while start.elapsed() < Duration::from_millis(2500) {
         intruder.acquire(0, 60, 3, &key)?;
         match intruder.hear("T")? {
@@ -175,7 +176,7 @@ fn half_closed_waiter_leaves(bench: &mut Bench) -> Verdict {
     let mut leaver = waiter(bench, 60, 2, &key)?;
     leaver.end_writing()?;
     leaver.expect_closed()?;
-    // Likewise where the end comes right behind the acquire.
+    // Repeat with the EOF immediately after the acquire.
     let mut leaver = bench.peer()?;
     leaver.acquire(60, 60, 3, &key)?;
     leaver.end_writing()?;
@@ -199,8 +200,9 @@ fn reset_waiter_leaves(bench: &mut Bench) -> Verdict {
     leavers_are_passed_over(bench, Peer::reset)
 }
 
-/// Nothing tells when the server has seen the end of a connection, and what it granted before that is delivered. So
-/// there is more than one try, each with more time between the end and the release.
+/// Checks that disconnected waiters are skipped. The suite cannot observe when the server notices a
+/// disconnect, and a grant before then counts as delivered. So it retries with longer pauses between
+/// disconnect and release.
 fn leavers_are_passed_over(bench: &mut Bench, leave: fn(Peer) -> Verdict) -> Verdict {
     const PAUSES: [u64; 3] = [200, 1000, 2000];
     let mut last = Ok(());

@@ -1,4 +1,4 @@
-//! What only a cluster says.
+//! A standalone server must not send cluster frames.
 
 use super::super::bench::Bench;
 use crate::case::{Case, Stop, Verdict};

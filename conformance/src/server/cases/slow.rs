@@ -1,4 +1,4 @@
-//! What takes a minute: clocks that run longer than other cases last.
+//! Cases that take a minute, to test long waits, leases and idle periods.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use super::super::bench::Bench;
 use crate::case::{Case, Verdict};
 use crate::wire::Reply;
 
-/// Longer than what ends after a minute.
+/// Long enough to trigger any 60 s timeout.
 const LONG: Duration = Duration::from_secs(65);
 
 pub(super) const CASES: &[Case<Bench>] = &[

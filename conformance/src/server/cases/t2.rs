@@ -1,4 +1,4 @@
-//! The text wire T2 of `WIRES.md`.
+//! The T2 text protocol of `WIRES.md`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -70,7 +70,7 @@ fn acquire(peer: &mut Peer, wait: u16, lease: u16, owner: u64, key: &[u8]) -> Ve
     peer.send_meaning(&acquire_t2(wait, lease, owner, key), &meaning)
 }
 
-/// An acquire of a free key, or of one that will be free; gives its token.
+/// Acquires a key, waiting indefinitely, and returns the token.
 fn take(peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
     acquire(peer, 0, 60, owner, key)?;
     peer.granted(owner, key)
@@ -120,7 +120,7 @@ fn endless_wait(bench: &mut Bench) -> Verdict {
     peer.give_back(token, &key)
 }
 
-/// 257 s are `01 01`: who looks at one byte alone has a lease of 1 s.
+/// 257 is encoded as `01 01`, so a server that reads only one byte grants a 1 s lease.
 fn lease_is_not_shortened(bench: &mut Bench) -> Verdict {
     let key = bench.key("k");
     let [mut holder, mut peer] = [bench.t2()?, bench.t2()?];

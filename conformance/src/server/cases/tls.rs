@@ -1,4 +1,4 @@
-//! What a TLS server does with those who speak none.
+//! A TLS server's handling of clients that do not use TLS.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use super::super::bench::Bench;
 use super::super::peer::{Heard, Peer};
 use crate::case::{Case, Stop, Verdict};
 
-/// From accept to the end of authentication, TLS included (`TR-7`).
+/// The time allowed from accept to successful authentication, including the TLS handshake (`TR-7`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const CASES: &[Case<Bench>] = &[
@@ -46,7 +46,7 @@ fn silence(bench: &mut Bench) -> Verdict {
     bench.in_time("a close", start, HANDSHAKE_TIMEOUT, peer.heard_at())
 }
 
-/// The end, and before it nothing but a TLS alert.
+/// Expects a close, preceded by nothing but an optional TLS alert.
 fn expect_disconnected(bench: &Bench, peer: &mut Peer) -> Verdict {
     const ALERT: u8 = 0x15;
     const RIGHT: &str = "a close, optionally preceded by a TLS alert";

@@ -1,4 +1,4 @@
-//! The binary wire V3 of `WIRES.md`.
+//! The V3 binary protocol of `WIRES.md`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -117,7 +117,7 @@ fn wrong_proof(bench: &mut Bench) -> Verdict {
     let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
     let hello = peer.hello()?;
     let wrong = hello.proof(b"certainly not the secret");
-    // A request right behind it is not executed.
+    // A request pipelined after the wrong proof must not be executed.
     let key = bench.key("k");
     let behind = Frame::new(b'A', 1, acquire(0, 60, &key)).encode();
     peer.stream.send_meaning(&[wrong, behind].concat(), "a wrong proof, and an acquire")?;
@@ -150,7 +150,7 @@ fn grant_and_release(bench: &mut Bench) -> Verdict {
     let [mut peer, mut other] = [bench.v3()?, bench.v3()?];
     let token = peer.take(60, &key)?;
     other.expect_taken(&key)?;
-    // Any connection will do: the token is the authority.
+    // The token alone authorizes a release, on any connection.
     other.give_back(token, &key)?;
     let id = peer.ask(b'R', release(token, &key))?;
     peer.expect(b'N', id, &[])?;
@@ -169,7 +169,7 @@ fn byte_by_byte(bench: &mut Bench) -> Verdict {
     for (at, byte) in Frame::new(b'A', id, acquire(10, 60, &key)).encode().into_iter().enumerate() {
         peer.stream.send_meaning(&[byte], "one byte")?;
         if at == 0 {
-            // Time for the server to see that there is no more.
+            // Let the server read the op byte on its own.
             thread::sleep(Duration::from_millis(500));
         }
     }
@@ -244,12 +244,13 @@ fn no_requests(bench: &mut Bench) -> Verdict {
 
 fn early_timeout(bench: &mut Bench) -> Verdict {
     const WAIT: Duration = Duration::from_secs(2);
-    /// What is no earlier than this is not early: the ways there and back differ by as much.
+    /// The minimum margin that counts as early. Smaller differences are round-trip jitter.
     const EARLY: Duration = Duration::from_millis(5);
     let key = bench.key("k");
     let mut holder = bench.v3()?;
     holder.take(60, &key)?;
-    // Of each the least counts: a moment in which this machine did nothing neither excuses a server nor blames it.
+    // Use the minimum of several samples, so that a scheduling delay on this machine neither hides nor causes
+    // a failure.
     let mut trip = Duration::MAX;
     for _ in 0..5 {
         let start = Instant::now();

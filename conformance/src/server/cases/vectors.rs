@@ -1,4 +1,5 @@
-//! The vectors that a server has to refuse. The others name fixed keys, and would be executed.
+//! Replays the test vectors that a server must reject. Valid vectors are skipped, because they would lock
+//! fixed keys.
 
 use super::super::bench::Bench;
 use crate::case::{Case, Failure, Stop, Verdict};
@@ -78,7 +79,7 @@ fn responses(bench: &mut Bench) -> Verdict {
     is_some(count)
 }
 
-/// Says which vector it was.
+/// Adds the vector's name to a failure.
 fn named(vector: &Vector<'_>, verdict: Verdict) -> Verdict {
     verdict.map_err(|stop| match stop {
         Stop::Failed(Failure { got, right }) => {
@@ -88,7 +89,7 @@ fn named(vector: &Vector<'_>, verdict: Verdict) -> Verdict {
     })
 }
 
-/// That the files had any such vector.
+/// Checks that at least one vector was tested.
 fn is_some(count: usize) -> Verdict {
     if count > 0 { Ok(()) } else { Err(Stop::failed("no vector", "vectors in the file")) }
 }

@@ -1,4 +1,4 @@
-//! What is said as bytes alone, for what has no frames or others.
+//! Raw byte access, for V3 and for input that is not framed.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,8 @@ use super::{Heard, Peer};
 use crate::case::Stop;
 
 impl Peer {
-    /// So many bytes, whatever they mean; `None` if the stream ends before them. `right` is what would be right.
+    /// Reads exactly `len` bytes, or returns `None` if the stream ends first. `right` describes the expected
+    /// bytes for the failure message.
     pub(in crate::server) fn take_bytes(&mut self, len: usize, right: &str) -> Result<Option<Vec<u8>>, Stop> {
         let deadline = Instant::now() + self.patience;
         loop {
@@ -20,27 +21,27 @@ impl Peer {
         }
     }
 
-    /// Notes what bytes that were [taken](Self::take_bytes) mean.
+    /// Records bytes from [`take_bytes`](Self::take_bytes) in the transcript.
     pub(in crate::server) fn understood(&self, bytes: &[u8], meaning: impl Into<String>) {
         self.transcript.received(self.last_at, &self.name, bytes, meaning);
     }
 
-    /// What comes later than usual is waited for so much longer.
+    /// Extends the timeout by `more`.
     pub(in crate::server) fn be_patient(&mut self, more: Duration) {
         self.patience += more;
     }
 
-    /// The server's secret, as far as the suite was told.
+    /// Returns the configured secret.
     pub(in crate::server) fn secret(&self) -> &[u8] {
         &self.secret
     }
 
-    /// All lines so far are the handshake, which went as it should.
+    /// Marks this connection's transcript lines so far as a successful handshake.
     pub(in crate::server) fn authenticated(&self) {
         self.transcript.authenticated(&self.name);
     }
 
-    /// All bytes until the end, whatever they mean.
+    /// Reads until the connection closes. Returns the bytes and how the connection ended.
     pub(crate) fn hear_raw(&mut self, patience: Duration, right: &str) -> Result<(Vec<u8>, Heard), Stop> {
         let deadline = Instant::now() + patience;
         loop {

@@ -1,4 +1,4 @@
-//! Several models as one cluster. In place of a log that they agree on, the next leader is given the last one's table.
+//! A cluster of model servers. There is no replicated log: a new leader inherits the old leader's lock table.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,17 +12,17 @@ use super::table::{Acquire, Table};
 use super::{Model, Running, listen};
 use crate::fault::Fault;
 
-/// What the nodes know of each other.
+/// The state shared by all nodes.
 #[derive(Default)]
 struct View {
     leader: Option<usize>,
-    /// What the last leader has left to the next one.
+    /// The old leader's table, until the new leader takes it.
     legacy: Option<Table>,
-    /// What a node has the leader execute though it has sent its client away.
+    /// Acquires that a faulty follower forwarded to the leader despite redirecting the client.
     forwarded: Vec<Acquire>,
 }
 
-/// A node's part in a cluster.
+/// A node's membership in the cluster.
 pub(super) struct Member {
     at: usize,
     fault: Option<Fault>,
@@ -31,7 +31,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// The leader's address, or an empty one if there is no leader.
+    /// Returns the leader's address, or an empty string if there is no leader.
     pub(super) fn leader(&self) -> String {
         let leader = self.view.lock().unwrap().leader;
         match self.fault {
@@ -48,7 +48,7 @@ impl Member {
         self.view.lock().unwrap().forwarded.push(acquire);
     }
 
-    /// Does the leader's part, if this is the one.
+    /// If this node is the leader, adopts the inherited table and executes forwarded acquires.
     pub(super) fn lead(&self, table: &mut Table) {
         let mut view = self.view.lock().unwrap();
         if view.leader == Some(self.at) {
@@ -57,14 +57,14 @@ impl Member {
             }
             for acquire in view.forwarded.drain(..) {
                 table.acquire(Instant::now(), acquire, 0);
-                // Nobody is there who would be told.
+                // Discard the reply, because the client is not connected to this node.
                 table.take_answers();
             }
         }
     }
 }
 
-/// Nodes on threads of their own.
+/// A cluster with one thread per node.
 pub(crate) struct Cluster {
     pub(crate) addresses: Arc<Vec<String>>,
     nodes: Mutex<BTreeMap<usize, Running>>,
@@ -87,7 +87,7 @@ impl Cluster {
         Self { addresses: Arc::clone(&addresses), nodes: Mutex::new(nodes.collect()), fault, view }
     }
 
-    /// Ends a node; if it led, the next one leads, unless the majority is gone.
+    /// Stops a node. If it was the leader and a quorum remains, the first remaining node takes over.
     pub(crate) fn stop(&self, address: &str) -> io::Result<()> {
         let at = self.addresses.iter().position(|other| other == address);
         let mut nodes = self.nodes.lock().unwrap();

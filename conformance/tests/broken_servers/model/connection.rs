@@ -1,4 +1,4 @@
-//! One peer of a model server: bytes to requests, replies to bytes, and the times of both.
+//! A connection of the model server: framing, buffering and timeouts.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +13,7 @@ use crate::fault::{Fault, Instead};
 
 const MAX_OWED: usize = 64 * 1024;
 
-/// What a frame asks for.
+/// A request to the lock table.
 pub(super) enum Request {
     Acquire {
         wait: u8,
@@ -25,7 +25,7 @@ pub(super) enum Request {
         token: u64,
         key: Vec<u8>,
     },
-    /// The connection is about to end: its waiters leave.
+    /// The connection is closing, so its waiters must be dequeued.
     Leave,
 }
 
@@ -33,7 +33,7 @@ pub(super) enum Request {
 enum Phase {
     Handshake,
     Open,
-    /// What is owed goes out, then the stream ends.
+    /// Pending output is flushed, then the stream is shut down.
     Closing,
 }
 
@@ -47,22 +47,22 @@ pub(super) struct Connection {
     last_input: Instant,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// How many bytes were queued and written in all.
+    /// The total numbers of bytes queued and written.
     queued: usize,
     written: usize,
-    /// Grants, each by its lock and token, with how many bytes have to be written until it is delivered.
+    /// Each grant's end offset in the output, its lock and its token.
     grants: Vec<(usize, Vec<u8>, u64)>,
     pub(super) in_flight: usize,
     frame_since: Option<Instant>,
     stalled_since: Instant,
     is_paused: bool,
     has_left: bool,
-    /// After a wrong response.
+    /// Whether frames are executed despite a wrong response.
     executes_anyway: bool,
     peer_ended: bool,
     has_failed: bool,
     lingers_since: Option<Instant>,
-    /// What it was told of the leader last.
+    /// The leader most recently announced on this connection.
     named: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl Connection {
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
-        // What a peer does not read is soon owed.
+        // A small send buffer makes back-pressure build quickly.
         socket2::SockRef::from(&stream).set_send_buffer_size(32 * 1024)?;
         let now = Instant::now();
         let mut connection = Self {
@@ -119,7 +119,7 @@ impl Connection {
         self.say(&reply.encode());
     }
 
-    /// Says who leads, if that is news (`RD-3`).
+    /// Announces the leader if it has changed (`RD-3`).
     pub(super) fn name_leader(&mut self, leader: &str) {
         if self.phase != Phase::Open || self.named.as_deref() == Some(leader) {
             return;
@@ -135,7 +135,7 @@ impl Connection {
         }
     }
 
-    /// The node does not lead: nothing is executed (`RD-1`).
+    /// Redirects the client without executing its request (`RD-1`).
     pub(super) fn send_away(&mut self, member: &Member, request: Request) {
         if matches!(request, Request::Leave) {
             return;
@@ -168,13 +168,13 @@ impl Connection {
         self.grants.push((self.queued, lock, token));
     }
 
-    /// Grants of which the peer has not got everything.
+    /// Returns the grants that have not been written completely.
     pub(super) fn undelivered(&self) -> Vec<(Vec<u8>, u64)> {
         let late = self.grants.iter().filter(|(end, ..)| *end > self.written);
         late.map(|(_, lock, token)| (lock.clone(), *token)).collect()
     }
 
-    /// Whether any bytes came.
+    /// Reads from the socket and returns whether it made progress.
     pub(super) fn read(&mut self, now: Instant) -> bool {
         self.pause_or_resume(now);
         let is_deaf = self.phase == Phase::Closing && self.rules.has(Fault::ClosesWithUnreadInput);
@@ -202,7 +202,7 @@ impl Connection {
     }
 
     fn pause_or_resume(&mut self, now: Instant) {
-        // Less than what makes it pause: how much is on its way to a peer that does not read is not always the same.
+        // Trigger below the pause threshold, because the amount that the kernel buffers varies.
         self.has_failed |= self.rules.has(Fault::CutsSlowReaders) && self.output.len() >= MAX_OWED / 4;
         if self.output.len() >= MAX_OWED {
             self.is_paused = true;
@@ -214,7 +214,7 @@ impl Connection {
         }
     }
 
-    /// The next thing to do for the table.
+    /// Returns the next request for the lock table.
     pub(super) fn next_request(&mut self, now: Instant) -> Option<Request> {
         if self.phase == Phase::Handshake {
             self.handshake(now);
@@ -390,7 +390,7 @@ impl Connection {
         self.queued += bytes.len();
     }
 
-    /// Whether any bytes went.
+    /// Writes pending output and returns whether it made progress.
     pub(super) fn write(&mut self, now: Instant) -> bool {
         if self.has_failed {
             return false;
@@ -415,7 +415,7 @@ impl Connection {
         false
     }
 
-    /// `TR-9`
+    /// Shuts down writing on a closing connection and starts the linger period (`TR-9`).
     fn end_writing(&mut self, now: Instant) {
         if self.phase != Phase::Closing || self.lingers_since.is_some() {
             return;
@@ -435,7 +435,7 @@ impl Connection {
     }
 }
 
-/// 43 base64url characters, another row of them for each connection.
+/// Returns 43 base64url characters that are unique to the connection.
 fn nonce(rules: Rules, id: usize) -> String {
     let id = if rules.has(Fault::FixedNonce) { 0 } else { id };
     let nonce = format!("{id:_>30}{:_>13}", fastrand::u32(1000..));

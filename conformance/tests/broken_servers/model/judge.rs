@@ -1,4 +1,4 @@
-//! Which frames and lines are good.
+//! Validation of handshake lines and frames.
 
 use std::str;
 
@@ -8,7 +8,7 @@ use super::connection::Request;
 use super::{Rules, SECRET};
 use crate::fault::Fault;
 
-/// What a handshake line is.
+/// Validates a challenge response. The error is the reason to send.
 pub(super) fn line(rules: Rules, line: &[u8], nonce: &str) -> Result<(), &'static str> {
     let right = wire::response(SECRET, nonce.as_bytes());
     if line.len() != 43 || !wire::is_base64url(line) {
@@ -30,7 +30,7 @@ pub(super) fn line(rules: Rules, line: &[u8], nonce: &str) -> Result<(), &'stati
     }
 }
 
-/// A whole frame without its LF; what is wrong with it, and whether that ends the connection.
+/// Parses a complete frame without its LF. The error is the reason to send and whether it is fatal.
 pub(super) fn frame(rules: Rules, frame: &[u8]) -> Result<Request, (&'static str, bool)> {
     let parts = frame.split_first().and_then(|(&op, rest)| {
         let (header, body) = rest.split_at_checked(wire::Request::header_len(op)?)?;

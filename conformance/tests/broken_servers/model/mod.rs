@@ -1,4 +1,4 @@
-//! A lock server in the plainest way, which shares nothing with the project's own, and which can have a fault.
+//! A minimal lock server with injectable bugs. It shares no code with the real server.
 
 mod cluster;
 mod connection;
@@ -22,13 +22,13 @@ use ticketing_conformance::wire::{Message as _, Reply};
 
 use crate::fault::{Fault, Instead};
 
-/// What clients must know.
+/// The shared secret.
 pub(crate) const SECRET: &[u8] = b"the secret of the model";
 
-/// How long the loop naps at most when nothing happens.
+/// The longest sleep of an idle event loop.
 const LONGEST_NAP: Duration = Duration::from_millis(16);
 
-/// A server on a thread of its own, until it is dropped.
+/// A server on its own thread. Dropping it stops the server.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     is_over: Arc<AtomicBool>,
@@ -61,7 +61,7 @@ impl Running {
         Self { address, is_over, thread: Some(thread) }
     }
 
-    /// Ends it, and gives what it has held.
+    /// Stops the server and returns its lock table.
     fn end(mut self) -> Table {
         self.is_over.store(true, Ordering::Relaxed);
         self.thread.take().expect("it is joined once").join().unwrap()
@@ -83,7 +83,7 @@ impl Drop for Running {
     }
 }
 
-/// What a connection is told about the server.
+/// The server's configuration.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules {
     pub(crate) fault: Option<Fault>,
@@ -95,7 +95,7 @@ impl Rules {
         self.fault == Some(fault)
     }
 
-    /// As what a key is compared with others.
+    /// Returns the part of `key` that identifies the lock.
     fn lock(&self, key: &[u8]) -> Vec<u8> {
         match self.fault {
             Some(Fault::ComparesKeysTo(len)) => key[..key.len().min(len)].to_vec(),
@@ -111,9 +111,9 @@ struct Model {
     table: Table,
     connections: BTreeMap<usize, Connection>,
     accepted: usize,
-    /// Of which nothing is read, and to which nothing is said.
+    /// Connections that stay open but are never read or written.
     ignored: Vec<TcpStream>,
-    /// If it is a node of a cluster.
+    /// The cluster membership, or `None` for a standalone server.
     member: Option<Member>,
 }
 
@@ -151,7 +151,7 @@ impl Model {
         }
     }
 
-    /// What this connection meets in place of service.
+    /// Returns how this connection is treated if it is not served.
     fn instead(&self, id: usize) -> Option<Instead> {
         match self.rules.fault {
             Some(Fault::ServesOnlyTheFirst(instead)) if id > 1 => Some(instead),
@@ -159,13 +159,13 @@ impl Model {
         }
     }
 
-    /// Whether anything happened.
+    /// Runs one iteration of the event loop and returns whether it made progress.
     fn turn(&mut self) -> bool {
         let mut is_busy = false;
         if let Some(member) = &self.member {
             member.lead(&mut self.table);
         }
-        // The latest first: of two that ended together the waiter is seen to leave before the holder gives back.
+        // Newest first: if a waiter disconnects just as the holder releases, the disconnect is handled first.
         let ids: Vec<usize> = self.connections.keys().rev().copied().collect();
         for id in ids {
             let now = Instant::now();
@@ -232,7 +232,7 @@ impl Model {
         is_busy
     }
 
-    /// What it held; the connections end without a word.
+    /// Returns the lock table and closes the connections silently.
     fn end(mut self) -> Table {
         if self.rules.has(Fault::GrantsAtTheEnd) {
             let now = Instant::now();
@@ -249,7 +249,7 @@ impl Model {
             let connection = self.connections.get_mut(&id).filter(|connection| connection.is_answering());
             match (connection, answer) {
                 (Some(connection), answer) => {
-                    // Some faults answer twice.
+                    // Some mutants reply twice.
                     connection.in_flight = connection.in_flight.saturating_sub(1);
                     let owner = match self.rules.fault {
                         Some(Fault::EchoesOwnersBy(mask)) => owner & mask,
@@ -269,7 +269,7 @@ impl Model {
         }
     }
 
-    /// Forgets a connection that is over.
+    /// Removes the connection if it is closed.
     fn bury(&mut self, now: Instant, id: usize) {
         if self.connections.get(&id).is_some_and(Connection::is_over)
             && let Some(connection) = self.connections.remove(&id)
@@ -284,7 +284,7 @@ impl Model {
     }
 }
 
-/// The bytes of an `E`.
+/// Encodes an `E` reply.
 fn error(reason: &str) -> Vec<u8> {
     Reply::error(reason).encode()
 }

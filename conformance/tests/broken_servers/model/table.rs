@@ -1,4 +1,4 @@
-//! Holds, queues and gates, in the plainest way.
+//! A minimal lock table with queues and admission limits.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -7,22 +7,22 @@ use ticketing_conformance::server::Limits;
 
 use crate::fault::Fault;
 
-/// A connection's number.
+/// A connection id.
 pub(crate) type Id = usize;
 
 #[derive(Clone)]
 pub(crate) struct Acquire {
     pub(crate) connection: Id,
     pub(crate) owner: u64,
-    /// As it is echoed.
+    /// The key to echo in the reply.
     pub(crate) key: Vec<u8>,
-    /// As it is compared.
+    /// The key used for comparisons.
     pub(crate) lock: Vec<u8>,
     pub(crate) wait: Duration,
     pub(crate) lease: Duration,
 }
 
-/// The answer to an acquire, now or later.
+/// The reply to an acquire.
 pub(crate) enum Answer {
     Acquired(u64),
     TimedOut,
@@ -34,7 +34,7 @@ struct Hold {
     owner: u64,
     connection: Id,
     deadline: Instant,
-    /// It was released, and whoever comes first takes it.
+    /// The hold was released, and a new acquire may take it ahead of the queue.
     is_up_for_grabs: bool,
     queue: VecDeque<Waiter>,
 }
@@ -43,11 +43,11 @@ struct Waiter {
     acquire: Acquire,
     since: Instant,
     deadline: Instant,
-    /// It got `T` and should not be here any more.
+    /// The waiter already got `T`, but the mutant kept it queued.
     is_answered: bool,
 }
 
-/// Closes at 90 %, opens below 75 %.
+/// An admission limit that closes at 90% and reopens below 75%.
 #[derive(Default)]
 struct Gate {
     is_closed: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Table {
     holds: BTreeMap<Vec<u8>, Hold>,
     next_token: u64,
     tokens_of_keys: BTreeMap<Vec<u8>, u64>,
-    /// Deadlines that nobody takes out when their hold is released.
+    /// Deadlines of released holds that the mutant failed to cancel.
     stale_deadlines: Vec<(Instant, Vec<u8>)>,
     waiters: usize,
     keys_gate: Gate,
@@ -102,7 +102,7 @@ impl Table {
         }
     }
 
-    /// As the next leader of a cluster gets it: who waits belongs to the last one.
+    /// Returns the table that the next leader inherits. Waiters do not survive a failover.
     pub(crate) fn left_behind(mut self) -> Self {
         self.holds.values_mut().for_each(|hold| hold.queue.clear());
         self.answers.clear();
@@ -115,12 +115,12 @@ impl Table {
         self
     }
 
-    /// What was answered since the last time.
+    /// Removes and returns the pending replies.
     pub(crate) fn take_answers(&mut self) -> Vec<(Acquire, Answer)> {
         std::mem::take(&mut self.answers)
     }
 
-    /// `in_flight` counts the acquires of its connection that wait.
+    /// Executes an acquire. `in_flight` is the number of acquires already pending on its connection.
     pub(crate) fn acquire(&mut self, now: Instant, acquire: Acquire, in_flight: usize) {
         self.expire(now, Some(&acquire.lock));
         let answer = self.judge(now, &acquire, in_flight);
@@ -186,7 +186,7 @@ impl Table {
         (waiters || is_queue_full).then_some(Answer::Busy)
     }
 
-    /// Whether the gates for keys, for waiters and for all acquires are closed.
+    /// Updates the gates for keys, waiters and acquires, and returns whether each is closed.
     fn look_at_gates(&mut self) -> [bool; 3] {
         let Limits { keys, waiters, in_flight, .. } = self.limits;
         [
@@ -228,14 +228,14 @@ impl Table {
             _ => &mut self.next_token,
         };
         *counter += 1;
-        // The cases that are not about line feeds must get through.
+        // Skip tokens that contain an LF, so that unrelated cases still pass.
         while self.fault == Some(Fault::LineFeedInHeader) && counter.to_be_bytes().contains(&b'\n') {
             *counter += 1;
         }
         *counter
     }
 
-    /// Whether the hold was this token's, and is over now.
+    /// Releases the hold if `token` matches, and returns whether it did.
     pub(crate) fn release(&mut self, now: Instant, connection: Id, token: u64, key: &[u8]) -> bool {
         self.expire(now, Some(key));
         let Some(hold) = self.holds.get_mut(key) else {
@@ -262,7 +262,7 @@ impl Table {
         true
     }
 
-    /// The first waiter's turn, or nobody's.
+    /// Ends a hold and grants the key to the next waiter, if any.
     fn end_hold(&mut self, now: Instant, key: &[u8]) {
         let Some(hold) = self.holds.get_mut(key) else { return };
         let next = match self.fault {
@@ -280,7 +280,7 @@ impl Table {
         self.answers.push((acquire, Answer::Acquired(token)));
     }
 
-    /// Ends what is over, of one key or of all.
+    /// Expires the leases and waits of one key, or of all keys if `key` is `None`.
     pub(crate) fn expire(&mut self, now: Instant, key: Option<&[u8]>) {
         let keys: Vec<_> = match key {
             Some(key) => self.holds.contains_key(key).then(|| key.to_vec()).into_iter().collect(),
@@ -327,7 +327,7 @@ impl Table {
         self.look_at_gates();
     }
 
-    /// When something is over next.
+    /// Returns the earliest lease or wait deadline.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let waits = |hold: &Hold| {
             hold.queue.iter().filter(|waiter| !waiter.is_answered).map(|waiter| waiter.deadline).min()
@@ -336,7 +336,7 @@ impl Table {
         of_holds.chain(self.stale_deadlines.iter().map(|(at, _)| *at)).min()
     }
 
-    /// A connection has ended: its waiters leave. Grants whose replies it never got are given back.
+    /// Removes a closed connection's waiters and releases its undelivered grants.
     pub(crate) fn disconnect(&mut self, now: Instant, connection: Id, undelivered: &[(Vec<u8>, u64)]) {
         if self.fault != Some(Fault::KeepsClosedWaiters) {
             for hold in self.holds.values_mut() {

@@ -1,4 +1,4 @@
-//! What callers do.
+//! The model client's API: acquire, cancel, release and close.
 
 use std::time::{Duration, Instant};
 
@@ -123,7 +123,7 @@ impl Client {
         }
     }
 
-    /// Releases a token that this link and session granted.
+    /// Queues a release. `from` is the link and session that delivered the grant.
     pub(super) fn give_back(
         &mut self,
         key: &[u8],

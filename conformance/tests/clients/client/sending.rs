@@ -1,4 +1,4 @@
-//! What goes out, over which connection.
+//! Routing and sending of requests.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::{Client, Link, Phase};
 use crate::fault::Fault;
 
 impl Client {
-    /// The leader's link if that is ready, else the ready ones in turn; none of those to be avoided.
+    /// Picks the leader's link if it is ready, or else a ready link round-robin. Skips the `avoided` links.
     fn route(&mut self, avoided: &[usize]) -> Option<usize> {
         let is_ready = |&link: &usize| self.links[link].phase == Phase::Ready && !avoided.contains(&link);
         let ready: Vec<_> = (0..self.links.len()).filter(is_ready).collect();
@@ -22,7 +22,7 @@ impl Client {
         (!ready.is_empty()).then(|| ready[self.turns % ready.len()])
     }
 
-    /// Whether the leader's link is not ready, but being connected.
+    /// Returns whether the leader has no ready link but one that is connecting.
     fn is_leader_coming(&self) -> bool {
         let leader = self.leader.filter(|_| !self.is(Fault::IgnoresTheLeader));
         let at_leader = || self.links.iter().filter(|link| Some(link.address) == leader);
@@ -67,7 +67,7 @@ impl Client {
                 release.links.extend(link);
                 release.not_before = Some(now + Duration::from_secs(1));
             } else if is_out {
-                // Whoever becomes ready meanwhile is soon asked.
+                // Check again soon, in case another link becomes ready.
                 release.not_before = Some(now + Duration::from_millis(20));
             }
         }
@@ -120,7 +120,7 @@ impl Client {
     }
 }
 
-/// Whether a pause is over; then it is forgotten.
+/// Returns whether a pause has expired, and clears it if so.
 fn is_over(not_before: &mut Option<Instant>, now: Instant) -> bool {
     *not_before = not_before.filter(|&moment| moment > now);
     not_before.is_none()

@@ -1,4 +1,4 @@
-//! How connections begin and end, and what becomes of the requests on them.
+//! Connection setup and teardown, and their effect on pending requests.
 
 use std::io::Read as _;
 use std::net::{Shutdown, TcpStream, ToSocketAddrs as _};
@@ -31,7 +31,7 @@ impl Client {
                 stream = stream.and_then(|stream| tls::inside(stream, &config, &address, fault));
             }
             let reading = stream.as_ref().and_then(|stream| stream.try_clone().ok());
-            // Who has gone does not want to know.
+            // The client may already have exited.
             _ = inbox.send(Input::Connected { link, session, stream });
             let Some(mut reading) = reading else { return };
             let mut buffer = [0; 4096];
@@ -68,7 +68,7 @@ impl Client {
         let time = Duration::from_secs(if self.fault == Fault::ReadsOnForever { 3600 } else { 2 });
         (state.phase, state.until, state.failure) = (Phase::Draining, Some(Instant::now() + time), failure);
         if let Some(stream) = &state.stream {
-            // It may be over already; then reading tells.
+            // If the connection is already closed, the reader reports it.
             _ = stream.shutdown(Shutdown::Write);
         }
         self.end_idle_drain(link);
