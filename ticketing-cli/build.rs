@@ -1,13 +1,14 @@
-//! Finds out what the program is built from, for `--version`: the commit, and the features.
+//! Records the commit and the enabled features for `--version`.
 
 use std::env;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// What cargo puts into a package: there the sources are in no repository, or in somebody else's.
+/// The file in which `cargo package` records the commit. Packaged sources are outside this project's
+/// repository.
 const PACKAGED: &str = ".cargo_vcs_info.json";
-/// As many digits as tell commits apart.
+/// The length of the abbreviated commit hash.
 const DIGITS: usize = 12;
 
 fn main() {
@@ -19,7 +20,7 @@ fn main() {
     println!("cargo::rustc-env=TICKETING_FEATURES={}", features());
 }
 
-/// The crate's features that are on, `default` aside.
+/// Returns the enabled features other than `default`.
 fn features() -> String {
     let names = env::vars().filter_map(|(name, _)| Some(name.strip_prefix("CARGO_FEATURE_")?.to_lowercase()));
     let mut names: Vec<String> = names.filter(|name| name != "default").collect();
@@ -27,17 +28,17 @@ fn features() -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// `"sha1": "…"`
+/// Returns the `sha1` field of [`PACKAGED`].
 fn packaged() -> Option<String> {
     let info = fs::read_to_string(PACKAGED).ok()?;
     let (_, rest) = info.split_once("\"sha1\"")?;
     rest.split('"').nth(1).map(str::to_owned)
 }
 
-/// The commit of the repository that has this file.
+/// Returns the `HEAD` commit, if git tracks this file.
 fn checked_out() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    // It has a line more with each commit and each change of branch.
+    // The reflog changes with every commit and checkout.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists()) {
         println!("cargo::rerun-if-changed={log}");
     }

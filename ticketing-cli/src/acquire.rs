@@ -1,4 +1,4 @@
-//! `ticketing acquire`: a lock for a script, which is held without a process.
+//! `ticketing acquire`: takes a lock for a script. The lock stays held after the process exits.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ Exit codes:
          server does not offer
   128+n  signal n interrupted the wait";
 
-/// Acquires the lock and gives the exit code.
+/// Acquires the lock and returns the exit code.
 pub(crate) fn acquire(args: &AcquireArgs) -> Result<u8, Failure> {
     args.format.finish(acquired(args))
 }

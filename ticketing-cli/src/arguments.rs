@@ -122,8 +122,8 @@ pub(crate) struct PingArgs {
 
     /// Also print which protocol each server offers
     ///
-    /// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and otherwise
-    /// with `base protocol only`.
+    /// Each line ends with `extended protocol` if the server offers renewal, labels and key sets, and
+    /// otherwise with `base protocol only`.
     #[arg(short, long)]
     pub(crate) verbose: bool,
 
@@ -144,7 +144,7 @@ Exit codes (for the first server that failed):
       server's certificate was rejected, or the secret does not cover the key
       (see --key-prefix)";
 
-/// How to reach servers.
+/// Connection options shared by all client subcommands.
 #[derive(Args, Debug)]
 pub(crate) struct ClientArgs {
     /// Server address as HOST:PORT [default: 127.0.0.1:5225]
@@ -172,7 +172,7 @@ pub(crate) struct ClientArgs {
     pub(crate) tls: TlsArgs,
 }
 
-/// Whether servers are inside TLS, and which are trusted.
+/// Client TLS options.
 #[derive(Args, Debug)]
 pub(crate) struct TlsArgs {
     /// Connect over TLS, trusting the system's CAs
@@ -211,7 +211,7 @@ pub(crate) struct TlsArgs {
 }
 
 impl ClientArgs {
-    /// The secret. `warn` hears of a file that others can read.
+    /// Reads the secret. Calls `warn` if other users can read the secret file.
     pub(crate) fn secret(&self, warn: impl FnOnce(fmt::Arguments<'_>)) -> Result<Secret, Failure> {
         let source = secret_source(self.secret_file.as_deref(), SecretVariables::from_env(), None)?;
         let secret = source.read(SECRET)?;
@@ -229,7 +229,7 @@ impl ClientArgs {
         }
     }
 
-    /// The addresses, as the client takes them.
+    /// Returns the server addresses, or the default address if none is given.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let named: Vec<String> =
             self.servers.iter().flat_map(|list| &list.0).map(|address| address.0.clone()).collect();

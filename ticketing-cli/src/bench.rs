@@ -1,4 +1,4 @@
-//! `ticketing bench`: loads a server, measures it, and checks that it locks.
+//! `ticketing bench`: generates load, measures the server and verifies mutual exclusion.
 
 pub(crate) mod args;
 mod dial;
@@ -38,15 +38,15 @@ use crate::connection::{Connection, Failed};
 use crate::exit::{self, Failure, say};
 use crate::tls;
 
-/// The part of a processor's time from which on this program may be what keeps the operations from being more.
+/// The CPU utilization above which the load generator may be the bottleneck.
 const BUSY: f64 = 0.9;
 
-/// Runs the load, reports, and gives the exit code.
+/// Runs the benchmark, prints the report and returns the exit code.
 pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     let plan = Plan::new(args)?;
     let secret = args.client.secret(say)?;
     let tls = tls::client(&args.client.tls)?;
-    // Before the load: nobody wants to learn in the end that there is no such directory.
+    // Create the file first, so that a bad path fails before the run.
     let plot = args.plot.as_deref().map(|path| Ok((path, create(path)?))).transpose()?;
 
     let (addresses, has_secret) = (args.client.addresses(), !secret.is_empty());
@@ -124,7 +124,7 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     }
 }
 
-/// Makes all connections; the load begins with every one in place.
+/// Opens all connections before the load starts.
 fn connect(dialer: &Dialer, addresses: &[String], count: u32) -> Result<Vec<(u32, Connection)>, Failure> {
     for number in 0..count {
         dialer.want(number, number as usize);
@@ -140,7 +140,7 @@ fn connect(dialer: &Dialer, addresses: &[String], count: u32) -> Result<Vec<(u32
     made.collect()
 }
 
-/// Keys that no other run has.
+/// Returns `count` keys that are unique to this run.
 fn keys(count: u32) -> Result<Vec<Key>, Failure> {
     let run = getrandom::u32()
         .map_err(|error| Failure::internal(format_args!("cannot get random bytes from the OS: {error}")))?;
@@ -148,7 +148,7 @@ fn keys(count: u32) -> Result<Vec<Key>, Failure> {
     (0..count).map(key).collect()
 }
 
-/// How long this thread, which does all the work, was on a processor.
+/// Returns the CPU time of the calling thread, which generates all the load.
 fn cpu_time() -> Duration {
     let of = |time: nix::sys::time::TimeVal| {
         Duration::new(time.tv_sec().unsigned_abs(), time.tv_usec().unsigned_abs() as u32 * 1000)

@@ -1,4 +1,4 @@
-//! The command line: what `--help` shows.
+//! The top-level command-line definition.
 
 use clap::{Arg, CommandFactory as _, Parser, Subcommand};
 
@@ -64,7 +64,7 @@ const EXIT_CODES: &str = "\
 All subcommands exit with 64 for invalid arguments, environment or configuration,
 and with 70 for an internal error. See `ticketing COMMAND --help` for other codes.";
 
-/// What `--version` says.
+/// The output of `--version`.
 const LONG_VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     "\ncommit: ",

@@ -1,30 +1,30 @@
-//! Points in time by the client's clock, which goes on while the host sleeps (`CD-5`) and is the same for all
-//! processes of the host.
+//! Helpers for the client's clock, which keeps running during suspend (`CD-5`) and is shared by all processes
+//! on the host.
 
 use std::time::Duration;
 
 use ticketing_tokio::Instant;
 
-/// The longest that anything here sleeps without a look at the clock: sleeping itself is measured by clocks that
-/// stand still during suspend.
+/// The longest sleep between two clock readings. Sleep timers stop during suspend, so a long sleep could
+/// overshoot.
 const LONGEST_NAP: Duration = Duration::from_millis(100);
 
-/// The point that lies `span` before another.
+/// Returns `at - span`, saturating at the clock's origin.
 pub(crate) fn before(at: Instant, span: Duration) -> Instant {
     Instant::from_origin(at.since_origin().saturating_sub(span))
 }
 
-/// How long to sleep at `now` towards a point before the clock is looked at again.
+/// Returns how long to sleep before checking the deadline `towards` again.
 pub(crate) fn nap(now: Instant, towards: Instant) -> Duration {
     towards.saturating_since(now).min(LONGEST_NAP)
 }
 
-/// A point as an argument for another process of the host.
+/// Encodes an instant for another process on this host.
 pub(crate) fn to_argument(at: Instant) -> String {
     at.since_origin().as_nanos().to_string()
 }
 
-/// The point that [`to_argument`] wrote.
+/// Decodes the output of [`to_argument`].
 pub(crate) fn from_argument(text: &str) -> Option<Instant> {
     text.parse().ok().map(|nanos| Instant::from_origin(Duration::from_nanos(nanos)))
 }

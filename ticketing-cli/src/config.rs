@@ -1,4 +1,4 @@
-//! Files of configuration, in TOML.
+//! Parses the server's TOML configuration file.
 
 use std::fmt;
 use std::path::Path;
@@ -11,17 +11,18 @@ use ticketing_program::{Failure, Form, ServerOption, Source};
 use crate::arguments::ServeArgs;
 use crate::options;
 
-/// Reads a configuration file. The paths in it are relative to the directory that the file is in.
+/// Reads a configuration file. Relative paths are resolved against the file's directory.
 ///
 /// # Errors
-/// If it can't be read, is no TOML, or has an option that there is not, or a value that can't be used.
+///
+/// Fails if the file is unreadable, is not valid TOML, or contains an unknown option or an invalid value.
 pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
     let shown = path.display();
     let text = read_text(path, MAX_CONFIG_FILE).map_err(|error| {
         Failure::usage(format_args!("the configuration file {shown} cannot be read: {error}"))
     })?;
     parse(&text, path.parent().unwrap_or(Path::new(""))).map_err(|error| {
-        // The key, and not what stands there: that may be a secret, by mistake.
+        // Report only the key, because the value may be a misplaced secret.
         let before = error.span().map_or("", |span| &text[..span.start]);
         let lines_before = before.matches('\n').count();
         let line = text.lines().nth(lines_before).unwrap_or_default();
@@ -33,7 +34,7 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
     })
 }
 
-/// Reads what is in a file in `dir`.
+/// Parses the contents of a file in `dir`.
 fn parse(text: &str, dir: &Path) -> Result<Source, toml::de::Error> {
     toml::Deserializer::parse(text)?.deserialize_map(Table { dir })
 }
@@ -60,7 +61,7 @@ fn unknown(name: &str) -> String {
     }
 }
 
-/// The file as a whole.
+/// Deserializes the top-level table.
 struct Table<'a> {
     dir: &'a Path,
 }
@@ -81,7 +82,7 @@ impl<'de> Visitor<'de> for Table<'_> {
     }
 }
 
-/// The name of an option, which is said for the first time.
+/// Deserializes an option's name and rejects duplicates.
 struct Name<'a> {
     source: &'a Source,
 }
@@ -110,7 +111,7 @@ impl Visitor<'_> for Name<'_> {
     }
 }
 
-/// The value of an option.
+/// Deserializes and validates an option's value.
 struct Value<'a> {
     option: &'static ServerOption,
     dir: &'a Path,
@@ -262,7 +263,7 @@ mod tests {
         assert!(error("token-file = \"a\"\nsecret-file = \"b\"").contains("`secret-file` is set twice"));
     }
 
-    /// A line of a file: right, nearly right, or noise.
+    /// Generates a valid, almost valid or random line.
     fn line() -> impl Strategy<Value = String> {
         let name = select(vec![
             "listen",

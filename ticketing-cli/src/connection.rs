@@ -1,4 +1,4 @@
-//! A connection to a server, made step by step, so that it can be said which step failed.
+//! A blocking connection that is opened step by step, so that an error can name the step that failed.
 
 pub(crate) mod transport;
 
@@ -22,12 +22,12 @@ use crate::exit;
 
 pub(crate) const NOT_FORWARDED: &str = "the follower could not forward the connection to the leader";
 
-/// The steps, in their order.
+/// The steps of a connection, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Connect,
     Tls,
-    /// Of the TLS handshake, whether the server's certificate is to be trusted.
+    /// The verification of the server's certificate, within the TLS handshake.
     #[cfg(feature = "tls")]
     Certificate,
     Authenticate,
@@ -67,14 +67,14 @@ impl fmt::Display for Step {
     }
 }
 
-/// A step failed, and why.
+/// The step that failed, and the reason.
 pub(crate) struct Failed(pub(crate) Step, pub(crate) String);
 
-/// One connection, used one request after another.
+/// A connection to a server.
 pub(crate) struct Connection {
     pub(crate) stream: Transport,
     pub(crate) decoder: Decoder<FromServer>,
-    /// What came and is not decoded yet.
+    /// Bytes received but not yet decoded.
     pub(crate) pending: Vec<u8>,
     /// Whether the challenge offered the extended protocol (`XN-1`).
     pub(crate) offers_extension: bool,
@@ -108,7 +108,7 @@ impl Connection {
         })
     }
 
-    /// Waits for the challenge and answers it. That is all there is: success is silent (`AU-3`).
+    /// Reads the challenge and sends the response. The server does not acknowledge success (`AU-3`).
     pub(crate) fn authenticate(&mut self, secret: &Secret, timeout: Duration) -> Result<(), String> {
         self.negotiate(secret, Features::NONE, timeout)
     }

@@ -1,4 +1,4 @@
-//! Exit codes, the same for all subcommands, the errors that carry them, and how they are said.
+//! The exit codes and error messages shared by all subcommands.
 
 use std::fmt;
 use std::io::{self, Write as _};
@@ -11,26 +11,26 @@ use ticketing_tokio::Secret;
 pub(crate) const NO_SERVER: u8 = 69;
 /// The server cannot write its state.
 pub(crate) const STORAGE_FAILED: u8 = 74;
-/// The lock was not acquired, and that is certain.
+/// The lock was definitely not acquired.
 pub(crate) const NOT_ACQUIRED: u8 = 75;
-/// It is not known whether the lock was acquired.
+/// The outcome is indeterminate.
 pub(crate) const UNKNOWN: u8 = 76;
-/// The server refused the secret, or the client the server's certificate.
+/// The server rejected the secret, or the client rejected the server's certificate.
 pub(crate) const AUTH: u8 = 77;
 /// The request needs the extended protocol, and the server does not offer it.
 pub(crate) const UNSUPPORTED: u8 = 78;
 /// The command was stopped because the lease expired or the lock was lost.
 pub(crate) const LEASE_OVER: u8 = 79;
-/// The lock was lost while the command ran, and that succeeded.
+/// The command succeeded, but the lock was lost while it ran.
 pub(crate) const LOST: u8 = 80;
-/// A server does not lock: two valid holds of one key at once, or a token that did not rise.
+/// `bench` saw two valid holds of one key, or a token that did not increase.
 pub(crate) const VIOLATION: u8 = 81;
 /// The command was found and could not be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// The command was not found.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// What is wrong when a server refuses a client that was given no secret.
+/// The error message for a missing secret.
 pub(crate) const NO_SECRET: &str =
     "the server requires a secret; set --secret-file, TICKETING_SECRET_FILE or TICKETING_SECRET";
 
@@ -38,14 +38,15 @@ pub(crate) const NO_SECRET: &str =
 pub(crate) const WRONG_SECRET: &str =
     "the server rejected the secret; check that both sides use the same one";
 
-/// Returns a suffix for an authentication error that names a likely mistake in the secret, or an empty string.
+/// Returns a suffix for an authentication error that names a likely mistake in the secret, or an empty
+/// string.
 pub(crate) fn secret_advice(secret: &Secret) -> String {
     secret_hint(secret)
         .map(|hint| format!("; the secret {hint}, which counts as part of it"))
         .unwrap_or_default()
 }
 
-/// Says something on stderr. That nobody listens is no reason to fail.
+/// Prints a message to stderr, ignoring write errors.
 pub(crate) fn say(text: fmt::Arguments<'_>) {
     drop(io::stderr().write_all(format!("ticketing: {text}\n").as_bytes()));
 }

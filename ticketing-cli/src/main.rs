@@ -39,7 +39,7 @@ use self::exit::say;
 
 fn main() -> ExitCode {
     let mut arguments = env::args_os().skip(1);
-    // The program in its helping roles, which `run` and its guard start.
+    // Internal subcommands, which `run` and its guard use to start helper processes.
     match arguments.next() {
         Some(role) if role == run::guard::GUARD => return ExitCode::from(run::guard::main(arguments)),
         Some(role) if role == run::guard::REFUGE => return ExitCode::from(run::guard::refuge()),
@@ -52,10 +52,11 @@ fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(mut error) => {
             let given: Vec<_> = env::args_os().collect();
-            // Help is no refusal.
+            // Clap also returns `--help` and `--version` as errors.
             let variable = if error.use_stderr() { source::variable_at_fault(&error, &given) } else { None };
             source::show_plain_usage(&mut error, given.into_iter());
-            // Help goes to stdout, errors to stderr; if nobody listens there, the exit code still tells.
+            // Help goes to stdout and errors to stderr. If stderr is closed, the exit code still reports the
+            // error.
             let printed = error.print().and_then(|()| io::stdout().flush());
             if let (false, Err(failure)) = (error.use_stderr(), unless_closed(printed)) {
                 say(format_args!("{}", failure.message));

@@ -1,4 +1,4 @@
-//! What operators do, through the endpoint of `ticketing serve --admin`.
+//! The subcommands that use the admin API (`ticketing serve --admin`).
 
 pub(crate) mod args;
 pub(crate) mod cluster;

@@ -1,4 +1,4 @@
-//! The options of a server, as clap has them: from the table that all server programs share.
+//! Builds clap arguments from the option table that both server binaries share.
 
 use std::ffi::OsString;
 
@@ -12,7 +12,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static ServerOption> {
     OPTIONS.iter().chain(HTTP_OPTIONS)
 }
 
-/// What the command line says of them.
+/// The server options given on the command line.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Options(pub(crate) Source);
 
@@ -46,7 +46,8 @@ impl FromArgMatches for Options {
     }
 }
 
-/// An option as clap has it. The environment is none of its business: the table's crate lays that over the file.
+/// Builds the clap argument for an option. Environment variables are read by `ticketing_program::resolve`,
+/// not by clap.
 fn argument(option: &'static ServerOption) -> Arg {
     let variable = option.variable();
     let default = option.default().map(|default| format!(" [default: {default}]")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a package of the program has besides it: completions for shells, and manual pages.
+//! Generates shell completions and man pages.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -37,7 +37,7 @@ pub(crate) struct ManArgs {
     dir: PathBuf,
 }
 
-/// Prints the completions of the program, which has this command line.
+/// Prints the completion script for `program`.
 pub(crate) fn completions(args: &CompletionsArgs, mut program: Command) -> Result<u8, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut program, PROGRAM, &mut script);
@@ -45,7 +45,7 @@ pub(crate) fn completions(args: &CompletionsArgs, mut program: Command) -> Resul
     Ok(0)
 }
 
-/// Writes the manual pages.
+/// Writes the man pages.
 pub(crate) fn man(args: &ManArgs, program: Command) -> Result<u8, Failure> {
     let mut program = program.disable_help_subcommand(true);
     program.build();
@@ -83,7 +83,7 @@ fn write_page(command: &Command, page: &Man, to: &mut dyn Write) -> io::Result<(
     Ok(())
 }
 
-/// The tables at the end of a help keep their lines.
+/// Renders the notes that follow `--help` as preformatted text, to preserve their tables.
 fn write_notes(notes: &str, to: &mut dyn Write) -> io::Result<()> {
     let mut roff = Roff::new();
     roff.control("SH", ["NOTES"]).control("nf", []);

@@ -1,8 +1,8 @@
 //! `ticketing ping`: times each step of one connection.
 //!
 //! The client library retries and reconnects, which would hide the failures that `ping` exists to show. This
-//! module therefore drives the protocol and rustls directly on a blocking socket. It never retries after a failure,
-//! and tries a hostname's next address only if the previous one is unreachable or silent during the
+//! module therefore drives the protocol and rustls directly on a blocking socket. It never retries after a
+//! failure, and tries a hostname's next address only if the previous one is unreachable or silent during the
 //! handshake.
 
 mod answer;
@@ -26,19 +26,19 @@ use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret,
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::tls;
 
-/// How long the lock of a ping lasts if its release gets lost.
+/// The lease of the test lock, which limits how long it stays held if the release is lost.
 const LEASE: Lease = Lease::from_secs(5).expect("a valid lease");
 
-/// How a server answers.
+/// The result of a successful ping.
 struct Pong {
-    /// How long each step took.
+    /// The duration of each step.
     laps: Vec<(Step, Duration)>,
-    /// Who leads, if this one does not.
+    /// The leader's address, if the server is a follower.
     leader: Option<String>,
     offers_extension: bool,
 }
 
-/// Pings each server and gives the exit code.
+/// Pings each server and returns the exit code.
 pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
     let secret = args.client.secret(say)?;
     let tls = tls::client(&args.client.tls)?;
@@ -138,7 +138,7 @@ impl Connection {
         mut take: impl FnMut(&mut &[u8]) -> Result<Option<T>, String>,
     ) -> Result<T, String> {
         let mut patience = Patience::new(timeout);
-        // The server may have said why before it closed: that is worth more than the write's error.
+        // Read even after a write error: the server may have sent a more useful reason before closing.
         let written = self.stream.write_all(request);
         loop {
             let pending = std::mem::take(&mut self.pending);

@@ -15,7 +15,7 @@ use crate::run::wall_clock;
 /// The input limit in bytes, well above the longest receipt.
 const MAX_LEN: u64 = 65_536;
 
-/// How to print a lock.
+/// Output format options.
 #[derive(Args, Debug)]
 pub(crate) struct FormatArgs {
     /// Print the lock as one line of JSON
@@ -97,7 +97,7 @@ impl HeldArgs {
     }
 }
 
-/// What a script needs to release or renew its lock.
+/// The values that a script needs to release or renew its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Receipt {
     pub(crate) token: Token,

@@ -1,4 +1,4 @@
-//! `ticketing release`: gives a lock back that `ticketing acquire` has acquired.
+//! `ticketing release`: releases a lock taken with `ticketing acquire`.
 
 use clap::Args;
 use ticketing_tokio::Released;
@@ -17,7 +17,7 @@ use crate::tls;
 #[derive(Args, Debug)]
 #[command(
     after_long_help = EXIT_CODES,
-    // With the other subcommands that is an earlier name of --secret-file.
+    // Other subcommands accept --token-file as an alias of --secret-file. Here it is a separate option.
     mut_arg("secret_file", |argument| argument.alias(None))
 )]
 pub(crate) struct ReleaseArgs {

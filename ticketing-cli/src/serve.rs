@@ -29,7 +29,8 @@ use crate::config;
 use crate::exit::{self, Failure};
 use crate::reload::ReloadListener;
 
-/// Serves until it is told to end, and gives the exit code. `variables` are those that clap has read.
+/// Serves until shutdown and returns the exit code. `variables` lists the environment variables that clap
+/// reads.
 pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Failure> {
     let file = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
     let mut settings = resolve(&args.options.0, |name| env::var_os(name), &file)?;
@@ -56,12 +57,14 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
     }
     let log = settings.start_log()?;
     let runtime = started(&mut Builder::new_multi_thread())?;
-    // What a node does for one entry are many small steps in a row: on one thread none of them waits until another processor
-    // wakes up. And the handshakes of a thousand clients do not keep a leader from being heard.
+    // A node gets its own single-threaded runtime. Replicating an entry takes many small sequential steps,
+    // which then need no cross-CPU wakeups, and a burst of client handshakes cannot delay the leader's
+    // heartbeats.
     let place = place.map(|place| Ok((place, started(Builder::new_multi_thread().worker_threads(1))?)));
     let place = place.transpose()?;
     let code = runtime.block_on(async {
-        // A write beyond a limit of the system is an error like others, and no reason to end.
+        // Handle SIGXFSZ, so that exceeding the file size limit fails the write instead of killing the
+        // process.
         let beyond_limit = signal(SignalKind::from_raw(Signal::SIGXFSZ as i32));
         beyond_limit
             .map(drop)
@@ -76,7 +79,7 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
             }
         }
     });
-    // Only a second signal leaves work behind, which then ends with the process.
+    // Tasks remain only after a second signal, which asks for an immediate exit.
     runtime.shutdown_background();
     log.flush();
     code
@@ -117,7 +120,8 @@ async fn serve_alone(
     served.map(|(code, _)| code)
 }
 
-/// Serves until the server ends, by itself or by a signal. What is to be done `before` it shuts down then, has its time.
+/// Serves until the server stops or a signal arrives. After a signal, awaits `before` and then shuts the
+/// server down.
 async fn until_the_end(
     settings: &Settings,
     log: &LogHandle,
@@ -171,19 +175,20 @@ async fn until_the_end(
     ended.map(|()| 0).map_err(Failure::internal)
 }
 
-/// Looks at the server by a task of its runtime: if that does not get its turn, nobody is served either.
+/// Samples the server for the service manager's watchdog. The sample is taken on the server's runtime, so it
+/// blocks if that runtime is stalled.
 fn look(runtime: &Handle, server: &ServerHandle) -> Option<Look> {
     let (show, shown) = std::sync::mpsc::channel();
     let server = server.clone();
     runtime.spawn(async move {
         let (readiness, usage, connections) = (server.readiness(), server.usage(), server.connections());
-        // Where nobody looks any more, the program ends.
+        // The receiver is gone only if the process is exiting.
         let _ = show.send(Look { readiness, usage, connections });
     });
     shown.recv().ok()
 }
 
-/// Does something to the log at each signal, for ever.
+/// Applies `change` to the log each time `signal` arrives.
 async fn at_each(mut signal: unix::Signal, log: LogHandle, change: fn(&LogHandle)) {
     while signal.recv().await.is_some() {
         change(&log);

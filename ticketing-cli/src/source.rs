@@ -1,4 +1,4 @@
-//! What clap does not say, or not well, of what comes from environment variables.
+//! Improves clap's error messages for options that come from environment variables.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command, CommandFactory as _};
 
 use crate::cli::Cli;
 
-/// The environment variable without which clap would not refuse the command line so.
+/// Returns the environment variable that caused `error`, found by parsing again without each variable.
 pub(crate) fn variable_at_fault(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let is_at_fault = |name: &OsString| {
         let parsed = without(Cli::command(), name).try_get_matches_from(arguments);
@@ -28,12 +28,13 @@ pub(crate) fn variables_read(command: &Command, matches: &ArgMatches) -> Vec<Str
     own.chain(nested.into_iter().flatten()).collect()
 }
 
-/// What is wrong, without the line on the usage: in that each option with a variable stands as if it were required.
+/// Returns an error's kind and context for comparison. Omits the usage line, which changes with the variables
+/// that are set.
 fn refusal(error: &clap::Error) -> (ErrorKind, Vec<(ContextKind, &ContextValue)>) {
     (error.kind(), error.context().filter(|(kind, _)| *kind != ContextKind::Usage).collect())
 }
 
-/// A command line that does not know an environment variable.
+/// Returns `command` with `variable` unbound from all options.
 fn without(command: Command, variable: &OsStr) -> Command {
     let command = command.mut_args(|argument| {
         if argument.get_env() == Some(variable) { argument.env(None::<&'static str>) } else { argument }
@@ -41,7 +42,8 @@ fn without(command: Command, variable: &OsStr) -> Command {
     command.mut_subcommands(|subcommand| without(subcommand, variable))
 }
 
-/// Shows how the subcommand at hand is used. Clap's own line has each option with a variable as if it were required.
+/// Replaces the error's usage line with the subcommand's plain usage. Clap's line shows options set by
+/// environment variables as if they were required.
 pub(crate) fn show_plain_usage(error: &mut clap::Error, arguments: impl Iterator<Item = OsString>) {
     if error.get(ContextKind::Usage).is_none() {
         return;

@@ -1,11 +1,11 @@
-//! TLS of a client, as the command line has it.
+//! Builds the client's TLS configuration from the command line.
 
 use ticketing_proto::tls::ClientTls;
 
 use crate::arguments::TlsArgs;
 use crate::exit::Failure;
 
-/// How a client reaches its servers; `None` in plain text.
+/// Returns the TLS configuration, or `None` for plaintext.
 pub(crate) fn client(args: &TlsArgs) -> Result<Option<ClientTls>, Failure> {
     client_or_default(args, false)
 }

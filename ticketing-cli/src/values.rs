@@ -55,10 +55,10 @@ impl FromStr for ServerAddress {
     }
 }
 
-/// The longest that a step of a ping may take: more than anybody waits for, and any clock has room for it.
+/// The maximum `ping --timeout`, which keeps deadlines from overflowing.
 const LONGEST_STEP: Duration = Duration::from_secs(3600);
 
-/// How long a step of a ping may take.
+/// Parses `ping --timeout`.
 pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
     let timeout = seconds(text)?;
     if timeout.is_zero() || timeout > LONGEST_STEP {

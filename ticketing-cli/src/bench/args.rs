@@ -1,4 +1,4 @@
-//! What `ticketing bench --help` shows.
+//! The arguments of `ticketing bench`.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;

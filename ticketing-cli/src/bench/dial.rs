@@ -1,4 +1,4 @@
-//! Makes connections on threads of its own: names are looked up and handshakes are waited for while the load goes on.
+//! Opens connections on background threads, so that DNS lookups and handshakes do not stall the load.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -15,12 +15,12 @@ use ticketing_proto::wire::auth::Secret;
 use super::wire::Wire;
 use crate::connection::{Connection, Failed, current_secret, first_responsive, resolve};
 
-/// How many connections are made at a time.
+/// The maximum number of concurrent connection attempts.
 const AT_A_TIME: u32 = 16;
-/// How long each step of making one may take.
+/// Timeout for each step of a connection attempt.
 const STEP: Duration = Duration::from_secs(5);
 
-/// Where connections are made to, and with what.
+/// The server addresses and connection settings.
 pub(super) struct Servers {
     pub(super) addresses: Vec<String>,
     pub(super) tls: Option<ClientTls>,
@@ -29,19 +29,19 @@ pub(super) struct Servers {
     pub(super) wire: Wire,
 }
 
-/// The number of a connection, and what became of it.
+/// A connection's number and the result of its connection attempt.
 pub(super) type Made = (u32, Result<Connection, Failed>);
 
 pub(super) struct Dialer {
-    /// The number of a connection, and which server it is to reach.
+    /// Requests to dial: a connection's number and the index of its server.
     wanted: Sender<(u32, usize)>,
     made: Receiver<Made>,
-    /// Readable when something was made.
+    /// Becomes readable when an attempt completes.
     bell: Arc<EventFd>,
 }
 
 impl Dialer {
-    /// Starts the threads. They end with this.
+    /// Starts the threads, which exit when the dialer is dropped.
     pub(super) fn start(servers: Servers, connections: u32) -> io::Result<Self> {
         let (wanted, orders) = channel();
         let (deliver, made) = channel();
@@ -57,24 +57,24 @@ impl Dialer {
         Ok(Self { wanted, made, bell })
     }
 
-    /// Has a connection made.
+    /// Queues a connection attempt.
     pub(super) fn want(&self, connection: u32, server: usize) {
         self.wanted.send((connection, server)).expect("the threads live as long as this");
     }
 
-    /// The next one that was made, or could not be.
+    /// Returns the next completed attempt without blocking.
     pub(super) fn made(&self) -> Option<Made> {
         self.made.try_recv().ok()
     }
 
-    /// The same; it is waited for.
+    /// Blocks until the next attempt completes.
     pub(super) fn wait(&self) -> Made {
         self.made.recv().expect("the threads live as long as this")
     }
 
-    /// Whoever is about to look for all that was made silences the bell first.
+    /// Resets the eventfd. Call this before draining the completed attempts.
     pub(super) fn silence(&self) {
-        // Nobody has rung it: that is silent enough.
+        // The read fails only if the eventfd is already reset.
         match self.bell.read() {
             Ok(_) | Err(_) => {}
         }
@@ -104,7 +104,7 @@ fn dial(servers: &Servers, orders: &Mutex<Receiver<(u32, usize)>>, deliver: &Sen
         if deliver.send((number, made)).is_err() {
             return;
         }
-        // It can only fail when it rings already.
+        // The write fails only if the eventfd is already readable.
         match bell.write(1) {
             Ok(_) | Err(_) => {}
         }

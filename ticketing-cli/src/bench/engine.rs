@@ -1,7 +1,7 @@
-//! The loop: one thread carries the bytes of all connections.
+//! The event loop, which drives all connections on one thread.
 //!
-//! Each round reads what has come on all of them, and only then sends: so answers are batched, and what was granted
-//! twice before the first release could have left is seen as such.
+//! Each round reads from all ready connections before it sends anything. This batches requests, and exposes a
+//! second grant that arrives before the first one's release could have been sent.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -23,34 +23,34 @@ use super::wire::{Wire, next_answer};
 use crate::connection::{Connection, Failed, Step};
 use crate::exit::{self, Failure, NO_SECRET, WRONG_SECRET};
 
-/// How many connections are looked at in one round, and how much is read of each at once.
+/// The maximum number of epoll events per round, and the size of the read buffer.
 const EVENTS: usize = 1024;
 const BUFFER: usize = 64 * 1024;
-/// What rings besides the connections.
+/// The epoll tokens of the event sources that are not connections.
 const DIALER: u64 = u64::MAX;
 const TIMER: u64 = u64::MAX - 1;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// How long after the loss of a connection the next one is made.
+/// The delay before reconnecting.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long past its time an answer may take.
+/// How long a response may be overdue before its connection is closed.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long in the end the locks have to be given back.
+/// The time allowed for releasing the held locks at the end of the run.
 const LEAVE: Duration = Duration::from_secs(1);
 
-/// How the load ended.
+/// The reason why the run ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum End {
     Ran,
-    /// By this signal.
+    /// The process received this signal.
     Interrupted(usize),
     Violation(Violation),
 }
 
-/// A connection that is there.
+/// An established connection.
 struct Link {
     connection: Connection,
-    /// The system takes no more at the moment.
+    /// The socket's send buffer is full.
     is_blocked: bool,
     extended: extended::Decoder<FromServer>,
 }
@@ -60,21 +60,21 @@ pub(super) struct Engine {
     timer: Timer,
     dialer: Dialer,
     links: Vec<Option<Link>>,
-    /// Which server each connection goes to.
+    /// The server index of each connection.
     servers: Vec<usize>,
     addresses: Vec<String>,
-    /// Connections that are to be made again, and when.
+    /// The scheduled reconnects, earliest first.
     retries: VecDeque<(Instant, u32)>,
     touched: Vec<u32>,
     buffer: Vec<u8>,
     has_secret: bool,
-    /// What was wrong with a connection last.
+    /// The most recent connection error.
     trouble: Option<String>,
     pub(super) load: Load,
 }
 
 impl Engine {
-    /// Takes these connections, and begins.
+    /// Registers the connections and starts the first operations.
     pub(super) fn new(
         addresses: Vec<String>,
         has_secret: bool,
@@ -106,12 +106,12 @@ impl Engine {
         Ok(engine)
     }
 
-    /// What was wrong with a connection last.
     pub(super) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
-    /// Runs until then, or until a signal's number is in `interrupted`. Tells of each second.
+    /// Runs until the deadline, or until `interrupted` holds a signal number. Reports statistics every
+    /// second.
     pub(super) fn run(
         &mut self,
         until: Instant,
@@ -131,7 +131,8 @@ impl Engine {
             }
             if now >= tick {
                 tell(&self.load.tally.end_second(now));
-                // Judged by a time from before the latest look at the sockets: a pause of this program is not theirs.
+                // Use a time from before the last poll, so that a pause of this process is not blamed on the
+                // server.
                 self.give_up_silent(last);
                 while tick <= now {
                     tick = tick + SECOND;
@@ -144,7 +145,7 @@ impl Engine {
         }
     }
 
-    /// Gives the locks back. A violation may still show.
+    /// Waits for the outstanding releases. A late reply can still reveal a violation.
     pub(super) fn leave(&mut self) -> Result<Option<Violation>, Failure> {
         let until = now() + LEAVE;
         while !self.load.is_idle() {
@@ -159,7 +160,7 @@ impl Engine {
         Ok(None)
     }
 
-    /// Sends what is due, waits, at most until then, and takes what comes.
+    /// Sends the requests that are due, polls until `until` at the latest, and handles the events.
     fn round(&mut self, now: Instant, until: Instant) -> Result<Option<Violation>, Failure> {
         while let Some(&(due, number)) = self.retries.front()
             && due <= now
@@ -214,7 +215,7 @@ impl Engine {
     fn made(&mut self, (number, made): Made) -> Result<(), Failure> {
         match made {
             Ok(connection) => self.adopt(number, connection),
-            // Nobody comes back who was refused (`W3-3`). Over the other wires the server says so later.
+            // A rejected secret is fatal (`W3-3`). The other protocols report it after the handshake.
             Err(Failed(Step::Authenticate, why)) if self.load.wire() == Wire::V3 => {
                 Err(Failure::new(exit::AUTH, why))
             }
@@ -249,7 +250,7 @@ impl Engine {
 
     fn send(&mut self, number: u32) -> Result<(), Failure> {
         let Some(link) = &mut self.links[number as usize] else { return Ok(()) };
-        // One that is broken is read to its end: the server may have said why.
+        // After a write error, keep reading until EOF: the server may have sent the reason.
         let is_sent = link.connection.stream.send(self.load.bytes(number)).unwrap_or(true);
         if link.is_blocked == is_sent {
             link.is_blocked = !is_sent;
@@ -271,7 +272,7 @@ impl Engine {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Stop::Lost(error.to_string())),
             };
-            // Behind the read: what was read had been sent by then.
+            // Read the clock after the socket, so that every reply was sent before `now`.
             let now = now();
             let come = &self.buffer[..len];
             match self.load.wire() {
@@ -299,7 +300,7 @@ impl Engine {
             Stop::Elsewhere(leader) => {
                 self.load.tally.error(Kind::SentAway);
                 self.lament(number, "the server is unavailable or is not the leader");
-                // One less, as the next try is at the next server.
+                // Subtract one, because `retry` advances to the next server.
                 let known = leader.and_then(|leader| {
                     self.addresses.iter().position(|address| address.eq_ignore_ascii_case(&leader))
                 });
@@ -314,7 +315,7 @@ impl Engine {
     }
 
     fn lose(&mut self, number: u32) {
-        // The end of the socket takes it out of the epoll.
+        // Closing the socket removes it from the epoll set.
         self.links[number as usize] = None;
         self.load.lost(number);
         self.retry(number);
@@ -329,7 +330,7 @@ impl Engine {
     }
 }
 
-/// Gives the load the replies that have come.
+/// Decodes base protocol or T2 replies and passes them to `load`.
 fn hear(
     load: &mut Load,
     number: u32,
@@ -337,7 +338,7 @@ fn hear(
     come: &[u8],
     now: Instant,
 ) -> Result<(), Stop> {
-    // What came with the challenge.
+    // Bytes that arrived together with the challenge.
     let early = std::mem::take(pending);
     for mut input in [&early[..], come] {
         while let Some(frame) = decoder.next(&mut input).map_err(|error| Stop::Protocol(error.to_string()))? {
@@ -348,7 +349,7 @@ fn hear(
     Ok(())
 }
 
-/// The same over V3. What is not whole yet is left in `pending`.
+/// Decodes V3 replies and passes them to `load`. An incomplete frame stays in `pending`.
 fn hear_v3(
     load: &mut Load,
     number: u32,
@@ -380,7 +381,7 @@ fn read_extended(
     Ok(())
 }
 
-/// The system has not given what the loop cannot do without.
+/// Converts a failed system call into a fatal error.
 fn refused(error: impl std::fmt::Display) -> Failure {
     Failure::new(exit::SYSTEM, format_args!("system call failed in the event loop: {error}"))
 }

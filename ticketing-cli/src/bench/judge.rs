@@ -1,8 +1,7 @@
-//! Whether the server locks: no two valid holds of one key at once, and tokens that rise.
+//! Verifies that no key has two valid holds at once and that fencing tokens increase.
 //!
-//! All is judged by this program's own clock and by what it has itself seen, so that no delay on the way can make a
-//! right server look wrong: a hold counts from when its grant was read until its release was sent, or until its lease
-//! can no longer be relied on.
+//! The checks use only the local clock and the observed replies, so network delay cannot cause a false alarm.
+//! A hold starts when its grant is read, and ends when its release is sent or its lease expires.
 
 use std::fmt;
 
@@ -10,32 +9,32 @@ use ticketing_program::Escaped;
 use ticketing_proto::key::Key;
 use ticketing_tokio::Instant;
 
-/// A grant, as it was seen.
+/// An observed grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Grant {
-    /// 0 is none.
+    /// 0 means no grant.
     pub(super) token: u64,
-    /// The number of the key.
+    /// The index of the key.
     pub(super) key: u32,
-    /// When it was read.
+    /// The time at which the reply was read.
     pub(super) at: Instant,
 }
 
-/// None.
+/// The placeholder for a missing grant.
 pub(super) const NO_GRANT: Grant = Grant { token: 0, key: 0, at: Instant::ORIGIN };
 
-/// How a server has broken its promise.
+/// The kind of a safety violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    /// The key was granted while the earlier hold, which is valid until then, had not been given back.
+    /// The key was granted again while an unreleased hold was valid until `until`.
     HeldTwice { until: Instant },
-    /// The token is not greater than one that was granted before.
+    /// The token is not greater than an earlier one.
     NotRisen,
-    /// The token was granted before.
+    /// The same token was granted twice.
     Repeated,
 }
 
-/// A fault, and the two grants that show it.
+/// A safety violation and the two grants that prove it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Violation {
     pub(super) fault: Fault,
@@ -43,7 +42,7 @@ pub(super) struct Violation {
     pub(super) later: Grant,
 }
 
-/// What a server keeps over its restarts.
+/// The state that the server is expected to preserve across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, clap::ValueEnum)]
 pub(crate) enum Kept {
     /// Nothing
@@ -61,17 +60,17 @@ pub(crate) enum Kept {
 struct Hold {
     grant: Grant,
     until: Instant,
-    /// The round in which it was given back; the last one there is if it was not.
+    /// The round in which the hold was released, or [`NOT_RELEASED`].
     released: u64,
 }
 
 const NOT_RELEASED: u64 = u64::MAX;
 
-/// Remembers what was granted.
+/// Checks each grant against the earlier ones.
 pub(super) struct Judge {
-    /// By key.
+    /// Indexed by key.
     holds: Vec<Hold>,
-    /// The latest grants, each at the index that its token gives.
+    /// The most recent grants, indexed by the low bits of their tokens.
     recent: Vec<Grant>,
     highest: Grant,
     round: u64,
@@ -79,20 +78,20 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// For so many keys, and so many acquires in flight.
+    /// Creates a checker for `keys` keys and up to `in_flight` concurrent acquires.
     pub(super) fn new(keys: usize, in_flight: usize, kept: Kept) -> Self {
         let hold = Hold { grant: NO_GRANT, until: Instant::ORIGIN, released: 0 };
         let recent = (2 * in_flight).next_power_of_two().max(1024);
         Self { holds: vec![hold; keys], recent: vec![NO_GRANT; recent], highest: NO_GRANT, round: 1, kept }
     }
 
-    /// The greatest token so far. What is asked for from now on has to get a greater one.
+    /// Returns the grant with the highest token so far. Any acquire sent later must get a higher one.
     pub(super) const fn highest(&self) -> Grant {
         self.highest
     }
 
-    /// Judges a grant that was just read, and asked for when `highest` was the greatest token. It can be relied on
-    /// until `until`; one that comes later than that makes no hold.
+    /// Checks a grant that was just read. `highest` is the highest grant seen when its acquire was sent. The
+    /// lease is valid until `until`; a grant that arrives after that does not count as a hold.
     pub(super) fn grant(&mut self, later: Grant, highest: Grant, until: Instant) -> Result<(), Violation> {
         let violation = |fault, earlier| Err(Violation { fault, earlier, later });
         let index = later.token as usize & (self.recent.len() - 1);
@@ -105,7 +104,7 @@ impl Judge {
         }
         if later.at < until {
             let hold = &mut self.holds[later.key as usize];
-            // What was given back in this round has not left yet, so the server cannot know of it.
+            // A release from the current round has not been sent yet, so the server cannot have seen it.
             if hold.released >= self.round && later.at < hold.until {
                 return violation(Fault::HeldTwice { until: hold.until }, hold.grant);
             }
@@ -120,7 +119,7 @@ impl Judge {
         Ok(())
     }
 
-    /// A hold is given back: the release is sent at the end of this round.
+    /// Records a release that will be sent at the end of the current round.
     pub(super) fn release(&mut self, key: u32, token: u64) {
         let hold = &mut self.holds[key as usize];
         if hold.grant.token == token {
@@ -128,12 +127,12 @@ impl Judge {
         }
     }
 
-    /// All that was to be sent in this round is on its way.
+    /// Marks the current round's requests as sent.
     pub(super) const fn end_round(&mut self) {
         self.round += 1;
     }
 
-    /// No connection is left: the next server may be another life of this one.
+    /// Forgets the state that a server restart may reset. Called when all connections are lost.
     pub(super) fn end_life(&mut self) {
         if self.kept == Kept::Holds {
             return;
@@ -151,7 +150,7 @@ impl Judge {
     }
 }
 
-/// A violation in words: the keys by their names, and times in seconds from the start.
+/// Formats a violation with key names, and times in seconds since the start.
 pub(super) struct Evidence<'a> {
     pub(super) violation: Violation,
     pub(super) keys: &'a [Key],

@@ -1,8 +1,8 @@
-//! The load: which operations begin when, and what becomes of them.
+//! The workload: schedules operations and tracks their outcomes.
 //!
-//! An operation is an acquire, a critical section and the release. Each has a slot, of which every connection has as
-//! many as its window; in a closed loop the next operation begins when the one before it ends. This knows no sockets:
-//! replies and the time go in, bytes for each connection come out.
+//! An operation consists of an acquire, a critical section and a release. It occupies a slot, and each
+//! connection has `window` slots. In a closed loop, a slot starts its next operation as soon as the previous
+//! one completes. This module is sans-IO: it consumes replies and the time, and produces bytes to send.
 
 mod extended;
 
@@ -20,67 +20,66 @@ use super::plan::Plan;
 use super::tally::{Kind, Tally};
 use super::wire::{Answer, Wire};
 
-/// Why a connection, or the whole load, is to end.
+/// The reason for closing a connection or ending the run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Stop {
-    /// The server does not lock.
+    /// The server violated a safety guarantee.
     Violation(Violation),
     /// The server refused the secret.
     Auth,
-    /// The server wants nothing more over this connection. Another one may be better: the leader, if it is known.
+    /// The server is unavailable or is not the leader. Contains the leader's address, if known.
     Elsewhere(Option<String>),
-    /// The server broke the protocol.
+    /// The server violated the protocol.
     Protocol(String),
-    /// The connection is lost, and why.
+    /// The connection was lost for this reason.
     Lost(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Free,
-    /// Since then.
+    /// The acquire was sent at this time.
     Acquiring(Instant),
     Holding,
-    /// Since then.
+    /// The release was queued at this time.
     Releasing(Instant),
 }
 
-/// One operation after another.
+/// Runs one operation at a time.
 struct Slot {
     connection: u32,
     state: State,
-    /// The keys that it takes in turn: the first one, and how many.
+    /// The range of keys that the slot cycles through: first index and count.
     own: (u32, u32),
-    /// How many operations it has seen.
+    /// The number of operations started.
     turn: u32,
     key: u32,
     token: u64,
-    /// When the operation began, or should have.
+    /// The operation's start time. In an open loop, this is the scheduled time.
     begun: Instant,
-    /// Until when its lock can be relied on.
+    /// The lease expiry, by the local clock.
     until: Instant,
-    /// The greatest token when it asked.
+    /// The highest grant seen when the acquire was sent.
     highest: Grant,
     /// The release may have been sent over an earlier connection.
     is_resent: bool,
 }
 
 impl Slot {
-    /// What tells the operation from all others, where this is the slot's number: not 0.
+    /// Returns the unique, non-zero id of the current operation. `number` is the slot's index.
     fn id(&self, number: u32) -> u64 {
         u64::from(self.turn) << 32 | u64::from(number + 1)
     }
 }
 
-/// What is to be sent over a connection, and what of that has no answer yet.
+/// A connection's unsent bytes and unacknowledged releases.
 #[derive(Default)]
 struct Outbox {
     is_up: bool,
     /// The highest stamp received (`XA-4`).
     stamp: u32,
-    /// To be sent.
     bytes: Vec<u8>,
-    /// The releases that are not answered: tokens, and slots.
+    /// The token and slot of each unacknowledged release.
     releases: VecDeque<(u64, u32)>,
 }
 
@@ -89,14 +88,14 @@ pub(super) struct Load {
     keys: Vec<Key>,
     slots: Vec<Slot>,
     outboxes: Vec<Outbox>,
-    /// The connections that have got something to send.
+    /// The connections with pending output.
     touched: Vec<u32>,
-    /// The critical sections, in the order of their ends.
+    /// The end time and slot of each critical section, earliest first.
     holding: VecDeque<(Instant, u32)>,
-    /// The slots where an operation can begin when one is due.
+    /// The idle slots of an open loop.
     free: Vec<u32>,
     pace: Option<Pace>,
-    /// Nothing new begins.
+    /// The run has ended, so no new operation starts.
     is_over: bool,
     judge: Judge,
     pub(super) tally: Tally,
@@ -139,7 +138,7 @@ impl Load {
         &self.keys
     }
 
-    /// A connection is there: what waited for it goes on.
+    /// Handles a new connection: resends its pending releases and restarts its idle slots.
     pub(super) fn connected(&mut self, connection: u32, now: Instant) {
         let outbox = &mut self.outboxes[connection as usize];
         outbox.is_up = true;
@@ -155,7 +154,7 @@ impl Load {
         }
     }
 
-    /// A connection is gone, and with it the acquires that it had not answered. Locks are held all the same.
+    /// Handles a lost connection. Its pending acquires fail, but its locks stay held.
     pub(super) fn lost(&mut self, connection: u32) {
         let outbox = &mut self.outboxes[connection as usize];
         outbox.is_up = false;
@@ -175,7 +174,7 @@ impl Load {
         }
     }
 
-    /// Begins what is due, and ends the critical sections that are over.
+    /// Ends the elapsed critical sections and starts the operations that are due.
     pub(super) fn act(&mut self, now: Instant) {
         while let Some(&(until, slot)) = self.holding.front()
             && (self.is_over || until <= now)
@@ -193,27 +192,28 @@ impl Load {
         }
     }
 
-    /// When there is something to do again without a reply.
+    /// Returns the time at which [`act`](Self::act) next has work to do.
     pub(super) fn next(&self) -> Option<Instant> {
         let start = self.pace.as_ref().filter(|_| !self.is_over && !self.free.is_empty()).map(Pace::due);
         let end = self.holding.front().map(|(until, _)| *until);
         start.into_iter().chain(end).min()
     }
 
-    /// Begins nothing more, and gives back what is held. Says how many operations were due and never began.
+    /// Stops starting operations and releases the held locks. Returns the number of scheduled operations that
+    /// never started.
     pub(super) fn finish(&mut self, now: Instant) -> u64 {
         self.is_over = true;
         self.act(now);
         self.pace.as_ref().map_or(0, |pace| pace.owed(now))
     }
 
-    /// Whether no operation is under way on any connection that is there.
+    /// Returns whether no operation is in flight on any live connection.
     pub(super) fn is_idle(&self) -> bool {
         let is_up = |slot: &Slot| self.outboxes[slot.connection as usize].is_up;
         self.slots.iter().all(|slot| slot.state == State::Free || !is_up(slot))
     }
 
-    /// The connections that have waited for an answer for longer than any server takes.
+    /// Returns the live connections with a response that is overdue by more than `patience`.
     pub(super) fn silent(&self, now: Instant, patience: Duration) -> BTreeSet<u32> {
         let is_overdue = |slot: &&Slot| match slot.state {
             State::Acquiring(since) => since + self.plan.wait.duration() + patience < now,
@@ -224,22 +224,22 @@ impl Load {
         overdue.filter(|&connection| self.outboxes[connection as usize].is_up).collect()
     }
 
-    /// Appends the connections that have got something to send since the last time.
+    /// Appends the connections that have queued output since the last call.
     pub(super) fn take_touched(&mut self, touched: &mut Vec<u32>) {
         touched.append(&mut self.touched);
     }
 
-    /// What a connection is to send. Whoever sends it takes it out.
+    /// Returns a connection's output buffer. The caller removes the bytes that it sends.
     pub(super) fn bytes(&mut self, connection: u32) -> &mut Vec<u8> {
         &mut self.outboxes[connection as usize].bytes
     }
 
-    /// All that was to be sent has been handed over, as far as it could be.
+    /// Records that the round's output has been written, as far as the sockets accepted it.
     pub(super) const fn end_round(&mut self) {
         self.judge.end_round();
     }
 
-    /// Takes a reply that was read at `now` or before.
+    /// Handles a reply that was read at `now` or before.
     pub(super) fn reply(&mut self, connection: u32, reply: Reply<'_>, now: Instant) -> Result<(), Stop> {
         match reply {
             Reply::Acquired { token, owner, key } => {
@@ -258,7 +258,7 @@ impl Load {
         }
     }
 
-    /// The same for an answer of V3, which names its operation alone.
+    /// Handles a V3 or extended reply, which identifies its operation only by `id`.
     pub(super) fn answer(
         &mut self,
         connection: u32,
@@ -280,13 +280,13 @@ impl Load {
             Answer::Released => Reply::Released { token, key },
             Answer::NotHeld => Reply::NotHeld { token, key },
             Answer::Elsewhere => return Err(Stop::Elsewhere(None)),
-            // As if the connection were lost: nobody waits for an acquire any more, and a release is sent again.
+            // Treat this as a lost connection, which abandons acquires and resends releases.
             Answer::Unknown => return Err(Stop::Lost("the outcome of a request is unknown".to_owned())),
         };
         self.reply(connection, reply, now)
     }
 
-    /// Where the acquire was made that this answers.
+    /// Returns the slot of the pending acquire that a reply refers to.
     fn asked(&self, connection: u32, owner: Owner, key: KeyRef<'_>) -> Result<u32, Stop> {
         let slot = (owner.value() as u32).wrapping_sub(1);
         let fits = self.slots.get(slot as usize).is_some_and(|asked| {
@@ -337,7 +337,7 @@ impl Load {
         now: Instant,
     ) -> Result<(), Stop> {
         let releases = &mut self.outboxes[connection as usize].releases;
-        // Nearly always it is the first one.
+        // Replies usually arrive in order, so the search ends at the first entry.
         let found = releases.iter().position(|&(asked, _)| asked == token);
         let Some((_, number)) = found.and_then(|at| releases.remove(at)) else {
             return Err(Stop::Protocol("response matches no release".to_owned()));
@@ -360,7 +360,7 @@ impl Load {
         Ok(())
     }
 
-    /// An operation has ended: the next one begins, now or when it is due.
+    /// Frees a slot. A closed loop starts the next operation immediately.
     fn free_up(&mut self, slot: u32, now: Instant) {
         self.slots[slot as usize].state = State::Free;
         if self.pace.is_some() {
@@ -381,7 +381,7 @@ impl Load {
         let lease = self.plan.lease.duration();
         slot.state = State::Acquiring(now);
         slot.begun = begun;
-        // Clocks differ (`CD-3`).
+        // Allow for clock drift (`CD-3`).
         slot.until = now + (lease - lease / 1000);
         slot.highest = self.judge.highest();
         slot.is_resent = false;
@@ -405,7 +405,7 @@ impl Load {
         }
     }
 
-    /// Asks for what the slot's state waits for.
+    /// Encodes the slot's acquire or release into its connection's output buffer.
     fn send(&mut self, number: u32) {
         let Self { plan, keys, slots, outboxes, touched, .. } = self;
         let slot = &slots[number as usize];

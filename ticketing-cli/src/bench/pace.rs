@@ -1,4 +1,4 @@
-//! When the operations of an open loop are due: at a fixed rate, however long the earlier ones take.
+//! The fixed-rate schedule of an open loop, which does not depend on how long operations take.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use ticketing_tokio::Instant;
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 pub(super) struct Pace {
-    /// Operations a second.
+    /// Operations per second.
     rate: NonZeroU32,
     start: Instant,
-    /// How many have begun.
+    /// The number of operations started.
     begun: u64,
 }
 
@@ -20,13 +20,13 @@ impl Pace {
         Self { rate, start, begun: 0 }
     }
 
-    /// When the next operation is due.
+    /// Returns the scheduled time of the next operation.
     pub(super) fn due(&self) -> Instant {
         let nanos = u128::from(self.begun) * NANOS_PER_SECOND / u128::from(self.rate.get());
         self.start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Begins the next operation if it is due, and says when it should have begun.
+    /// Starts the next operation if it is due, and returns its scheduled time.
     pub(super) fn next(&mut self, now: Instant) -> Option<Instant> {
         let due = self.due();
         (due <= now).then(|| {
@@ -35,7 +35,7 @@ impl Pace {
         })
     }
 
-    /// How many operations are due and have not begun.
+    /// Returns the number of operations that are due but have not started.
     pub(super) fn owed(&self, now: Instant) -> u64 {
         let nanos = now.saturating_since(self.start).as_nanos();
         let due = nanos * u128::from(self.rate.get()) / NANOS_PER_SECOND;

@@ -1,4 +1,4 @@
-//! The load that was asked for, checked.
+//! The validated benchmark parameters.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::wire::Wire;
 use crate::exit::Failure;
 use crate::run::rules::{out_of_range, seconds};
 
-/// The most operations under way: more need more memory than a measurement is worth.
+/// The limit on operations in flight, which bounds memory use.
 const MOST_SLOTS: u32 = 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,9 +20,9 @@ pub(super) struct Plan {
     pub(super) connections: u32,
     pub(super) window: u32,
     pub(super) rate: Option<NonZeroU32>,
-    /// Without the one that is shared.
+    /// The number of keys, excluding the shared key.
     keys: u32,
-    /// Of a hundred operations, how many want the shared key.
+    /// The percentage of operations that use the shared key.
     pub(super) contention: u8,
     pub(super) wait: Wait,
     pub(super) lease: Lease,
@@ -68,22 +68,23 @@ impl Plan {
         })
     }
 
-    /// How many operations can be under way.
+    /// Returns the maximum number of operations in flight.
     pub(super) const fn slots(&self) -> u32 {
         self.connections * self.window
     }
 
-    /// All keys, the shared one included.
+    /// Returns the number of keys, including the shared key.
     pub(super) const fn keys(&self) -> u32 {
         self.keys + (self.contention > 0) as u32
     }
 
-    /// The key that all want now and then.
+    /// Returns the index of the key used for `--contention`.
     pub(super) const fn shared_key(&self) -> u32 {
         self.keys
     }
 
-    /// The keys of a slot: the first one, and how many. Slots share keys only where there are fewer of them.
+    /// Returns a slot's first key index and key count. Slots share keys only if there are fewer keys than
+    /// slots.
     pub(super) const fn keys_of(&self, slot: u32) -> (u32, u32) {
         let (keys, slots) = (self.keys as u64, self.slots() as u64);
         if keys < slots {
@@ -97,7 +98,7 @@ impl Plan {
 
 #[cfg(test)]
 impl Plan {
-    /// One operation at a time, over one connection.
+    /// Returns a plan with one connection and one slot.
     pub(super) const fn of_one(wait: Wait, lease: Lease, hold: Duration) -> Self {
         Self {
             duration: Duration::from_secs(1),

@@ -1,4 +1,4 @@
-//! Throughput and latency over time, as a picture.
+//! Plots throughput and latency over time.
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const FONT: &str = "sans-serif";
 const RATE: RGBColor = RGBColor(31, 119, 180);
 const ERRORS: RGBColor = RGBColor(214, 39, 40);
 
-/// The percentiles that are drawn: their names, colours and values.
+/// The name, color and accessor of a plotted percentile.
 type Curve = (&'static str, RGBColor, fn(&Latency) -> u64);
 const CURVES: [Curve; 3] = [
     ("p50", RGBColor(44, 160, 44), |latency| latency.p50),
@@ -23,7 +23,7 @@ const CURVES: [Curve; 3] = [
 
 type Drawn = Result<(), Box<dyn Error + Send + Sync>>;
 
-/// Draws these seconds as SVG. Above the curves there is room for their names.
+/// Renders the per-second statistics as SVG, leaving space above the curves for the legend.
 pub(super) fn svg(title: &str, line: &[Second]) -> Result<String, Box<dyn Error + Send + Sync>> {
     let mut svg = String::new();
     {
@@ -73,7 +73,7 @@ fn draw_rates(area: &Area<'_>, end: f64, line: &[Second]) -> Drawn {
 
 fn draw_latencies(area: &Area<'_>, end: f64, line: &[Second]) -> Drawn {
     let known = || line.iter().filter_map(|second| second.latency);
-    // In milliseconds, and nowhere 0: there is no place for that on the axis.
+    // Convert to milliseconds. A logarithmic axis cannot show 0, so clamp to 1 µs.
     let millis = |nanos: u64| nanos.max(1000) as f64 / 1e6;
     let least = known().map(|latency| millis(latency.p50)).fold(f64::MAX, f64::min).min(1.0);
     let most = known().map(|latency| millis(latency.max)).fold(least * 10.0, f64::max);
@@ -93,7 +93,7 @@ fn draw_latencies(area: &Area<'_>, end: f64, line: &[Second]) -> Drawn {
         .y_label_formatter(&|millis| format!("{millis} ms"))
         .draw()?;
     for (name, colour, value) in CURVES {
-        // Where nothing was granted there is a gap.
+        // Seconds without a grant leave a gap in the curve.
         for (piece, stretch) in line.split(|second| second.latency.is_none()).enumerate() {
             let points = stretch.iter().filter_map(|second| {
                 Some((second.at.as_secs_f64(), millis(value(second.latency.as_ref()?))))
@@ -120,7 +120,7 @@ fn legend<'a, 'b: 'a, C: CoordTranslate>(chart: &mut ChartContext<'a, SVGBackend
     Ok(())
 }
 
-/// A number with its thousands apart.
+/// Formats a number with spaces as thousands separators.
 fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::new();

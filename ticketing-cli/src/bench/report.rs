@@ -1,4 +1,4 @@
-//! What is said of a load: a line for each second, and the report.
+//! The output of `bench`: per-second progress lines and the final report.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::tally::{Latency, Second, Tally};
 /// The report. Latencies are in nanoseconds, other times in seconds.
 #[derive(Serialize)]
 pub(super) struct Report {
-    /// Since 1970.
+    /// The start time in Unix seconds.
     started: f64,
     seconds: f64,
     connections: u32,
@@ -22,12 +22,12 @@ pub(super) struct Report {
     keys: u32,
     operations: u64,
     operations_per_second: f64,
-    /// Operations that were due and never began, in an open loop.
+    /// The open-loop operations that were scheduled but never started.
     not_begun: u64,
     acquire: Option<Latency>,
     release: Option<Latency>,
     errors: BTreeMap<&'static str, u64>,
-    /// For how long this program kept a processor busy with the load.
+    /// The CPU time of the load generator.
     cpu_seconds: f64,
     violation: Option<Violation>,
     each_second: Vec<Line>,
@@ -37,7 +37,7 @@ pub(super) struct Report {
 struct Violation {
     fault: &'static str,
     grants: [Granted; 2],
-    /// Until when the earlier hold could be relied on, where it was still held.
+    /// The lease expiry of the earlier hold, if that hold was unreleased.
     valid_until: Option<f64>,
 }
 
@@ -45,7 +45,7 @@ struct Violation {
 struct Granted {
     key: String,
     token: u64,
-    /// Since the start.
+    /// Seconds since the start of the run.
     at: f64,
 }
 
@@ -57,10 +57,10 @@ struct Line {
     acquire: Option<Latency>,
 }
 
-/// What is known besides the tally.
+/// The inputs of the report other than the statistics.
 pub(super) struct Facts<'a> {
     pub(super) plan: &'a Plan,
-    /// Since 1970.
+    /// The start time since the Unix epoch.
     pub(super) started: Duration,
     pub(super) cpu: Duration,
     pub(super) not_begun: u64,
@@ -95,12 +95,12 @@ impl Report {
         }
     }
 
-    /// Operations a second.
+    /// Returns the operations per second.
     pub(super) const fn rate(&self) -> f64 {
         self.operations_per_second
     }
 
-    /// Which part of the time this program kept a processor busy.
+    /// Returns the load generator's CPU utilization, from 0 to 1.
     pub(super) fn busy(&self) -> f64 {
         self.cpu_seconds / self.seconds.max(f64::EPSILON)
     }
@@ -149,7 +149,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// The line of a second.
+/// Formats the progress line for one second.
 pub(super) fn line(second: &Second) -> String {
     let rate = second.operations as f64 / second.span.as_secs_f64().max(f64::EPSILON);
     let latency = match second.latency {
@@ -165,7 +165,7 @@ fn millis(nanos: u64) -> String {
     format!("{:.3}", nanos as f64 / 1e6)
 }
 
-/// Seconds, to the microsecond.
+/// Converts to seconds, rounded to microseconds.
 fn rounded(span: Duration) -> f64 {
     (span.as_secs_f64() * 1e6).round() / 1e6
 }

@@ -1,11 +1,11 @@
-//! What came of the operations: how many, how fast, and what went wrong.
+//! Operation counts, latencies and error counts.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use ticketing_tokio::Instant;
 
-/// Why an operation, or a connection, did not come to its ordinary end.
+/// The reason why an operation or a connection failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     TimedOut,
@@ -34,7 +34,7 @@ impl Kind {
         Self::Unreached,
     ];
 
-    /// As the report calls it, and `--help` explains it.
+    /// Returns the name used in the report and in `--help`.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::TimedOut => "timed_out",
@@ -51,7 +51,7 @@ impl Kind {
     }
 }
 
-/// Three digits of each latency, in nanoseconds, up to an hour: who waits longer than that counts as an hour.
+/// Latencies are recorded in nanoseconds with three significant digits, and saturate at one hour.
 const DIGITS: u8 = 3;
 const LONGEST: u64 = 3_600_000_000_000;
 
@@ -59,16 +59,16 @@ fn histogram() -> Histogram<u64> {
     Histogram::new_with_max(LONGEST, DIGITS).expect("an hour in nanoseconds has room for three digits")
 }
 
-/// A second of the load.
+/// The statistics of one second.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Second {
-    /// Its end, from the start on.
+    /// The end of the interval, relative to the start of the run.
     pub(super) at: Duration,
-    /// How long it really was.
+    /// The actual length of the interval.
     pub(super) span: Duration,
     pub(super) operations: u64,
     pub(super) errors: u64,
-    /// Of acquires, in nanoseconds; `None` where none was granted.
+    /// The acquire latency, or `None` if nothing was granted.
     pub(super) latency: Option<Latency>,
 }
 
@@ -95,12 +95,12 @@ impl Latency {
     }
 }
 
-/// Counts, as long as the load is measured.
+/// Accumulates statistics during the measurement.
 pub(super) struct Tally {
     start: Instant,
-    /// When the current second has begun.
+    /// The start of the current second.
     since: Instant,
-    /// Of this second.
+    /// The acquire latencies of the current second.
     acquires: Histogram<u64>,
     all_acquires: Histogram<u64>,
     releases: Histogram<u64>,
@@ -108,7 +108,7 @@ pub(super) struct Tally {
     seconds: Vec<Second>,
     /// Operations and errors before the current second.
     counted: (u64, u64),
-    /// What comes now is no part of the measurement any more.
+    /// The measurement has ended, so later events are ignored.
     is_closed: bool,
 }
 
@@ -133,7 +133,7 @@ impl Tally {
         }
     }
 
-    /// An operation has ended as it should.
+    /// Records a successfully completed operation.
     pub(super) fn released(&mut self, latency: Duration) {
         if !self.is_closed {
             self.releases.saturating_record(nanos(latency));
@@ -146,7 +146,7 @@ impl Tally {
         }
     }
 
-    /// Ends a second.
+    /// Completes the current second and returns its statistics.
     pub(super) fn end_second(&mut self, now: Instant) -> Second {
         let (operations, errors) = (self.operations(), self.errors.iter().sum());
         let second = Second {
@@ -164,7 +164,7 @@ impl Tally {
         second
     }
 
-    /// Ends the measurement, and its last second.
+    /// Ends the measurement and returns the statistics of its last second.
     pub(super) fn close(&mut self, now: Instant) -> Second {
         self.is_closed = true;
         self.end_second(now)
@@ -182,7 +182,7 @@ impl Tally {
         Latency::of(&self.releases)
     }
 
-    /// How often each kind of error was; those that were not are left out.
+    /// Returns the name and count of each kind of error that occurred.
     pub(super) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
         Kind::ALL
             .into_iter()

@@ -1,4 +1,4 @@
-//! A timer that an epoll can wait for, to the microsecond: epoll's own timeout counts milliseconds.
+//! A timerfd for sub-millisecond deadlines, which epoll's own timeout cannot express.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -8,7 +8,7 @@ use ticketing_tokio::Instant;
 
 pub(super) struct Timer {
     system: TimerFd,
-    /// When it rings.
+    /// The current deadline.
     armed: Option<Instant>,
 }
 
@@ -18,7 +18,7 @@ impl Timer {
         Ok(Self { system: TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?, armed: None })
     }
 
-    /// Has it ring at a point in time, or earlier. False where that has come.
+    /// Makes the timer fire no later than `at`. Returns `false` if `at` has already passed.
     pub(super) fn arm(&mut self, now: Instant, at: Instant) -> nix::Result<bool> {
         let left = at.saturating_since(now);
         if left.is_zero() {
@@ -32,7 +32,7 @@ impl Timer {
         Ok(true)
     }
 
-    /// It has rung.
+    /// Consumes an expiration.
     pub(super) fn ring(&mut self) -> nix::Result<()> {
         self.armed = None;
         self.system.wait()

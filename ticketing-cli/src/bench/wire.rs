@@ -1,4 +1,5 @@
-//! The wires that a load can take. The load knows the messages of the text wire; here they get the bytes of each.
+//! The protocols that `bench` supports. Translates between base protocol messages and each protocol's
+//! encoding.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -18,11 +19,11 @@ use crate::connection::transport::Patience;
 use crate::connection::{Connection, Failed, Step};
 use crate::exit::{NO_SECRET, WRONG_SECRET};
 
-/// How long the greeting of V3 is, and so much of it all servers begin with.
+/// The length of the V3 greeting, and of the prefix that is the same for all servers.
 const GREETING_LEN: usize = 28;
 const MAGIC_LEN: usize = 10;
 
-/// What the clients speak that a load stands for.
+/// The protocol that the simulated clients use.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub(crate) enum Wire {
     /// The base protocol
@@ -37,7 +38,7 @@ pub(crate) enum Wire {
     V3,
 }
 
-/// What a server answers over V3 or the extended protocol, which names the operation alone.
+/// A V3 or extended reply, which identifies its operation only by id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
     Acquired(Token),
@@ -45,14 +46,14 @@ pub(super) enum Answer {
     NotHeld,
     TimedOut,
     Busy,
-    /// Nobody can know what became of it.
+    /// The outcome is indeterminate.
     Unknown,
-    /// The node does not serve now, or is not the leader.
+    /// The node is unavailable or is not the leader.
     Elsewhere,
 }
 
 impl Wire {
-    /// Makes a connection on which requests may follow.
+    /// Connects and completes the handshake.
     pub(super) fn open(
         self,
         address: &str,
@@ -80,7 +81,8 @@ impl Wire {
         Ok(connection)
     }
 
-    /// Appends a request as it travels. By `id` the answer of V3 is known: no other request under way has it.
+    /// Appends an encoded request. V3 and extended replies carry `id`, which must be unique among pending
+    /// requests.
     pub(super) fn encode(self, request: &Request<'_>, id: u64, stamp: u32, out: &mut Vec<u8>) {
         match (self, *request) {
             (Self::T2, Request::Acquire(Acquire { wait, lease, owner, key })) => {
@@ -128,7 +130,8 @@ fn frame(op: u8, fields: &[&[u8]], out: &mut Vec<u8>) {
     fields.iter().for_each(|field| out.extend_from_slice(field));
 }
 
-/// Proves to a server alone that the secret is known (`W3-1` to `W3-3`). Only that it is not fails the step of that name.
+/// Performs the V3 handshake with a standalone server (`W3-1` to `W3-3`). Only a rejected secret is reported
+/// as [`Step::Authenticate`].
 fn greet(connection: &mut Connection, secret: &Secret, patience: &mut Patience) -> Result<(), Failed> {
     let broken = |why| Failed(Step::Connect, why);
     let mut greeting = [0; GREETING_LEN];
@@ -157,7 +160,8 @@ fn greet(connection: &mut Connection, secret: &Secret, patience: &mut Patience) 
     }
 }
 
-/// Takes the next answer from the front of what has come over V3, with the id of its request. `None`: no other one is whole.
+/// Decodes and consumes the next V3 reply and its request id. Returns `None` if no complete reply is
+/// buffered.
 pub(super) fn next_answer(bytes: &mut &[u8]) -> Result<Option<(u64, Answer)>, String> {
     loop {
         let Some((&[op, high, low], rest)) = bytes.split_first_chunk() else { return Ok(None) };
@@ -165,7 +169,7 @@ pub(super) fn next_answer(bytes: &mut &[u8]) -> Result<Option<(u64, Answer)>, St
         let Some((body, rest)) = rest.split_at_checked(len) else { return Ok(None) };
         *bytes = rest;
         let (id, more) = match (op, body.split_first_chunk()) {
-            // Who leads: whoever is asked and does not will say so.
+            // Ignore leader changes: a follower redirects the next request anyway.
             (b'L', _) => continue,
             (_, Some((&id, more))) => (u64::from_be_bytes(id), more),
             (_, None) => return Err(format!("response of {len} bytes has no request ID")),

@@ -1,4 +1,4 @@
-//! What a connection's bytes pass: TCP, and TLS on top of it if that is wanted.
+//! A TCP stream with optional TLS.
 
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::net::TcpStream;
@@ -11,18 +11,17 @@ use super::Failed;
 pub(crate) const NO_ANSWER: &str = "timed out waiting for a response";
 pub(crate) const CLOSED: &str = "the server closed the connection";
 
-/// How many reads there are past a deadline, and how long each may take.
+/// The number of reads allowed after a deadline, and the timeout of each.
 const LATE_READS: u8 = 16;
 const GLANCE: Duration = Duration::from_millis(1);
 
-/// A connection.
 pub(crate) enum Transport {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
     Tls(Box<inside::Stream>),
 }
 
-/// How long a step may take.
+/// The deadline of one connection step.
 pub(crate) struct Patience {
     deadline: Instant,
     late_reads: u8,
@@ -33,8 +32,8 @@ impl Patience {
         Self { deadline: Instant::now() + timeout, late_reads: 0 }
     }
 
-    /// How long the next read may take. Past the deadline some more read what is there already: this process may have
-    /// been stopped while the server answered in time.
+    /// Returns the timeout for the next read. A few short reads are allowed after the deadline, because the
+    /// reply may have arrived in time while this process was stopped.
     fn of_next_read(&mut self) -> Result<Duration, String> {
         left_until(self.deadline).or_else(|why| {
             self.late_reads += 1;
@@ -42,7 +41,8 @@ impl Patience {
         })
     }
 
-    /// Reads with what is left of it, also when a signal comes in between, as one that lets a stopped process go on.
+    /// Reads within the remaining time. Retries after `EINTR`, which occurs when a stopped process is
+    /// resumed.
     fn read<S>(
         &mut self,
         source: &mut S,
@@ -61,7 +61,7 @@ impl Patience {
 }
 
 impl Transport {
-    /// Reads what comes next; nothing at the end of the stream.
+    /// Reads with a deadline. Returns 0 at the end of the stream.
     pub(crate) fn read(&mut self, buffer: &mut [u8], patience: &mut Patience) -> Result<usize, String> {
         match self {
             Self::Plain(stream) => patience.read(stream, |stream| stream, |stream| stream.read(buffer)),
@@ -72,7 +72,7 @@ impl Transport {
         }
     }
 
-    /// Goes on inside TLS with the server at this address.
+    /// Performs the TLS handshake with the server at `address`.
     #[cfg(feature = "tls")]
     pub(crate) fn shake_hands(
         self,
@@ -88,14 +88,14 @@ impl Transport {
         }
     }
 
-    /// There is no TLS.
+    /// Unreachable: `ClientTls` is uninhabited without the `tls` feature.
     #[cfg(not(feature = "tls"))]
     pub(crate) fn shake_hands(self, tls: &ClientTls, _: &str, _: &mut Patience) -> Result<Self, Failed> {
         match *tls {}
     }
 }
 
-/// For those who have many connections and wait for none: nothing here blocks after [`stop_blocking`](Self::stop_blocking).
+/// Non-blocking I/O for event loops. Call [`stop_blocking`](Self::stop_blocking) first.
 impl Transport {
     pub(crate) fn stop_blocking(&self) -> io::Result<()> {
         self.socket().set_nonblocking(true)
@@ -109,8 +109,8 @@ impl Transport {
         }
     }
 
-    /// Some bytes; none at the end of the stream. What fills the space may have left more behind that the socket
-    /// does not show.
+    /// Reads the available bytes, and returns 0 at the end of the stream. If `space` is filled, call this
+    /// again: TLS may have buffered data that epoll does not report.
     pub(crate) fn receive(&mut self, space: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(stream) => stream.read(space),
@@ -119,7 +119,7 @@ impl Transport {
         }
     }
 
-    /// Sends what can be sent now, and takes that out of `bytes`. Tells whether all has left.
+    /// Writes as much as possible and removes it from `bytes`. Returns whether everything was sent.
     pub(crate) fn send(&mut self, bytes: &mut Vec<u8>) -> io::Result<bool> {
         loop {
             let sent = match self {
@@ -160,11 +160,11 @@ impl Write for Transport {
     }
 }
 
-/// What an error of the transport says.
+/// Describes a transport error.
 pub(crate) fn why(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => NO_ANSWER.to_owned(),
-        // So ends TLS without close_notify (`TR-12`).
+        // The peer closed TLS without `close_notify` (`TR-12`).
         ErrorKind::UnexpectedEof => CLOSED.to_owned(),
         _ => error.to_string(),
     }
@@ -209,7 +209,7 @@ mod inside {
                 return Err(failed(CLOSED.to_owned()));
             }
             if let Err(error) = connection.process_new_packets() {
-                // The server hears why, if it can.
+                // Try to send the TLS alert.
                 drop(connection.write_tls(&mut stream));
                 return Err(refused(TlsError::of(&error, is_first)));
             }
@@ -220,7 +220,7 @@ mod inside {
         loop {
             match stream.conn.reader().read(space) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // So ends TLS without close_notify (`TR-12`).
+                // The peer closed TLS without `close_notify` (`TR-12`).
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -229,7 +229,7 @@ mod inside {
         }
     }
 
-    /// Sends what is encrypted already, and only then takes more.
+    /// Flushes the pending TLS records before it accepts more plaintext.
     pub(super) fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<usize> {
         while stream.conn.wants_write() {
             stream.conn.write_tls(&mut stream.sock)?;

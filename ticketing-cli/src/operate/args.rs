@@ -1,4 +1,4 @@
-//! The command line of operators.
+//! The arguments of `locks`, `status` and `top`.
 
 use std::path::PathBuf;
 
@@ -53,7 +53,7 @@ pub(crate) struct ListArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// What comes first.
+/// The sort order of a lock listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Order {
     /// Longest held first
@@ -65,7 +65,7 @@ pub(crate) enum Order {
 }
 
 impl Order {
-    /// As the endpoint knows it.
+    /// Returns the value of the admin API's `order` parameter.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Age => "age",
@@ -157,7 +157,7 @@ pub(crate) struct TopArgs {
     pub(crate) endpoint: EndpointArgs,
 }
 
-/// Where operators find a server.
+/// Options for connecting to the admin API.
 #[derive(Args, Debug)]
 pub(crate) struct EndpointArgs {
     /// Admin API address

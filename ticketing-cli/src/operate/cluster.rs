@@ -20,12 +20,12 @@ use super::endpoint::Endpoint;
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 
 const PATH: &str = "/api/cluster";
-/// Between two looks at a node that catches up.
+/// The polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_millis(500);
-/// For how long nobody may lead before a change is given up: far longer than most elections take.
+/// How long to wait for a leader before giving up. Most elections take far less.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// Does what was asked for, and gives the exit code.
+/// Runs the subcommand and returns the exit code.
 pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
     match &args.command {
         ClusterCommand::Status(args) => return status(args),
@@ -38,7 +38,7 @@ pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// A change, and the cluster as it was found.
+/// The context of one change, including the cluster's state before it.
 struct Session {
     endpoint: Endpoint,
     cluster: Cluster,
@@ -109,7 +109,7 @@ impl Session {
         output(format_args!("node {leader} leads\n"))
     }
 
-    /// Who leads, and the cluster as that one sees it. An election is waited for.
+    /// Waits for an election if necessary. Returns the leader's id and its view of the cluster.
     fn led(&self) -> Result<(u64, Cluster), Failure> {
         let until = Instant::now() + ELECTION;
         loop {
@@ -179,7 +179,7 @@ impl Session {
     }
 }
 
-/// What so many voters are worth.
+/// Describes the fault tolerance of a cluster with `voters` voters.
 fn consequence(voters: usize) -> String {
     let failures = tolerance(voters.saturating_sub(majority(voters)));
     let plural = if voters == 1 { "" } else { "s" };

@@ -1,11 +1,11 @@
-//! Asking whoever is about to change something.
+//! Confirmation prompts for administrative changes.
 
 use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use crate::exit::{Failure, SYSTEM};
 
-/// Asks on the terminal. `otherwise` says how it goes without one.
+/// Prompts on the terminal. Without a terminal, fails with the hint `otherwise`.
 pub(super) fn is_confirmed(question: &str, otherwise: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(format_args!(
@@ -20,7 +20,7 @@ pub(super) fn is_confirmed(question: &str, otherwise: &str) -> Result<bool, Fail
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
-/// Who asks for something, for the server's log.
+/// Returns the operator's user name, for the server's audit log.
 pub(super) fn operator() -> Option<String> {
     ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok())
 }

@@ -1,4 +1,4 @@
-//! Asking the endpoint.
+//! An HTTP client for the admin API.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN};
 use crate::operate::args::EndpointArgs;
 use crate::tls;
 
-/// How long it may take to be connected, and then to be answered.
+/// Timeout for connecting, and separately for the response.
 const EXCHANGE: Duration = Duration::from_secs(20);
-/// How long it may be, in bytes: a thousand locks with the longest keys are shorter.
+/// The response size limit in bytes, enough for 1000 locks with the longest keys.
 const MAX_BODY: usize = 4 << 20;
 
-/// An endpoint, and what it takes to be let in.
+/// The admin API's address and credentials.
 pub(super) struct Endpoint {
     /// `host:port`
     pub(super) address: String,
@@ -176,7 +176,7 @@ impl Endpoint {
     ) -> Result<SendRequest<Full<Bytes>>, Failure> {
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| self.unreachable(error))?;
-        // Its error is also that of the request.
+        // A connection error also fails the request, which reports it.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -205,7 +205,7 @@ impl Endpoint {
     }
 }
 
-/// A text as a part of a path or a query.
+/// Percent-encodes a path segment or query value.
 pub(super) fn encoded(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }

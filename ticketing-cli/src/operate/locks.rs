@@ -14,10 +14,10 @@ use super::keys::{find, resolve_key, resolve_prefix};
 use super::table::{self, peer, span};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 
-/// The greatest page.
+/// The admin API's maximum page size.
 const PAGE: u16 = 1000;
 
-/// Does what was asked for, and gives the exit code.
+/// Runs the subcommand and returns the exit code.
 pub(crate) fn locks(args: &LocksArgs) -> Result<u8, Failure> {
     match &args.command {
         LocksCommand::List(args) => list(args)?,

@@ -1,4 +1,4 @@
-//! What `ticketing top` shows.
+//! Renders the screen of `ticketing top`.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use super::args::Order;
 use super::status::readiness;
 use super::table::{self, span};
 
-/// Lines that are no locks.
+/// The number of header and footer rows.
 pub(super) const OTHERS: u16 = 8;
 
-/// What was seen last, and before that.
+/// The data for one frame.
 pub(super) struct View<'a> {
     pub(super) address: &'a str,
-    /// Why there is nothing newer.
+    /// The reason why the data is out of date.
     pub(super) trouble: Option<&'a str>,
     pub(super) status: &'a Status,
-    /// What had happened so long ago.
+    /// The time since the previous sample, and that sample's totals.
     pub(super) before: Option<(Duration, &'a Totals)>,
     pub(super) order: Order,
     pub(super) locks: &'a [Labeled<Lock>],
 }
 
-/// The lines of a screen, each cut to its width.
+/// Returns the screen's lines, truncated to `columns`.
 pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let status = view.status;
     let mut lines = vec![
@@ -67,7 +67,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     lines
 }
 
-/// What happened in each second since the last look.
+/// Formats the per-second rates since the previous sample.
 fn rates(view: &View<'_>) -> [String; 2] {
     let Some((span, before)) = view.before else { return [String::new(), String::new()] };
     let now = &view.status.totals;

@@ -9,7 +9,7 @@ use super::endpoint::Endpoint;
 use super::table::span;
 use crate::exit::{Failure, NOT_ACQUIRED};
 
-/// Says how a server is, and gives the exit code.
+/// Prints the server's status and returns the exit code.
 pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = Endpoint::new(&args.endpoint)?;
     let body = endpoint.get("/api/status")?;
@@ -22,7 +22,7 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
 }
 
-/// `ready`, or why not.
+/// Formats the server's readiness and the reason for it.
 pub(super) fn readiness(status: &Status) -> String {
     let word = if status.is_ready { "ready" } else { "not ready" };
     status.reason.as_ref().map_or_else(|| word.to_owned(), |why| format!("{word}: {why}"))

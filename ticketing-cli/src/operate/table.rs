@@ -8,17 +8,17 @@ pub(super) fn head(has_labels: bool) -> String {
     format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {label}KEY")
 }
 
-/// The same for narrow terminals.
+/// The compact header that `top` uses.
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
-/// A lock under that head.
+/// Formats a row for [`head`].
 pub(super) fn line(Labeled { inner: lock, label, .. }: &Labeled<Lock>, has_labels: bool) -> String {
     let label = label_cell(label.as_deref().unwrap_or_default(), has_labels);
     let from = peer(lock.peer.as_deref(), lock.connection);
     format!("{}  {:<17} {from:<22} {label}{}", times(lock), lock.token, EscapedKey(&lock.key))
 }
 
-/// The same for narrow terminals.
+/// Formats a row for [`SHORT_HEAD`].
 pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
     let key = EscapedKey(&lock.key).to_string();
     format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
@@ -34,17 +34,17 @@ fn times(lock: &Lock) -> String {
     format!("{held:>8} {left:>8} {:>8} {oldest:>8}", lock.waiters)
 }
 
-/// Where a connection comes from, as far as that is known.
+/// Formats a client's address, or a placeholder if there is none.
 pub(super) fn peer(peer: Option<&str>, connection: Option<u64>) -> String {
     match (peer, connection) {
         (Some(peer), _) => peer.to_owned(),
-        // The lock outlives it, as one of `ticketing acquire` does.
+        // The lock outlived its connection, as after `ticketing acquire`.
         (None, Some(_)) => "(disconnected)".to_owned(),
         (None, None) => "(unknown)".to_owned(),
     }
 }
 
-/// A span in seconds.
+/// Formats a duration in seconds.
 pub(super) fn span(seconds: f64) -> String {
     if seconds < 1000.0 { format!("{seconds:.1}s") } else { format!("{seconds:.0}s") }
 }

@@ -23,24 +23,24 @@ use super::endpoint::Endpoint;
 use super::screen::{OTHERS, View, lines};
 use crate::exit::{self, Failure, SYSTEM};
 
-/// How often it looks.
+/// The refresh interval.
 const PERIOD: Duration = Duration::from_secs(1);
-/// What is shown is called old when it should have been replaced so long ago.
+/// How long a refresh may be overdue before the display is marked as out of date.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// For how long it only listens to the keyboard.
+/// How long each loop iteration waits for keyboard input.
 const NAP: Duration = Duration::from_millis(50);
 
-/// What is asked for: the order of the locks, and how many.
+/// The sort order and the number of locks to fetch.
 type Question = (Order, u16);
 
-/// What the server was like, and when.
+/// The server's state at one instant.
 struct Seen {
     at: Instant,
     status: Status,
     locks: Vec<Labeled<Lock>>,
 }
 
-/// Shows a server until somebody has seen enough, and gives the exit code.
+/// Shows live server activity until the user quits, and returns the exit code.
 pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(Failure::usage("`top` requires a terminal; use `ticketing status --json` in scripts"));
@@ -50,7 +50,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     let address = endpoint.address.clone();
     let mut order = args.order;
     let limit = || size().map(|(_, rows)| rows.saturating_sub(OTHERS).clamp(1, 1000)).map_err(failed);
-    // What is wrong from the beginning is said on the terminal as it was.
+    // Fetch before switching screens, so that an initial error is printed normally.
     let mut seen = look(&endpoint, (order, limit()?))?;
     let mut before: Option<(Instant, Totals)> = None;
     let (questions, answers) = look_beside(endpoint);
@@ -100,7 +100,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     }
 }
 
-/// Looks at the server whenever that is asked for, on a thread of its own: one that hangs keeps nobody from leaving.
+/// Runs queries on a background thread, so that the user can quit while the server hangs.
 fn look_beside(endpoint: Endpoint) -> (Sender<Question>, Receiver<Result<Seen, Failure>>) {
     let (questions, asked) = channel();
     let (answer, answers) = channel();
@@ -122,14 +122,14 @@ fn look(endpoint: &Endpoint, (order, limit): Question) -> Result<Seen, Failure> 
     Ok(Seen { at, status, locks })
 }
 
-/// What somebody wants who presses a key.
+/// The action bound to a key.
 enum Wish {
     Nothing,
     Leave,
     Order(Order),
 }
 
-/// Waits for a key, until then.
+/// Waits for a key press until the deadline.
 fn wait(until: Instant) -> io::Result<Wish> {
     while poll(until.saturating_duration_since(Instant::now()))? {
         let Event::Key(key) = read()? else { continue };
@@ -148,7 +148,7 @@ fn wait(until: Instant) -> io::Result<Wish> {
     Ok(Wish::Nothing)
 }
 
-/// The terminal, until it is given back as it was.
+/// Keeps the terminal in raw mode on the alternate screen, and restores it when dropped.
 struct Terminal;
 
 impl Terminal {
@@ -170,7 +170,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // Nothing more can be done for a terminal that is gone.
+        // These calls fail only if the terminal is gone.
         drop(execute!(io::stdout(), EnableLineWrap, Show, LeaveAlternateScreen));
         drop(disable_raw_mode());
     }

@@ -77,13 +77,14 @@ impl LockArgs {
 /// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
 /// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
-/// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If stdin
-/// or stdout is a pipe, it moves to the foreground only when it accesses the terminal. Processes of another
-/// user cannot be stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
+/// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If
+/// stdin or stdout is a pipe, it moves to the foreground only when it accesses the terminal. Processes of
+/// another user cannot be stopped, so use `sudo ticketing run`, not `ticketing run … sudo`.
 ///
 /// A guard process enforces the lease even if `ticketing run` is killed or suspended. If `ticketing run` is
 /// killed, the guard sends SIGTERM immediately, sends SIGKILL after the grace period, and releases the lock.
-/// If both processes are killed, only the command's process group is killed, and the lock expires with its lease.
+/// If both processes are killed, only the command's process group is killed, and the lock expires with its
+/// lease.
 ///
 /// When the command exits, its remaining descendants are terminated in the same way before the lock is
 /// released. Only if it succeeds without having been asked to exit do descendants that leave its process
@@ -129,7 +130,8 @@ pub(crate) struct RunArgs {
     /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
     /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
     /// early. With --renew, the lease is extended to cover the remaining time, up to 250 s ahead, so that an
-    /// outage does not end the hold. If the lock is lost anyway, a successful command results in exit code 80.
+    /// outage does not end the hold. If the lock is lost anyway, a successful command results in exit code
+    /// 80.
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold_at_least: Duration,
 
@@ -151,9 +153,9 @@ pub(crate) struct RunArgs {
     ///
     /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
     /// grant), `lost` (while the command ran), `lease_over`, `min_hold_kept` (only with --hold-at-least),
-    /// `command_code` (126 or 127 if the command could not be executed), `command_signal` and `code` (the exit
-    /// code). Times are in seconds. Unknown or inapplicable values are null. The file is truncated before the
-    /// lock is requested and filled with a single write on exit.
+    /// `command_code` (126 or 127 if the command could not be executed), `command_signal` and `code` (the
+    /// exit code). Times are in seconds. Unknown or inapplicable values are null. The file is truncated
+    /// before the lock is requested and filled with a single write on exit.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) report: Option<PathBuf>,
 

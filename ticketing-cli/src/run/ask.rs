@@ -1,4 +1,4 @@
-//! Asks for a lock, and says what comes of it: what `ticketing run` and `ticketing acquire` have in common.
+//! The acquire step shared by `ticketing run` and `ticketing acquire`, with its progress and error messages.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use super::rules::{Plan, seconds};
 use super::signals::{Signal, Signals};
 use crate::exit::{self, say};
 
-/// How long the servers are taken leave of after a wait that was broken off: a grant that was on its way is released.
-/// The end of the connections then takes it out of the queue.
+/// How long an interrupted wait allows for closing the client, which releases a grant that was in flight.
+/// Closing the connections then removes the waiter from the queue.
 const LEAVE: Duration = Duration::from_millis(250);
-/// How much longer than the wait all may take that comes before the lock.
+/// The time beyond `--wait` that a failed acquire may take, including cleanup.
 const BEYOND_WAIT: Duration = Duration::from_secs(5);
 
-/// How much is said on stderr.
+/// The amount of output on stderr.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Voice {
     Quiet,
@@ -30,7 +30,7 @@ pub(crate) enum Voice {
 }
 
 impl Voice {
-    /// As `--quiet` and `--verbose` have it.
+    /// Converts the `--quiet` and `--verbose` flags.
     pub(crate) const fn new(quiet: bool, verbose: bool) -> Self {
         match (quiet, verbose) {
             (true, _) => Self::Quiet,
@@ -39,14 +39,14 @@ impl Voice {
         }
     }
 
-    /// Says something that all should know who have not asked for silence.
+    /// Prints a message unless `--quiet` is set.
     pub(crate) fn warn(self, text: fmt::Arguments<'_>) {
         if self != Self::Quiet {
             say(text);
         }
     }
 
-    /// Says something to those who want to know (`-v`).
+    /// Prints a message only if `--verbose` is set.
     pub(crate) fn detail(self, text: fmt::Arguments<'_>) {
         if self == Self::Verbose {
             say(text);
@@ -54,26 +54,26 @@ impl Voice {
     }
 }
 
-/// Why there is no lock.
+/// The reason why an acquire returned no lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Without {
-    /// What is to be said has been said; this is the exit code.
+    /// The error has been printed, and this is the exit code.
     Code(u8),
-    /// A signal has ended the wait.
+    /// A signal interrupted the wait.
     Signal(Signal),
 }
 
-/// What is asked for.
+/// An acquire and its reporting options.
 pub(crate) struct Asking<'a> {
     pub(crate) request: &'a Request,
     pub(crate) plan: Plan,
     pub(crate) voice: Voice,
-    /// The exit code where the lock was not acquired, and that is certain.
+    /// The exit code for a lock that was definitely not acquired.
     pub(crate) conflict: u8,
 }
 
 impl Asking<'_> {
-    /// Asks, and waits. `taken` hears of the lock before anything else happens.
+    /// Acquires the lock. On success, calls `taken` before doing anything else.
     pub(crate) async fn ask(
         &self,
         client: &Client,
@@ -114,7 +114,7 @@ impl Asking<'_> {
             Ok(Err(missed)) => {
                 facts.acquired = missed.is_certain().then_some(false);
                 let code = self.missed(missed, waited, client.has_used_extension());
-                // The release of a grant that came too late goes out now or never.
+                // This is the last chance to release a grant that arrived too late.
                 let left = (begun + self.plan.wait + BEYOND_WAIT).saturating_since(now());
                 leave(client, signals, left).await;
                 Err(Without::Code(code))
@@ -135,7 +135,7 @@ impl Asking<'_> {
         match missed {
             Missed::Certain(why) => {
                 let text = format!("{key} not acquired after {waited}: {why}");
-                // Who does not want to wait knows by the exit code that another one is at it.
+                // With `--no-wait`, a held lock is expected, and the exit code is enough to report it.
                 if self.plan.wait.is_zero() && matches!(why, AcquireError::Timeout { .. }) {
                     self.voice.detail(format_args!("{text}"));
                 } else {

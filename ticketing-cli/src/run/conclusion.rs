@@ -116,7 +116,8 @@ impl Run<'_> {
         has_failed
     }
 
-    /// Waits out the minimum hold. Returns `None` if it had passed, or the lock was lost, while the command ran.
+    /// Waits out the minimum hold. Returns `None` if it had passed, or the lock was lost, while the command
+    /// ran.
     async fn hold(
         &self,
         held: &Held,
@@ -183,7 +184,7 @@ impl Run<'_> {
     }
 }
 
-/// The exit code of a command, as shells give it.
+/// Converts an exit status to an exit code as shells do.
 fn code(status: ExitStatus) -> u8 {
     match (status.code(), status.signal()) {
         (Some(code), _) => u8::try_from(code).unwrap_or(u8::MAX),

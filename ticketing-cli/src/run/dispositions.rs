@@ -1,9 +1,9 @@
-//! What becomes of signals in the command: the same as if whoever started `run` had started it.
+//! Gives the command the signal dispositions that it would have inherited without `run` in between.
 //!
-//! Two things stand in the way. The standard library has SIGPIPE ignored before `main`, and in each child it sets that
-//! signal and the mask to their defaults. And glibc's `posix_spawn` has the two signals ignored that it uses itself
-//! (32 and 33). So what was inherited is noted before `main`, the command is forked, and it is executed without the
-//! standard library.
+//! Two things interfere. The standard library ignores SIGPIPE before `main`, and resets SIGPIPE and the
+//! signal mask in each child. Also, glibc's `posix_spawn` leaves its two internal signals (32 and 33)
+//! ignored. This module therefore records the inherited dispositions before `main`, forces `fork`, and calls
+//! `exec` directly.
 
 use std::convert::Infallible;
 use std::env;
@@ -23,12 +23,13 @@ use super::linux;
 static IGNORED: AtomicU64 = AtomicU64::new(0);
 
 #[expect(unsafe_code, reason = "only here it can be seen before the standard library changes it")]
-// SAFETY: the functions of this section are called before `main`, with no arguments or with some that are not used.
+// SAFETY: the loader calls the functions in `.init_array` before `main`. The C ABI allows `note` to ignore
+// any arguments.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static NOTE: extern "C" fn() = note;
 
-/// Where the system does not say, none is ignored.
+/// Records the ignored signals. Assumes that there are none if `/proc` is unavailable.
 extern "C" fn note() {
     IGNORED.store(linux::ignored_signals().unwrap_or(0), Ordering::Relaxed);
 }
@@ -38,25 +39,25 @@ pub(crate) fn was_ignored(signal: i32) -> bool {
     (1..=64).contains(&signal) && IGNORED.load(Ordering::Relaxed) & (1 << (signal - 1)) != 0
 }
 
-/// Has a signal do again what it does to a program that does not take it, and gives what it did before.
+/// Restores a signal's default action and returns the previous one.
 #[expect(unsafe_code, reason = "the runtime that takes signals never gives them back")]
 pub(crate) fn reset(name: Signal) -> nix::Result<SigAction> {
     let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
-    // SAFETY: it installs no handler.
+    // SAFETY: this installs no handler.
     unsafe { sigaction(name, &default) }
 }
 
-/// Stops `processes`, which include the caller, with SIGTSTP and returns once the caller is resumed. The signal has no
-/// effect in an orphaned process group, or if it was ignored at startup.
+/// Stops `processes`, which include the caller, with SIGTSTP and returns once the caller is resumed. The
+/// signal has no effect in an orphaned process group, or if it was ignored at startup.
 #[expect(unsafe_code, reason = "what takes the signal is in the way, and is to be there again afterwards")]
 pub(crate) fn suspend(processes: Pid) -> nix::Result<()> {
     if was_ignored(Signal::SIGTSTP as i32) {
         return Ok(());
     }
     let before = reset(Signal::SIGTSTP)?;
-    // It returns when the caller goes on.
+    // This call returns when the process is resumed.
     let stopped = kill(processes, Signal::SIGTSTP);
-    // SAFETY: the handler is the one that was there.
+    // SAFETY: this restores the handler that was installed before.
     unsafe { sigaction(Signal::SIGTSTP, &before) }?;
     stopped
 }
@@ -64,7 +65,7 @@ pub(crate) fn suspend(processes: Pid) -> nix::Result<()> {
 /// Sets the signal mask of a child. This also makes the standard library use `fork` instead of `posix_spawn`.
 #[expect(unsafe_code, reason = "the standard library has no other way to keep them")]
 pub(crate) fn set_mask(command: &mut Command, mask: SigSet) {
-    // SAFETY: between fork and exec it does nothing but set the mask, which is async-signal-safe.
+    // SAFETY: the closure only sets the signal mask, which is async-signal-safe.
     unsafe { command.pre_exec(move || Ok(mask.thread_set_mask()?)) };
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn become_command(
         unsafe { env::set_var(name, value) };
     }
     let handler = if is_pipe_ignored { SigHandler::SigIgn } else { SigHandler::SigDfl };
-    // SAFETY: it installs no handler, and nobody relies on the one that was there.
+    // SAFETY: this installs no handler, and nothing relies on the previous one.
     unsafe { signal(Signal::SIGPIPE, handler) }?;
     let arguments: Result<Vec<CString>, _> =
         command.into_iter().map(|argument| CString::new(argument.into_vec())).collect();

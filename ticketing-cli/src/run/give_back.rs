@@ -1,6 +1,7 @@
-//! What the guard needs to give the lock back in the place of a `run` that was killed, and how it does so.
+//! Lets the guard release the lock if `run` is killed.
 //!
-//! It comes through the guard's pipe: an argument or a variable could be read by others.
+//! The data is sent through the guard's pipe, because other users could read arguments or environment
+//! variables.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -15,10 +16,10 @@ use crate::arguments::TlsArgs;
 use crate::clock::{from_argument, to_argument};
 use crate::tls;
 
-/// The greatest length: addresses, paths and a secret are far from it.
+/// The size limit of a field, far above any real address, path or secret.
 const MAX_LEN: usize = 1 << 24;
 
-/// A lock that is to be given back, and where.
+/// A held lock and the connection settings needed to release it.
 pub(crate) struct GiveBack {
     pub(crate) key: String,
     pub(crate) token: Token,
@@ -32,10 +33,10 @@ pub(crate) struct GiveBack {
 }
 
 impl GiveBack {
-    /// The lock, at the servers of the command line.
+    /// Combines the lock with the connection options in `args`.
     pub(crate) fn new(key: &str, token: Token, until: Instant, args: &RunArgs, secret: Secret) -> Self {
         let (client, base_protocol) = (&args.client, args.lock.base_protocol);
-        // The guard has a working directory of its own.
+        // The guard changes its working directory, so the path must be absolute.
         let tls_ca = client.tls.tls_ca.as_ref().map(|file| absolute(file).unwrap_or_else(|_| file.clone()));
         let tls = TlsArgs { tls_ca, tls_name: client.tls.tls_name.clone(), ..client.tls };
         Self {
@@ -66,7 +67,7 @@ impl GiveBack {
         }));
     }
 
-    /// As bytes, for [`read`](Self::read).
+    /// Encodes the message for [`read`](Self::read).
     pub(crate) fn encode(&self) -> Vec<u8> {
         let TlsArgs { tls, tls_ca, tls_name, tls_dangerously_without_verification: unverified } = &self.tls;
         let token = self.token.value().to_be_bytes();
@@ -74,7 +75,7 @@ impl GiveBack {
         let switches =
             [*tls == Some(true), *tls == Some(false), *unverified, self.base_protocol].map(u8::from);
         let mut fields = vec![self.key.as_bytes(), &token, until.as_bytes(), self.secret.expose(), &switches];
-        // An authority's path and a name of the server are never empty.
+        // An empty field means `None`, since paths and server names are never empty.
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.push(tls_name.as_ref().map_or(&[], |name| name.as_bytes()));
         fields.push(self.secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
@@ -88,7 +89,7 @@ impl GiveBack {
         whole
     }
 
-    /// The counterpart of [`encode`](Self::encode); `None` when the pipe ends early or something else comes.
+    /// Decodes the output of [`encode`](Self::encode). Returns `None` if the input is truncated or malformed.
     pub(crate) fn read(from: &mut impl Read) -> Option<Self> {
         let whole = take(from)?;
         let mut rest = whole.as_slice();
@@ -116,13 +117,13 @@ impl GiveBack {
     }
 }
 
-/// Appends a field: its length, and its bytes.
+/// Appends a length-prefixed field.
 pub(super) fn put(bytes: &mut Vec<u8>, field: &[u8]) {
     bytes.extend_from_slice(&field.len().to_be_bytes());
     bytes.extend_from_slice(field);
 }
 
-/// The next field.
+/// Reads a length-prefixed field.
 pub(super) fn take(from: &mut impl Read) -> Option<Vec<u8>> {
     let mut len = [0; size_of::<usize>()];
     from.read_exact(&mut len).ok()?;

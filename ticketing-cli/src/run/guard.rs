@@ -1,9 +1,9 @@
 //! The guard: a process that stops the command and its descendants even if `run` is killed or stopped.
 //!
-//! It starts before the acquire, so a killed `run` never leaves a lock that no other process knows of. It is the
-//! command's parent and a subreaper, so every descendant stays below it. It blocks all signals, and ends up alone
-//! in a process group, so that killing the group of `run` or of the command does not affect it. End of file on
-//! its pipe means that `run` has died.
+//! It starts before the acquire, so a killed `run` never leaves a lock that no other process knows of. It is
+//! the command's parent and a subreaper, so every descendant stays below it. It blocks all signals, and ends
+//! up alone in a process group, so that killing the group of `run` or of the command does not affect it. End
+//! of file on its pipe means that `run` has died.
 
 mod handle;
 mod message;
@@ -41,7 +41,8 @@ use crate::clock::from_argument;
 
 /// The first argument that makes the program a guard.
 pub(crate) const GUARD: &str = "__guard";
-/// The first argument of an idle process: the one that creates a process group for the guard, or a [`Witness`].
+/// The first argument of an idle process: the one that creates a process group for the guard, or a
+/// [`Witness`].
 pub(crate) const REFUGE: &str = "__refuge";
 
 /// The guard's process name. It must not match `pkill -f ticketing`, which would kill both supervisors.
@@ -88,7 +89,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         unsent: VecDeque::new(),
         signals,
         status: None,
-        // The command can run without one.
+        // Failing to start the witness is not fatal.
         witness: Terminal::open().and_then(|_| Witness::start(getpid()).ok()),
         hangup: Hangup::default(),
         was_interrupted: false,
@@ -143,7 +144,7 @@ struct Supervisor {
     hangup: Hangup,
     /// `run` or the terminal asked the command to exit.
     was_interrupted: bool,
-    /// The guard did so.
+    /// The guard has signalled the command.
     has_signalled: bool,
     is_childless: bool,
 }
@@ -154,7 +155,8 @@ impl Supervisor {
     fn supervise(&mut self, until: &mut Instant) -> bool {
         let mut is_finished = false;
         loop {
-            // Read the clock first, so that after a pause every queued renewal and exit is seen before acting.
+            // Read the clock first, so that after a pause every queued renewal and exit is seen before
+            // acting.
             let now = now();
             if !self.read_orders(now, until) {
                 return false;
@@ -198,7 +200,8 @@ impl Supervisor {
         true
     }
 
-    /// Passes signals on to `run`, because those sent to the command's parent, as in `kill $PPID`, are meant for it.
+    /// Passes signals on to `run`, because those sent to the command's parent, as in `kill $PPID`, are meant
+    /// for it.
     fn relay_signals(&mut self) {
         while let Some(signal) = self.signals.pop() {
             if signal != Signal::SIGCHLD as i32 && self.status.is_none() {

@@ -1,7 +1,7 @@
 //! Keeps the lock for `--hold-at-least`.
 //!
-//! The whole remaining time is taken as the lease, up to the protocol's maximum, so that an outage does not end
-//! the hold. Renewals continue at the usual interval to detect a lost lock.
+//! The whole remaining time is taken as the lease, up to the protocol's maximum, so that an outage does not
+//! end the hold. Renewals continue at the usual interval to detect a lost lock.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -60,7 +60,8 @@ impl<'a> MinimumHold<'a> {
         self.until.saturating_since(now())
     }
 
-    /// Returns whether the minimum hold is not known to be complete. The lease may have expired before its end.
+    /// Returns whether the minimum hold is not known to be complete. The lease may have expired before its
+    /// end.
     pub(super) fn is_pending(&self) -> bool {
         now().min(self.held.valid_until()) < self.until
     }
@@ -136,7 +137,7 @@ impl<'a> MinimumHold<'a> {
     async fn renew(&self) -> Result<(), CallError> {
         let (sent, remaining) = (now(), self.remaining());
         let longest = if self.plan.renews { MAX_LEASE } else { self.plan.lease };
-        // The client relies on a thousandth less than it asks for (`CD-3`).
+        // Add a margin, because the client subtracts 0.1% from the lease for clock drift (`CD-3`).
         self.held.renew_for((remaining + remaining / 500).clamp(MIN_LEASE, longest)).await?;
         self.confirmed.set(Some(sent));
         Ok(())

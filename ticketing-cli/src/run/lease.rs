@@ -1,4 +1,4 @@
-//! When the command is stopped: the points in time that `run`, its guard and the command's start share.
+//! The deadlines for stopping the command, shared by `run`, its guard and the command's launcher.
 
 use std::time::Duration;
 
@@ -15,36 +15,35 @@ const EXIT_TIME: Duration = Duration::from_secs(1);
 /// How often SIGKILL is repeated after that time.
 const OVERDUE_NAP: Duration = Duration::from_millis(200);
 
-/// How long before the lease's end KILL is sent: a busy host takes a moment to wake the guard, and a signal to act.
+/// Returns how long before lease expiry SIGKILL is sent. A busy host needs time to wake the guard and deliver
+/// the signal.
 pub(super) fn kill_ahead(lease: Duration) -> Duration {
     (lease / 20).min(Duration::from_millis(100))
 }
 
-/// The end of a lease, as it acts on the command.
+/// The signal deadlines derived from a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ends {
-    /// TERM is sent.
+    /// The time to send SIGTERM.
     pub(crate) term_at: Instant,
-    /// KILL is sent.
+    /// The time to send SIGKILL.
     pub(crate) kill_at: Instant,
-    /// How long a command that is stopped for another reason has between TERM and KILL, at most.
+    /// The longest time between SIGTERM and SIGKILL when the command is stopped early.
     pub(crate) grace: Duration,
 }
 
 impl Ends {
-    /// The points for a lease that can be relied on until `valid_until`.
+    /// Computes the deadlines for a lease that expires at `valid_until`.
     pub(crate) fn of(valid_until: Instant, lease: Duration, grace: Duration) -> Self {
         let kill_at = before(valid_until, kill_ahead(lease));
         Self { term_at: before(kill_at, grace), kill_at, grace }
     }
 }
 
-/// What to do to the process group.
+/// The signal to send to the command's processes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Act {
-    /// Ask it to end.
     Term,
-    /// End it. The last act.
     Kill,
 }
 
@@ -62,7 +61,8 @@ impl Watch {
         Self { ends, term_due: Some(ends.term_at), is_stopping: false, first_kill: None }
     }
 
-    /// The group is to end now: TERM at once, KILL after the grace or at the lease's end.
+    /// Starts the stop early: SIGTERM is due now, and SIGKILL after the grace period or at lease expiry,
+    /// whichever comes first.
     pub(crate) fn end_now(&mut self, now: Instant) {
         self.is_stopping = true;
         self.term_due = Some(now);
@@ -78,7 +78,7 @@ impl Watch {
         !self.is_stopping
     }
 
-    /// What is due.
+    /// Returns the signal that is due at `now`, if any.
     pub(crate) fn act(&mut self, now: Instant) -> Option<Act> {
         self.is_stopping |= now >= self.next();
         if now >= self.ends.kill_at {
@@ -108,7 +108,7 @@ impl Watch {
         }
     }
 
-    /// When something is due next.
+    /// Returns the next deadline.
     fn next(&self) -> Instant {
         self.term_due.map_or(self.ends.kill_at, |due| due.min(self.ends.kill_at))
     }

@@ -1,4 +1,4 @@
-//! The lock, as `run` uses it: one client, one acquire, one release.
+//! Wraps the client library for the subcommands, and maps its errors to messages and exit codes.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -25,18 +25,18 @@ use crate::exit::{self, Failure};
 /// How long to retry a release while nodes respond but none is the leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
-/// How often it is looked at why connections fail.
+/// The interval for polling connection failures.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// How long no server must be available before a waiting command prints why, and how often it repeats that.
 const OUTAGE_DELAY: Duration = Duration::from_secs(3);
 const OUTAGE_REPEAT: Duration = Duration::from_secs(60);
 
-/// What is wrong when servers answer and none of them grants.
+/// The error message for servers that respond but grant no locks.
 const UNSERVED: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
  may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
-/// A client of the servers.
+/// A lock client, with the context that its error messages need.
 #[derive(Debug)]
 pub(crate) struct Client {
     inner: ticketing_tokio::Client,
@@ -46,7 +46,7 @@ pub(crate) struct Client {
     was_extended: Cell<bool>,
 }
 
-/// The lock, held.
+/// A held lock.
 #[derive(Debug)]
 pub(crate) struct Held {
     ticket: Ticket,
@@ -57,39 +57,40 @@ pub(crate) struct Held {
 /// The lock was not acquired.
 #[derive(Debug)]
 pub(crate) enum Missed {
-    /// That is certain, and nothing is wrong.
+    /// The wait timed out or the server was busy. The lock is definitely not held.
     Certain(AcquireError),
-    /// It came so late that too little of the lease was left: so much, where so much is needed.
+    /// The grant arrived with only `left` of the lease remaining, but the work requires `needed`.
     TooLate { left: Duration, needed: Duration },
-    /// Something is wrong, or it is not certain.
+    /// Any other error, including an indeterminate outcome.
     Otherwise(Failure),
 }
 
 impl Missed {
-    /// Whether it is certain that nothing is held.
+    /// Returns whether the lock is definitely not held.
     pub(crate) fn is_certain(&self) -> bool {
         !matches!(self, Self::Otherwise(failure) if failure.code == exit::UNKNOWN)
     }
 }
 
-/// How the release ended.
+/// The outcome of a release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Released,
-    /// The server knew of no such hold although the lease was not over: it has forgotten it, or somebody broke it.
+    /// The server had no such hold although the lease was still valid: it lost the lock, or an operator broke
+    /// it.
     Lost,
-    /// The lease was over before.
+    /// The lease expired before the release.
     Late,
-    /// It is over: most likely by a try of the release that was not answered.
+    /// The hold has ended, probably through an earlier attempt whose reply was lost.
     Over,
-    /// No answer came in time. So much of the lease is left, for which it may stay held.
+    /// No reply arrived in time. The lock may stay held for `left`.
     Unconfirmed {
         left: Duration,
     },
 }
 
 impl Client {
-    /// Begins to connect. The secret is read again from `secret_path` if a server refuses it.
+    /// Starts connecting. The secret is read again from `secret_path` if a server refuses it.
     pub(crate) fn new(
         addresses: Vec<String>,
         secret: Secret,
@@ -115,7 +116,7 @@ impl Client {
         Ok(Self { inner, is_plain, has_secret, secret_advice, was_extended: Cell::new(false) })
     }
 
-    /// Asks for the lock. `warn` is told, once each, what is wrong with servers that hardly mend by themselves.
+    /// Acquires the lock. Calls `warn` about outages and persistent connection errors while it waits.
     pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, Missed> {
         tokio::select! {
             biased;
@@ -128,7 +129,7 @@ impl Client {
         }
     }
 
-    /// Says why no server is available, so that a long wait is not taken for a held lock.
+    /// Warns while no server is available, so that the user does not mistake an outage for a held lock.
     async fn report_outages(&self, warn: &impl Fn(&str)) -> Infallible {
         let mut due = now() + OUTAGE_DELAY;
         loop {
@@ -149,8 +150,8 @@ impl Client {
         }
     }
 
-    /// Ends when no connection could be used from the start on because no server's certificate is accepted: trying
-    /// again would not help. Says meanwhile, once each, what is wrong with servers that hardly mend by themselves.
+    /// Resolves if every server's certificate is rejected and no connection has ever succeeded, since
+    /// retrying would not help. Until then, warns once about each persistent connection error.
     async fn none_to_trust(&self, warn: &impl Fn(&str)) -> String {
         let (mut said, mut seen) = (Vec::new(), Vec::new());
         loop {
@@ -162,7 +163,7 @@ impl Client {
                 return format!("{}; nothing was sent", reasons.join("; "));
             }
             for server in &unusable {
-                // A refused secret may be replaced immediately from its file.
+                // Wait one more poll before reporting a refused secret: rereading its file may fix it.
                 if !said.contains(server) && (!server.refuses_secret() || seen.contains(server)) {
                     warn(&format!("{server}; retrying"));
                     said.push(server.clone());
@@ -234,17 +235,17 @@ impl Client {
         self.was_extended.get() || self.inner.is_extended()
     }
 
-    /// Whether some server can be asked.
+    /// Returns whether a connection is ready for requests.
     pub(crate) fn is_ready(&self) -> bool {
         self.inner.is_ready()
     }
 
-    /// Takes leave of the servers: what is still to be released goes out.
+    /// Sends the pending releases and closes the connections.
     pub(crate) async fn close(&self) {
         self.inner.close().await;
     }
 
-    /// Why no server has answered: the last error, or what is silent.
+    /// Explains why no server was reached, using the last connect error if there is one.
     fn unreached(&self, why: Option<Arc<str>>) -> String {
         match why {
             Some(why) => format!("no server could be reached: {why}"),
@@ -328,7 +329,8 @@ fn unsupported(feature: &str) -> Failure {
     Failure::new(exit::UNSUPPORTED, why)
 }
 
-/// Repeats an unconfirmed release while the servers may be electing a leader. Returns whether it was confirmed.
+/// Repeats an unconfirmed release while the servers may be electing a leader. Returns whether it was
+/// confirmed.
 async fn retry_release(
     client: &ticketing_tokio::Client,
     key: &str,

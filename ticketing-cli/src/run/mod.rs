@@ -95,9 +95,9 @@ use self::work::{Interrupt, Work};
 use crate::exit::{self, Failure};
 use crate::tls;
 
-/// Runs the command and gives the exit code.
+/// Runs the command and returns the exit code.
 pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
-    // First of all, so that what an earlier run has left is never taken for this one's.
+    // Truncate the report first, so that an earlier run's report is never mistaken for this one's.
     let report = args.report.as_deref().map(Report::create).transpose()?;
     let plan = Plan::new(args)?;
     let voice = Voice::new(args.quiet, args.verbose);
@@ -154,10 +154,10 @@ struct Processes<'a> {
     is_subreaper: bool,
 }
 
-/// How `run` ends.
+/// The way in which `run` exits.
 enum End {
     Code(u8),
-    /// By an INT from the keyboard: shells look for that, to end a script.
+    /// Die by SIGINT after Ctrl-C, so that the calling shell aborts its script.
     Interrupted(Interrupt),
 }
 
@@ -211,7 +211,7 @@ impl Run<'_> {
             }
         };
         processes.guard.end();
-        // The shell has got it too, and ends its script only if `run` ends by it.
+        // The shell also received the Ctrl-C, but aborts its script only if `run` dies by SIGINT.
         if signals.has_interrupt && is_job_in_front() { End::Interrupted(Interrupt::OfJob) } else { end }
     }
 
@@ -250,7 +250,8 @@ impl Run<'_> {
             fence: held.token().value(),
             valid_until: wall_clock(held.valid_until()),
         };
-        // Before there is a command that would go on alone.
+        // Handle stop signals before the command starts, so that it cannot keep running while `run` is
+        // suspended.
         signals
             .take_stops()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
@@ -274,7 +275,7 @@ impl Run<'_> {
     }
 }
 
-/// How `run` ends when a signal came before the lock.
+/// Returns how `run` exits after a signal interrupted the acquire.
 fn broken_off(signal: signals::Signal) -> End {
     if signal == signals::Signal::INT && is_job_in_front() {
         End::Interrupted(Interrupt::OfJob)
@@ -283,26 +284,26 @@ fn broken_off(signal: signals::Signal) -> End {
     }
 }
 
-/// Whether the terminal sends `run`'s own job what the keyboard says.
+/// Returns whether `run`'s process group is in the terminal's foreground.
 fn is_job_in_front() -> bool {
     Terminal::open().is_some_and(|terminal| terminal.is_held_by(getpgrp()))
 }
 
-/// A point in time by the wall clock: seconds since 1970, rounded down.
+/// Converts a future instant to Unix seconds, rounded down.
 pub(crate) fn wall_clock(at: Instant) -> u64 {
     let at = SystemTime::now() + at.saturating_since(now());
     at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Ends the program by INT: a shell that runs a script ends that only then. What the command alone has got, the rest
-/// of the job gets too.
+/// Terminates `run` by SIGINT, so that the calling shell aborts its script. If only the command received the
+/// Ctrl-C, also signals the rest of `run`'s job.
 fn end_as_interrupted(interrupt: Interrupt) -> u8 {
     if interrupt == Interrupt::OfCommand {
         match nix::sys::signal::kill(Pid::from_raw(0), Signal::SIGINT) {
             Ok(()) | Err(_) => {}
         }
     }
-    // The first process of a container has no signal that ends it by default.
+    // The kernel does not apply default signal actions to PID 1 of a container.
     if getpid() != Pid::from_raw(1) {
         match signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32) {
             Ok(()) | Err(_) => {}

@@ -1,5 +1,5 @@
-//! What `run` says while it waits: a line that counts, on a terminal; elsewhere, to those who want to know, a line now
-//! and then.
+//! Shows progress while waiting for the lock: a status line on a terminal, and otherwise periodic lines with
+//! `--verbose`.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -11,26 +11,26 @@ use tokio::time::sleep;
 
 use crate::exit::say;
 
-/// How long a wait goes unremarked.
+/// The delay before progress is first shown.
 const QUIET: Duration = Duration::from_secs(1);
-/// How often the line on a terminal counts.
+/// The refresh interval of the terminal's status line.
 const COUNT: Duration = Duration::from_secs(1);
-/// How often there is a line elsewhere.
+/// The interval between lines if stderr is not a terminal.
 const LINE: Duration = Duration::from_secs(10);
-/// To the line's start, and clear it.
+/// Moves the cursor to the start of the line and clears the line.
 const CLEAR: &str = "\r\x1b[K";
 
-/// How much is said.
+/// The kind of progress output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
     Nothing,
-    /// The line on a terminal.
+    /// Only the status line on a terminal.
     Count,
-    /// Lines where there is no terminal, too.
+    /// The status line on a terminal, and periodic lines otherwise.
     Lines,
 }
 
-/// What is said of one wait. The line on a terminal disappears when this is dropped.
+/// The progress display of one wait. Dropping it clears the status line.
 pub(super) struct Progress<'a> {
     key: &'a str,
     wait: Duration,
@@ -43,7 +43,7 @@ impl<'a> Progress<'a> {
         Self { key, wait, begun: now(), wanted }
     }
 
-    /// Speaks for ever; on a terminal only while the program is in its foreground.
+    /// Prints progress until cancelled. The status line is drawn only while the process is in the foreground.
     pub(super) async fn show(&self, is_reached: impl Fn() -> bool) {
         sleep(QUIET).await;
         let mut next_line = now();
@@ -58,7 +58,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Says something else meanwhile.
+    /// Clears the status line and prints a message.
     pub(super) fn interrupt(&self, text: &str) {
         if self.is_counting() {
             write(CLEAR);
@@ -96,6 +96,6 @@ impl Drop for Progress<'_> {
 }
 
 fn write(text: &str) {
-    // A terminal that is gone does not matter.
+    // Ignore errors: the terminal may be gone.
     drop(io::stderr().write_all(text.as_bytes()));
 }

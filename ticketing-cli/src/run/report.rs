@@ -1,4 +1,4 @@
-//! The report of `--report`: one line of JSON on how a run ended.
+//! The `--report` file: one line of JSON that describes the outcome of a run.
 
 use std::fmt;
 use std::fs::File;
@@ -14,31 +14,31 @@ use ticketing_program::{Escaped, Json};
 
 use crate::exit::Failure;
 
-/// What is known of a run; what is not known, or has not been, is `None`.
+/// The fields of the report. `None` means unknown or not applicable.
 #[derive(Default)]
 pub(crate) struct Facts {
     pub(crate) acquired: Option<bool>,
     pub(crate) waited: Option<Duration>,
     pub(crate) token: Option<u64>,
-    /// Of the lease, when the lock was acquired.
+    /// The remaining lease at the time of the grant.
     pub(crate) lease_left: Option<Duration>,
     /// `--hold-at-least` was given.
     pub(crate) has_min_hold: bool,
     /// The lock was lost while the command ran.
     pub(crate) lost: Option<bool>,
-    /// The command was stopped because the lease ran out.
+    /// The command was stopped because the lease expired.
     pub(crate) lease_over: Option<bool>,
     /// The lock was held for `--hold-at-least`.
     pub(crate) min_hold_kept: Option<bool>,
-    /// How the command ended.
+    /// The command's exit status.
     pub(crate) status: Option<ExitStatus>,
 }
 
-/// Where the report goes. Empty until it is written.
+/// The report file, which stays empty until the run ends.
 pub(super) struct Report(File);
 
 impl Report {
-    /// Opens the file, and empties it; `-` is stdout.
+    /// Creates or truncates the file. `-` means stdout.
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
         let file = match path.as_os_str().as_bytes() {
             b"-" => io::stdout().as_fd().try_clone_to_owned().map(File::from),
@@ -50,7 +50,7 @@ impl Report {
         })
     }
 
-    /// Writes the report, in one piece: whoever reads it sees nothing or all of it.
+    /// Writes the report with a single call, so that a reader never sees a partial report.
     pub(super) fn write(mut self, key: &str, facts: &Facts, code: u8) -> io::Result<()> {
         let line = line(key, facts, code);
         match self.0.write(line.as_bytes())? {
@@ -79,7 +79,7 @@ fn line(key: &str, facts: &Facts, code: u8) -> String {
     )
 }
 
-/// A value of JSON, or `null`.
+/// Formats a JSON value, or `null` for `None`.
 struct OrNull<T>(Option<T>);
 
 impl<T: fmt::Display> fmt::Display for OrNull<T> {

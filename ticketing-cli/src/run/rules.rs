@@ -1,4 +1,4 @@
-//! What `run` asks for, and which wishes can never be granted.
+//! Validates the durations of `run` and `acquire`, and fills in their defaults.
 
 use std::time::Duration;
 
@@ -8,25 +8,26 @@ use super::args::{LockArgs, RunArgs};
 use super::lease::kill_ahead;
 use crate::exit::Failure;
 
-/// The budget where none is given and the lease allows it.
+/// The default `--budget`. Short leases reduce it.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
-/// The grace where none is given and the lease allows it.
+/// The default `--grace`. Short leases reduce it.
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
 /// The longest wait with renewal (`XA-9`).
 const MAX_RENEWED_WAIT: Duration = Duration::from_secs(65_535);
 
-/// The durations of one run, checked.
+/// The validated durations of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Plan {
     /// How long to wait for the lock; zero tries once.
     pub(crate) wait: Duration,
-    /// How long it is taken for: whole seconds.
+    /// The lease to request, in whole seconds.
     pub(crate) lease: Duration,
-    /// What must be left of it when the command starts: with less than the grace, TERM would come at once.
+    /// The lease that must remain when the command starts. It covers the grace period, or SIGTERM would be
+    /// due immediately.
     pub(crate) budget: Duration,
-    /// How long before its end the command gets TERM.
+    /// The time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
-    /// How long it is kept at least, however soon the command ends.
+    /// The minimum hold time, even if the command exits sooner.
     pub(crate) hold_at_least: Duration,
     /// Whether the lease is renewed.
     pub(crate) renews: bool,
@@ -46,7 +47,7 @@ impl Plan {
         plan.and_then(|plan| plan.held_at_least(args.hold_at_least)).map_err(Failure::usage)
     }
 
-    /// For a lock without a command: nothing is stopped before the lease ends.
+    /// Validates the durations of `ticketing acquire`, which has no command and thus no grace period.
     pub(crate) fn of_lock(args: &LockArgs, budget: Option<Duration>, renews: bool) -> Result<Self, Failure> {
         let grace = Some(Duration::ZERO);
         let plan = if renews {
@@ -140,7 +141,7 @@ impl Plan {
         Ok(Self { wait, lease, budget, grace, hold_at_least: Duration::ZERO, renews: false, max_hold: None })
     }
 
-    /// Whether a lock that comes at the end of the wait leaves the command too little of the lease.
+    /// Returns whether a grant at the end of the wait would leave less of the lease than the budget.
     pub(crate) fn may_come_too_late(&self) -> bool {
         !self.renews && self.wait + self.budget > usable(self.lease)
     }
@@ -157,17 +158,17 @@ fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
     }
 }
 
-/// What is wrong with a value that the protocol has no room for.
+/// Formats the error for a duration outside the protocol's range.
 pub(crate) fn out_of_range(option: &str, min: u64, error: UnsupportedDuration) -> String {
     format!("{option} is {}; it must be {min} to {} s", seconds(error.given), error.max().as_secs())
 }
 
-/// How long a lease can be relied on: a client vouches for a thousandth less, for clocks differ (`CD-3`).
+/// Returns the part of a lease that the client relies on. It subtracts 0.1% for clock drift (`CD-3`).
 fn usable(lease: Duration) -> Duration {
     lease - lease / 1000
 }
 
-/// A span in words, rounded: `8.286 s`, `10 s`.
+/// Formats a duration in seconds with at most three decimals: `8.286 s`, `10 s`.
 pub(crate) fn seconds(span: Duration) -> String {
     let text = format!("{:.3}", span.as_secs_f64());
     format!("{} s", text.trim_end_matches('0').trim_end_matches('.'))

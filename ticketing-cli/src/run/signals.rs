@@ -1,4 +1,4 @@
-//! The signals that `run` takes: those that it passes on, those of job control, and that a child changed its state.
+//! Signal handling in `run`: forwarded signals, job control and SIGCHLD.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -123,7 +123,7 @@ impl Recent {
     }
 }
 
-/// Streams of signals. As long as they live, the signals don't act on `run` itself.
+/// The signal streams. Handled signals do not have their default effect on `run`.
 #[derive(Debug)]
 pub(crate) struct Signals {
     passed_on: Vec<(Signal, Stream)>,
@@ -133,26 +133,26 @@ pub(crate) struct Signals {
     /// Signals that the guard received.
     relayed: VecDeque<Signal>,
     recent: Recent,
-    /// One came that asks for an end.
+    /// A signal has requested an exit.
     pub(super) has_ending: bool,
-    /// An INT came that is not the command's: that has ended.
+    /// SIGINT arrived after the command exited, so it is meant for `run` itself.
     pub(super) has_interrupt: bool,
 }
 
-/// One that came.
+/// A received signal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Came {
-    /// To be passed on.
+    /// A signal to forward to the command.
     PassOn(Signal),
     /// A request to stop or resume the job.
     JobControl(Name),
-    /// Some child ended, stopped or went on.
+    /// A child exited, stopped or resumed.
     Child,
 }
 
 impl Signals {
-    /// Starts to take signals. One that was ignored when the program started (by `nohup`, or for a background job of
-    /// a script) stays so, for the command too.
+    /// Installs the handlers. A signal that was ignored at startup, as under `nohup` or in a script's
+    /// background job, stays ignored for both `run` and the command.
     pub(crate) fn install() -> io::Result<Self> {
         let mut passed_on = take(TERMINATING.into_iter().chain(HARMLESS).map(Signal::from))?;
         // Emulators and debuggers reserve some real-time signals.
@@ -168,13 +168,13 @@ impl Signals {
         })
     }
 
-    /// From now on the terminal does not stop `run`, but tells it.
+    /// Starts handling job control signals, so that they no longer stop `run`.
     pub(super) fn take_stops(&mut self) -> io::Result<()> {
         self.job_control = take(JOB_CONTROL)?;
         Ok(())
     }
 
-    /// From now on the terminal stops `run` again.
+    /// Restores the default action of the job control signals.
     pub(super) fn leave_stops(&mut self) {
         for (name, _) in self.job_control.drain(..) {
             match reset(name) {
@@ -183,7 +183,7 @@ impl Signals {
         }
     }
 
-    /// The next one. Cancel-safe.
+    /// Waits for the next signal. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Came {
         loop {
             let (came, route) = poll_fn(|context| self.poll(context)).await;
@@ -245,7 +245,7 @@ impl Signals {
     }
 }
 
-/// Takes signals, but for those that were ignored when the program started.
+/// Installs handlers for the given signals, except those that were ignored at startup.
 fn take<T: Copy + Into<Signal>>(names: impl IntoIterator<Item = T>) -> io::Result<Vec<(T, Stream)>> {
     let names = names.into_iter().filter(|&name| !was_ignored(name.into().0));
     names.map(|name| Ok((name, signal(SignalKind::from_raw(name.into().0))?))).collect()

@@ -1,8 +1,8 @@
 //! Starts the command.
 //!
-//! The guard creates the command's process as another instance of this binary, which waits on a pipe. `run` sends
-//! the command only when both supervisors know the pid. The process then takes the terminal, checks the clock and
-//! that `run` is alive, and calls `exec`.
+//! The guard creates the command's process as another instance of this binary, which waits on a pipe. `run`
+//! sends the command only when both supervisors know the pid. The process then takes the terminal, checks the
+//! clock and that `run` is alive, and calls `exec`.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -29,13 +29,13 @@ use crate::exit::{INTERNAL, LEASE_OVER, NOT_EXECUTABLE, NOT_FOUND, say};
 /// The first argument that makes the program start a command.
 pub(crate) const START: &str = "__start";
 
-/// As much of a script's first line as the system looks at.
+/// The number of bytes of a `#!` line that the kernel reads.
 const LONGEST_FIRST_LINE: u64 = 256;
 
 /// The variables that describe the lock, in the order in which [`launch`] sends their values.
 const VARIABLES: [&str; 4] = ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_VALID_UNTIL"];
 
-/// What the command learns about its lock.
+/// The lock details passed to the command in its environment.
 #[derive(Debug)]
 pub(crate) struct LockInfo<'a> {
     pub(crate) key: &'a str,
@@ -118,7 +118,7 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
         return NOT_EXECUTABLE;
     }
     match find(command) {
-        // It is there, so what is not there is what it names to be run by.
+        // The file exists, so its interpreter is missing.
         Some(file) => {
             let interpreter = interpreter(&file).unwrap_or_default();
             let named = if interpreter.is_empty() { "" } else { " " };
@@ -132,7 +132,7 @@ fn report(command: &OsStr, error: &io::Error) -> u8 {
     }
 }
 
-/// What the first line of a script names to be run by.
+/// Returns the interpreter named in a script's `#!` line.
 fn interpreter(script: &Path) -> Option<String> {
     let mut start = Vec::new();
     File::open(script).ok()?.take(LONGEST_FIRST_LINE).read_to_end(&mut start).ok()?;

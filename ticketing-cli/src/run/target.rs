@@ -97,7 +97,8 @@ impl Target {
         }
     }
 
-    /// Sends SIGKILL to every process in scope. One that forks meanwhile can be missed, so callers repeat this.
+    /// Sends SIGKILL to every process in scope. One that forks meanwhile can be missed, so callers repeat
+    /// this.
     pub(super) fn kill(&self) {
         self.send(Signal::KILL);
         self.visit_descendants(|process| process.send(Signal::KILL));
@@ -108,7 +109,8 @@ impl Target {
         }
     }
 
-    /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has exited.
+    /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has
+    /// exited.
     pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
         let is_finished = (is_childless || self.scope == Scope::Group) && self.is_group_empty();
         if is_finished {
@@ -127,7 +129,8 @@ impl Target {
         is_gone(self.group) || has_only_zombies() || is_gone(self.group)
     }
 
-    /// Returns whether the caller has a child, even a zombie, that it [adopted](Self::adopt) from the command.
+    /// Returns whether the caller has a child, even a zombie, that it [adopted](Self::adopt) from the
+    /// command.
     ///
     /// Unlike a walk of the tree, this cannot miss a descendant: each has an ancestor among the caller's
     /// children, which stays there until the caller reaps it.

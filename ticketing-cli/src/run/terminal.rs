@@ -1,4 +1,4 @@
-//! The controlling terminal: whose process group is in its foreground.
+//! Manages the foreground process group of the controlling terminal.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
@@ -15,29 +15,29 @@ use super::dispositions::was_ignored;
 #[derive(Debug)]
 pub(crate) struct Terminal {
     file: File,
-    /// How it was: whether it echoes, and the like.
+    /// The terminal's modes, such as echo, at the time it was opened.
     modes: Option<Termios>,
 }
 
 impl Terminal {
-    /// The terminal, if there is one.
+    /// Opens the controlling terminal, if there is one.
     pub(crate) fn open() -> Option<Self> {
         let file = File::options().read(true).write(true).open("/dev/tty").ok()?;
         let modes = tcgetattr(&file).ok();
         Some(Self { file, modes })
     }
 
-    /// The group in the foreground.
+    /// Returns the foreground process group.
     pub(crate) fn holder(&self) -> Option<Pid> {
         tcgetpgrp(&self.file).ok()
     }
 
-    /// Whether this group is in the foreground.
+    /// Returns whether `group` is in the foreground.
     pub(crate) fn is_held_by(&self, group: Pid) -> bool {
         self.holder() == Some(group)
     }
 
-    /// Has it be as it was: what has changed it was killed and could not do that.
+    /// Restores the saved modes, which a killed command could not do itself.
     pub(crate) fn restore(&self) {
         if let Some(modes) = &self.modes {
             match from_behind(|| tcsetattr(&self.file, SetArg::TCSADRAIN, modes)) {
@@ -51,7 +51,7 @@ impl Terminal {
         self.give(getpgrp());
     }
 
-    /// Puts a group into the foreground. What fails is left as it is: the group then runs in the background.
+    /// Puts `group` into the foreground. On failure, the group stays in the background.
     pub(crate) fn give(&self, group: Pid) {
         match from_behind(|| tcsetpgrp(&self.file, group)) {
             Ok(()) | Err(_) => {}
@@ -59,9 +59,9 @@ impl Terminal {
     }
 }
 
-/// Does something with the terminal that a caller in the background would be stopped for, as for a word to it.
+/// Runs `act` with SIGTTOU blocked, so that a background process can write to the terminal or change its
+/// settings without being stopped.
 pub(crate) fn from_behind<T>(act: impl FnOnce() -> T) -> T {
-    // Where this signal is blocked, the system lets it be done.
     let stop: SigSet = [Signal::SIGTTOU].into_iter().collect();
     let was_blocked = SigSet::thread_get_mask().is_ok_and(|mask| mask.contains(Signal::SIGTTOU));
     let is_blocked = stop.thread_block().is_ok();
@@ -74,14 +74,16 @@ pub(crate) fn from_behind<T>(act: impl FnOnce() -> T) -> T {
     done
 }
 
-/// Whether a command is to have the terminal before it asks for it. Others of a pipeline may use that themselves, like a
-/// pager behind it or a question in front of it; and a script goes on beside what it has put into the background.
+/// Returns whether the command should get the terminal before it first accesses it.
+///
+/// It should not in a pipeline, where a pager or a prompt may need the terminal, nor in a script's background
+/// job, where the script keeps running.
 pub(crate) fn is_for_command() -> bool {
     let copy = io::stdout().as_fd().try_clone_to_owned();
     let is_piped = copy.and_then(|fd| File::from(fd).metadata()).is_ok_and(|metadata| {
         let kind = metadata.file_type();
         kind.is_fifo() || kind.is_socket()
     });
-    // Scripts have INT ignored in the background.
+    // Scripts start background jobs with SIGINT ignored.
     io::stdin().is_terminal() && !is_piped && !was_ignored(Signal::SIGINT as i32)
 }

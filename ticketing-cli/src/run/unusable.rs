@@ -1,4 +1,4 @@
-//! Servers that cannot be used for a reason that hardly goes away by itself.
+//! Detects servers with persistent connection errors: a rejected secret, a TLS error or a protocol violation.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use ticketing_proto::client::Failure;
 
 use crate::exit::NO_SECRET;
 
-/// A client's connections: the address of each, and why it is not usable.
+/// The address and last failure of each of a client's connections.
 pub(super) type Failures = [(Box<str>, Option<Failure>)];
 
-/// A server of which every connection has failed.
+/// A server whose connections have all failed with a persistent error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Unusable {
     address: Box<str>,
@@ -19,7 +19,8 @@ pub(super) struct Unusable {
 }
 
 impl Unusable {
-    /// Those servers, once each. Where nobody listens there may soon be somebody: such a server is none of them.
+    /// Returns each unusable server once. Unreachable servers are excluded, because they may be about to
+    /// start.
     pub(super) fn among(failures: &Failures, has_secret: bool) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         for (address, failure) in failures {
@@ -42,7 +43,7 @@ impl Unusable {
         matches!(self.failure, Failure::Auth)
     }
 
-    /// Whether the server refuses the secret, or this client the server's certificate.
+    /// Returns whether the server rejected the secret, or the client rejected the server's certificate.
     pub(super) const fn is_refusal(&self) -> bool {
         match self.failure {
             Failure::Auth => true,
@@ -62,7 +63,7 @@ impl fmt::Display for Unusable {
     }
 }
 
-/// Whether no server's certificate is accepted, so that another try would not help.
+/// Returns whether every server's certificate was rejected, so that retrying would not help.
 pub(super) fn is_nobody_to_be_trusted(failures: &Failures) -> bool {
     let is_refused = |failure| matches!(failure, Some(Failure::Tls(error)) if error.is_about_certificate());
     failures.iter().all(|&(_, failure)| is_refused(failure))

@@ -1,4 +1,5 @@
-//! The command at work: waits for its end, passes signals on, and stops it when the lease ends and the guard can't.
+//! Supervises the running command: waits for its exit, forwards signals, and enforces the lease if the guard
+//! cannot.
 
 use std::io;
 use std::mem;
@@ -22,51 +23,52 @@ use super::signals::{self, Came, Hangup, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
 
-/// Between two times that a command is let go on which stops, where its job can't be stopped.
+/// The delay before resuming a stopped command, which avoids a busy loop if `run`'s own job cannot be
+/// stopped.
 const UNSTOPPED: Duration = Duration::from_millis(50);
 
 /// The argument of `kill` for the caller's process group.
 const OWN_JOB: Pid = Pid::from_raw(0);
 
-/// How the command ended.
+/// The outcome of the command.
 #[derive(Debug)]
 pub(crate) struct End {
     pub(crate) status: ExitStatus,
-    /// It was told to end because of the lease before it had ended by itself, whatever its code then is; or others that it
-    /// has left behind go on after the lease.
+    /// The command was signalled because of the lease, whatever its exit code, or it left processes that
+    /// outlived the lease.
     pub(crate) lease_over: bool,
-    /// It ended by an INT that came from the keyboard.
+    /// The command was killed by Ctrl-C.
     pub(crate) interrupted: Option<Interrupt>,
-    /// When that was seen.
+    /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
     pub(crate) others: Others,
-    /// It ran as another user, so nobody here could end it.
+    /// The command ran as another user, so it could not be signalled.
     pub(crate) out_of_reach: bool,
 }
 
-/// What became of the processes that had to exit with the command.
+/// The outcome for the other processes that had to exit with the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Others {
-    /// There was nobody.
+    /// There were no such processes.
     None,
-    /// By a signal, or by themselves.
+    /// They have exited.
     Ended,
-    /// They run as another user, and the lease is over.
+    /// They belong to another user and were still running when the lease expired.
     GoOn,
     /// They were killed, but had not exited when the lease expired.
     Dying,
 }
 
-/// An INT from the keyboard, by whom it was got.
+/// The process group that received a Ctrl-C.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Interrupt {
-    /// By the command's group, which has the terminal, alone.
+    /// Only the command's group, which was in the foreground.
     OfCommand,
-    /// By `run` and the others of its own group.
+    /// `run`'s own group.
     OfJob,
 }
 
-/// A command that runs.
+/// A running command.
 #[derive(Debug)]
 pub(crate) struct Work<'a> {
     guard: &'a mut Guard,
@@ -76,14 +78,14 @@ pub(crate) struct Work<'a> {
     watch: Watch,
     /// The last result of [`Reaper::unrelated`] from before the guard's death.
     unrelated: Vec<Pid>,
-    /// The lease's end.
+    /// The end of the last confirmed lease.
     valid_until: Instant,
     terminal: Option<Terminal>,
-    /// An INT came to `run`, and from where.
+    /// The origin of the last SIGINT that `run` received.
     int: Option<Origin>,
-    /// It runs as another user.
+    /// The command runs as another user.
     out_of_reach: bool,
-    /// It was told to stop because `run`'s job is to.
+    /// `run` received a stop signal and forwarded it to the command.
     is_stop_passed_on: bool,
     /// The command was asked to exit.
     was_interrupted: bool,
@@ -92,15 +94,15 @@ pub(crate) struct Work<'a> {
     finished: bool,
 }
 
-/// Where an INT came from.
+/// The origin of a SIGINT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Origin {
-    /// From the keyboard: all of `run`'s own group got it.
+    /// Ctrl-C, which signals all of `run`'s process group.
     Keyboard,
     Elsewhere,
 }
 
-/// Whatever goes wrong in `run`: the lock is not given back while the command works.
+/// Kills the command on an error or panic, so that the lock is never released while the command runs.
 impl Drop for Work<'_> {
     fn drop(&mut self) {
         if !self.finished {
@@ -149,7 +151,7 @@ impl<'a> Work<'a> {
             }
         };
         let seen_at = now();
-        // Whatever came until now was for the command.
+        // Any earlier SIGINT was meant for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
         self.was_interrupted |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
@@ -187,7 +189,8 @@ impl<'a> Work<'a> {
             }
             if !self.out_of_reach && kill(self.target.command(), None) == Err(Errno::EPERM) {
                 self.out_of_reach = true;
-                // What the keyboard says can't be passed on.
+                // `run` cannot forward keyboard signals to this command, so let the terminal send them
+                // directly.
                 if let Some(terminal) =
                     self.terminal.as_ref().filter(|terminal| terminal.is_held_by(getpgrp()))
                 {
@@ -265,7 +268,8 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Waits for a signal. Returns `None` on an event from the guard, or when the deadlines need another check.
+    /// Waits for a signal. Returns `None` on an event from the guard, or when the deadlines need another
+    /// check.
     async fn next_signal(&self, signals: &mut Signals, now: Instant) -> Option<Came> {
         tokio::select! {
             came = signals.next() => Some(came),
@@ -319,20 +323,21 @@ impl<'a> Work<'a> {
         }
         let has_command_terminal = terminal.is_held_by(self.target.group());
         if signal == Signal::SIGTSTP || !(has_command_terminal || terminal.is_held_by(getpgrp())) {
-            // When the command has stopped, `run` does.
+            // `follow_stop` suspends `run` once the command has stopped.
             self.is_stop_passed_on = true;
             self.send(Signal::SIGTSTP);
             return;
         }
-        // Others of the job want the terminal, and have been stopped until they have it.
+        // Another process in `run`'s job was stopped for accessing the terminal. Give it the terminal and
+        // resume it.
         if has_command_terminal {
             terminal.take();
         }
         let_job_go_on();
     }
 
-    /// Job control: when the terminal stops the command, `run` stops with its own job, so that the shell notices;
-    /// when the shell lets that go on, so does the command.
+    /// Mirrors a stop of the command by suspending `run`'s own job, so that the shell notices. Resumes the
+    /// command when the shell resumes the job.
     async fn follow_stop(&mut self, signal: Signal) {
         let Some(terminal) = &self.terminal else {
             if mem::take(&mut self.is_stop_passed_on) {
@@ -345,7 +350,8 @@ impl<'a> Work<'a> {
         let wants_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
         let is_told = mem::take(&mut self.is_stop_passed_on) || had_terminal;
         if signal == Signal::SIGSTOP && !is_told {
-            // Somebody stopped it by hand, and will let it go on by hand. Told by the keyboard, some do that to themselves.
+            // Whoever sent this SIGSTOP will also resume the command. After Ctrl-Z, however, some programs
+            // send SIGSTOP to themselves, and that does stop the job.
             return;
         }
         if !(wants_terminal && terminal.is_held_by(getpgrp())) {
@@ -362,7 +368,7 @@ impl<'a> Work<'a> {
         self.send(Signal::SIGCONT);
     }
 
-    /// Where an INT came from that `run` gets now.
+    /// Returns the origin of a SIGINT that `run` has just received.
     fn origin(&self) -> Origin {
         match &self.terminal {
             Some(terminal) if terminal.is_held_by(getpgrp()) => Origin::Keyboard,
@@ -370,7 +376,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Whether the command was ended by an INT from the keyboard, and who else has got that.
+    /// Returns which process group received the Ctrl-C, if one killed the command.
     fn interrupt(&self, status: ExitStatus) -> Option<Interrupt> {
         if status.signal() != Some(Signal::SIGINT as i32) {
             return None;
@@ -396,8 +402,8 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired, because
-    /// a killed process can take time to die.
+    /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
+    /// because a killed process can take time to die.
     async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Others {
         let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
         let mut has_warned = false;
@@ -434,7 +440,7 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Has those of `run`'s own job go on that were stopped when they wanted the terminal.
+/// Resumes the processes in `run`'s job that were stopped for accessing the terminal.
 fn let_job_go_on() {
     _ = kill(OWN_JOB, Signal::SIGCONT);
 }

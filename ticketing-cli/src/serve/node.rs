@@ -28,7 +28,7 @@ use super::reload::Hooks;
 use super::{tunnels, until_the_end};
 use crate::exit::{self, Failure};
 
-/// How long a node that ends waits until its disk has all of the log. One that hangs would keep it for ever.
+/// How long shutdown waits for the Raft log to be flushed. A hung disk would otherwise block it forever.
 const STOP: Duration = Duration::from_secs(10);
 /// Limit on concurrent `/api/cluster` requests, each of which opens peer connections.
 const CLUSTER_REQUESTS: usize = 4;
@@ -41,25 +41,25 @@ const PEER_DESCRIPTORS: usize = 5;
 /// Descriptors for forwarding clients to a leader of an older release, which needs a connection for each.
 const FORWARDING_DESCRIPTORS: usize = 64;
 
-/// Which node of which cluster a server is to be.
+/// The validated configuration of this node and its cluster.
 pub(super) struct Place {
     cluster: ClusterConfig,
     /// The cluster file.
     path: PathBuf,
-    /// The node as the cluster's file has it.
+    /// This node's entry in the cluster file.
     node: NodeAddresses,
-    /// Where it listens for other nodes, if not at its address for them.
+    /// Overrides the bind address for peer connections.
     listen_peers: Option<SocketAddr>,
     storage: Storage,
-    /// Until when its certificate for other nodes is valid, in seconds since 1970.
+    /// The expiry of the peer certificate, in Unix seconds.
     certificate_end: Option<u64>,
-    /// Why other nodes refuse that, if they do.
+    /// The reason why peers will reject the certificate, if there is one.
     refusal: Option<String>,
 }
 
 impl Place {
-    /// Reads the cluster's file, which has the node by this id or address for peers, and adds what is to be warned of to the
-    /// settings. The node's log is in the state directory.
+    /// Reads the cluster file and finds `node` by its id or peer address. Adds warnings to `settings`. The
+    /// Raft log is stored in the state directory.
     pub(super) fn read(
         path: &Path,
         node: &str,
@@ -115,14 +115,14 @@ impl Place {
             as u64
     }
 
-    /// Checks what can be checked without serving, the node's log included.
+    /// Performs the checks of `--check-config`, including that of the Raft log.
     pub(super) fn check(self, settings: &Settings, http: &HttpSettings) -> Result<(), Failure> {
         if let Some(refusal) = &self.refusal {
             return Err(Failure::usage(refusal));
         }
         match self.listen(settings) {
             Ok(listen) => self.check_listen(settings, http, &listen)?,
-            // The name may be one that only the node's machine knows.
+            // The name may resolve only on the node's own host.
             Err(error) => exit::say(format_args!(
                 "warning: the node cannot start on this host: failed to resolve {}: {error}",
                 self.node.client
@@ -144,7 +144,7 @@ impl Place {
         settings.check_distinct(&[listen, peers.as_slice(), http.listen.as_slice()].concat())
     }
 
-    /// Where to listen for clients: at the node's address for them, unless the settings say where else. It blocks.
+    /// Returns the client bind addresses: `--listen`, or else the node's `client` address. Blocks on DNS.
     fn listen(&self, settings: &Settings) -> io::Result<Vec<SocketAddr>> {
         match settings.is_listen_given {
             true => Ok(settings.listen.clone()),
@@ -152,7 +152,7 @@ impl Place {
         }
     }
 
-    /// Says so if other machines can't reach this node, as its name is one of loopback here. It blocks.
+    /// Warns if the node's hostname resolves to loopback, which other hosts cannot reach. Blocks on DNS.
     fn warn_of_loopback(&self, settings: &Settings) {
         let clients = (&self.node.client, settings.is_listen_given, "--listen");
         let peers = (&self.node.peer, self.listen_peers.is_some(), "--listen-peers");
@@ -174,7 +174,7 @@ impl Place {
 
 fn not_started(error: StartError) -> Failure {
     match &error {
-        // The directory is another node's, and no restart mends that.
+        // The directory belongs to another node, so a restart would not help.
         StartError::Storage(storage) if storage.kind() == io::ErrorKind::InvalidInput => {
             Failure::usage(error)
         }
@@ -182,7 +182,7 @@ fn not_started(error: StartError) -> Failure {
     }
 }
 
-/// Looks at the files by which nodes know each other as at those for clients.
+/// Validates the peer secret or certificate with the same checks as client credentials.
 fn judge(files: &SecurityFiles) -> Result<Loaded, Failure> {
     let credentials = match files.clone() {
         SecurityFiles::Secret(path) => Credentials::new(SecretSource::File(path), None, None)?,
@@ -194,7 +194,7 @@ fn judge(files: &SecurityFiles) -> Result<Loaded, Failure> {
     credentials.read()
 }
 
-/// Whether clients of each wire that the node listens for can find their way among the nodes.
+/// Checks that the cluster file supports redirects for every protocol that the node listens on.
 fn check_wires(cluster: &ClusterConfig, settings: &Settings) -> Result<(), String> {
     let listens = |wire| settings.listen_over.iter().any(|&(other, _)| other == wire);
     let count = cluster.nodes.len();
@@ -209,7 +209,7 @@ fn check_wires(cluster: &ClusterConfig, settings: &Settings) -> Result<(), Strin
     }
 }
 
-/// Serves as a node, which has a runtime of its own.
+/// Serves as a cluster node. Raft runs on `runtime`.
 pub(super) async fn serve(
     settings: &Settings,
     http: &HttpSettings,
@@ -229,7 +229,7 @@ pub(super) async fn serve(
     if let Some(refusal) = &place.refusal {
         error!(error = %refusal, "peers will reject this node's certificate");
     }
-    // For as long as the node runs: a server alone that had its directory must not.
+    // Keep `start` alive while the node runs: its lock keeps a standalone server out of the state directory.
     let start = settings.node_start()?;
     let mut server_config = settings.node_server_config()?;
     let listens_v3 = settings.listen_over.iter().any(|&(wire, _)| wire == Wire::V3);
@@ -290,7 +290,7 @@ pub(super) async fn serve(
         async move {
             let driven = driver.await;
             if driven.is_err() {
-                // It has panicked. A server that nobody drives serves nobody.
+                // The driver panicked, and the server cannot work without it.
                 handle.shut_down();
             }
             driven
@@ -303,7 +303,7 @@ pub(super) async fn serve(
     };
     let code = until_the_end(settings, log, &handle, hooks, &ready, server.serve(), hand_over).await?;
     if code != 0 {
-        // By a second signal: nobody waits for what the node still does.
+        // A second signal asked for an immediate exit, so do not wait for the node.
         return Ok(code);
     }
     let driven = match driven {
@@ -312,23 +312,23 @@ pub(super) async fn serve(
     };
     driven.and_then(identity).map_err(Failure::internal)?.map(|()| code).map_err(|why| {
         match &*role.borrow() {
-            // No restart mends it.
+            // A restart would not help.
             Role::WithoutState { .. } => Failure::usage(why),
             _ => Failure::new(exit::SYSTEM, why),
         }
     })
 }
 
-/// The node as its endpoint shows it.
+/// Exposes the node to the admin API.
 struct Shown {
     node: NodeHandle,
-    /// The node's: the endpoint has another one.
+    /// The node's runtime. The admin API runs on a different one.
     runtime: Handle,
     /// Enforces [`CLUSTER_REQUESTS`].
     requests: Arc<Semaphore>,
-    /// If it listens for clients of V3.
+    /// Set if the node listens for V3 clients.
     v3_fingerprint: Option<String>,
-    /// Until when its certificate for other nodes is valid, in seconds since 1970.
+    /// The expiry of the peer certificate, in Unix seconds.
     certificate_end: Option<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Reloads credentials on SIGHUP or request, and connects optional components to the reload and the admin API.
+//! Reloads credentials on SIGHUP or request, and connects optional components to the reload and the admin
+//! API.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ impl Hooks {
                     reload(&loaded, &access);
                 }
             });
-            // Neither part keeps the other from taking effect.
+            // A failure to reload the client credentials does not prevent the peer reload, and vice versa.
             let for_peers = peer_secrets.as_ref().map_or(Ok(()), |reload| reload());
             let errors =
                 [for_clients, for_peers].into_iter().filter_map(|result| Some(result.err()?.message));

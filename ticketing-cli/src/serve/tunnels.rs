@@ -1,4 +1,5 @@
-//! Connects a node's lock server to the peer tunnels, which carry gateways and forwarded clients to the leader.
+//! Connects a node's lock server to the peer tunnels, which carry gateways and forwarded clients to the
+//! leader.
 
 use std::io;
 use std::pin::Pin;

@@ -38,8 +38,8 @@ impl Holder {
     }
 }
 
-/// Runs jobs on `key` one after another. The returned function stops them, and asserts that all succeeded and that
-/// none overlapped another job on that key.
+/// Runs jobs on `key` one after another. The returned function stops them, and asserts that all succeeded and
+/// that none overlapped another job on that key.
 pub(crate) fn run_jobs(cluster: &Cluster, options: &str, key: &str) -> impl FnOnce() + use<> {
     let mut command = cluster.client(&format!("run {options} {key} -- sh -c"));
     command.arg(r#"mkdir "$0" && sleep 0.05 && rmdir "$0""#).arg(cluster.path(&format!("{key}.running")));

@@ -1,7 +1,8 @@
 //! Three real server processes on slow links and disks, and upgrades from releases.
 //!
-//! Run them with `.ci/full faults`. `TICKETING_RELEASE_741C9FA` and `TICKETING_RELEASE_B4C5DF6` name the released
-//! binaries. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that a test fails without its fix.
+//! Run them with `.ci/full faults`. `TICKETING_RELEASE_741C9FA` and `TICKETING_RELEASE_B4C5DF6` name the
+//! released binaries. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that a test
+//! fails without its fix.
 //!
 //! For the full-size failover tests, set `TICKETING_JOB_SECONDS=600` and `TICKETING_FAULTS=50`.
 

@@ -12,7 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The offset of the connecting node's id in the peer handshake: length, magic, protocol and cluster name precede it.
+/// The offset of the connecting node's id in the peer handshake: length, magic, protocol and cluster name
+/// precede it.
 const NODE_ID_AT: usize = 4 + "ticketing peer".len() + 2 + 1 + "tests".len();
 
 /// The link that all connections through one relay share.

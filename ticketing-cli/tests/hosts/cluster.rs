@@ -1,4 +1,4 @@
-//! A cluster whose nodes are hosts, and clients on one more host.
+//! A cluster with one container per node, and one more for the clients.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -11,17 +11,17 @@ use tempfile::TempDir;
 
 use crate::docker::{Host, Network, image};
 
-/// For what must happen, on a machine that does a lot besides.
+/// The timeout for expected events, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// So many nodes a cluster has at most.
+/// The maximum number of nodes.
 const MOST: usize = 6;
-/// The user of the image.
+/// The uid that the image runs as.
 const USER: u32 = 65532;
-/// Where the cluster's file is on each host.
+/// The directory of the cluster file in each container.
 const CONFIG: &str = "/etc/ticketing";
 const STATE: &str = "/var/lib/ticketing";
 
-/// Waits for what must happen.
+/// Polls until the closure returns a value. Panics on timeout.
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -34,7 +34,7 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
 }
 
 pub(crate) struct Cluster {
-    // In the order in which they end.
+    // Fields are dropped in this order: containers first, then their network and files.
     pub(crate) nodes: Vec<Host>,
     pub(crate) network: Network,
     directory: TempDir,
@@ -55,7 +55,7 @@ impl Cluster {
         self
     }
 
-    /// Everything but the nodes.
+    /// Prepares the network and files without starting any node.
     pub(crate) fn prepare(founders: usize) -> Self {
         let image = image().unwrap_or_else(|error| panic!("{error}"));
         let directory = tempfile::tempdir().expect("a directory");
@@ -67,7 +67,7 @@ impl Cluster {
         cluster
     }
 
-    /// Has the cluster's file say that there are the first so many nodes.
+    /// Writes a cluster file that lists the first `count` nodes.
     pub(crate) fn list(&self, count: usize) {
         let mut file =
             "cluster = 'tests'\nsecret-file = 'peers.secret'\nunencrypted-network = true\nelection-timeout = 5\n"
@@ -82,7 +82,7 @@ impl Cluster {
         self.directory.path().join("config")
     }
 
-    /// Where this machine has a node's disk.
+    /// Returns the host directory that is mounted as a node's state directory.
     pub(crate) fn disk(&self, id: usize) -> PathBuf {
         let disk = self.directory.path().join(format!("disk{id}"));
         if !disk.exists() {
@@ -92,7 +92,7 @@ impl Cluster {
         disk
     }
 
-    /// Starts a node, with what is on its disk.
+    /// Starts a node with its existing state directory.
     pub(crate) fn host(&self, id: usize) -> Host {
         let [config, disk] = [
             format!("{}:{CONFIG}:ro", self.config().display()),
@@ -105,34 +105,34 @@ impl Cluster {
         Host::start(&self.network, &format!("node{id}"), &self.image, &options, &arguments)
     }
 
-    /// All nodes but one.
+    /// Returns the indexes of all nodes except `node`.
     pub(crate) fn others(&self, node: usize) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&at| at != node).collect()
     }
 
-    /// Waits until each node would have a lock granted, itself or by the one that leads.
+    /// Waits until every node is ready.
     pub(crate) fn is_whole(&self) {
         self.are_ready(&self.others(usize::MAX));
     }
 
-    /// The same of some of them.
+    /// Waits until the given nodes are ready.
     pub(crate) fn are_ready(&self, nodes: &[usize]) {
         for &node in nodes {
             eventually("the nodes are ready", || self.nodes[node].run(&["status"]).ok());
         }
     }
 
-    /// Where clients reach all nodes that there will ever be (`CL-19`).
+    /// Returns the client addresses of all current and future nodes (`CL-19`).
     pub(crate) fn addresses(&self) -> String {
         (1..=MOST).map(|id| format!("node{id}:5225")).collect::<Vec<_>>().join(",")
     }
 
-    /// Waits until a node leads, and gives its place among the nodes. Only for clusters none of whose nodes is paused.
+    /// Waits for a leader and returns its index. No node may be paused.
     pub(crate) fn leader(&self) -> usize {
         self.leader_among(&self.others(usize::MAX))
     }
 
-    /// The same, among some of them.
+    /// Waits until one of `nodes` is the leader, and returns its index.
     pub(crate) fn leader_among(&self, nodes: &[usize]) -> usize {
         let leads = |&&at: &&usize| {
             self.nodes[at].run(&["ping", "--server", &format!("node{}:5225", at + 1)]).is_ok()
@@ -140,12 +140,12 @@ impl Cluster {
         eventually("a leader", || nodes.iter().find(leads).copied())
     }
 
-    /// Lets clients loose on the cluster, for at most this many seconds.
+    /// Starts `ticketing bench` against the cluster for at most `seconds`.
     pub(crate) fn load(&self, seconds: u32) -> Load {
         let seconds = seconds.to_string();
         let addresses = self.addresses();
         let bench = ["bench", "--quiet", "--json", "--across-restarts", "holds", "--duration", &seconds];
-        // Some wait for each other, and no lock is lost for long.
+        // Use some contention, and short leases so that orphaned locks expire quickly.
         let kind =
             ["--connections", "3", "--window", "8", "--rate", "500", "--contention", "5", "--hold", "0.002"];
         let times = ["--wait", "1", "--lease", "6", "--server", &addresses];
@@ -153,14 +153,14 @@ impl Cluster {
     }
 }
 
-/// Clients at work, who judge what they get: no lock has two holders, and tokens rise.
+/// A running `ticketing bench`, which verifies mutual exclusion and increasing tokens.
 pub(crate) struct Load(Host);
 
 impl Load {
-    /// Acquires a lock of such a name, which is then held, and gives its token.
+    /// Acquires a key derived from `name`, leaves it held, and returns its token.
     pub(crate) fn lock(&self, cluster: &Cluster, name: &str) -> u64 {
         let (addresses, mut tries) = (cluster.addresses(), 0);
-        // A leader that has lost its majority for a moment leaves an acquire unanswered, and the lock perhaps held.
+        // A brief loss of quorum can leave an acquire indeterminate, so each attempt uses a new key.
         let said = eventually(name, || {
             tries += 1;
             let key = format!("{name}-{tries}");
@@ -170,7 +170,7 @@ impl Load {
         said.split_whitespace().next().and_then(|token| token.parse().ok()).expect("a token")
     }
 
-    /// Works under a lock for a moment, on the clients' host, and fails if it is not granted within 10 s.
+    /// Runs a short job in the clients' container. Panics if the lock is not granted within 10 s.
     pub(crate) fn work(&self, cluster: &Cluster, key: &str) {
         let addresses = cluster.addresses();
         let run =
@@ -178,7 +178,7 @@ impl Load {
         self.0.run(&run).unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Ends it, and gives its report. It fails where the locks did.
+    /// Stops the load and prints its totals. Panics if it found a violation.
     pub(crate) fn end(self) {
         if self.0.is_running() {
             self.0.signal("INT");

@@ -1,4 +1,4 @@
-//! Disks that are full, or give back other bytes than they were given.
+//! Full and corrupted disks.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::cluster::{Cluster, eventually};
 
-/// A small disk in memory.
+/// A small tmpfs mount.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -43,7 +43,7 @@ fn a_leader_whose_disk_is_full_ends_and_comes_back_when_there_is_room() {
     assert_eq!(cluster.nodes[leader].wait(), 71);
     cluster.leader_among(&cluster.others(leader));
     let first = load.lock(&cluster, "between");
-    // It says so again, and is none the worse for it.
+    // A restart fails the same way, without damaging the state.
     cluster.nodes[leader].start_again();
     assert_eq!(cluster.nodes[leader].wait(), 71);
     fs::remove_file(ballast).expect("it is there");
@@ -54,7 +54,7 @@ fn a_leader_whose_disk_is_full_ends_and_comes_back_when_there_is_room() {
     load.end();
 }
 
-/// The longest file below a directory.
+/// Returns the largest file in a directory.
 fn longest(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("a file").path());
     files.max_by_key(|path| fs::metadata(path).expect("it is there").len()).expect("a log")
@@ -68,7 +68,7 @@ fn a_node_with_a_damaged_log_refuses_to_start_and_deletes_nothing() {
     let load = cluster.load(600);
     let damaged = cluster.others(cluster.leader())[0];
     let log = cluster.disk(damaged + 1).join("log");
-    // There is something to damage.
+    // Wait until the log is large enough to corrupt.
     eventually("a log", || (fs::metadata(longest(&log)).ok()?.len() > 100_000).then_some(()));
     cluster.nodes[damaged].signal("KILL");
     cluster.nodes[damaged].wait();

@@ -1,15 +1,15 @@
-//! Hosts of a test's own: containers in a network that the test makes. They end with what stands for them here.
+//! Docker containers and networks that are removed when their handles are dropped.
 
 use std::path::Path;
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// What is called so belongs to a test, whose process has the number that follows.
+/// The name prefix of test containers and networks. The test's pid follows it.
 const PREFIX: &str = "ticketing-test-";
 
-/// Runs a program to its end, and gives what it says on stdout; else what it says on stderr.
+/// Runs a program and returns its stdout, or its stderr if it fails.
 fn say(program: &str, arguments: &[&str]) -> Result<String, String> {
-    // Docker's client waits for its engine for ever.
+    // The Docker client has no timeout of its own.
     let mut command = Command::new("timeout");
     let output =
         command.args(["300", program]).args(arguments).output().map_err(|error| error.to_string())?;
@@ -25,7 +25,7 @@ pub(crate) fn docker(arguments: &[&str]) -> Result<String, String> {
     say("docker", arguments)
 }
 
-/// The image to test, or why there are no hosts.
+/// Returns the image to test, or the reason why containers cannot be used.
 pub(crate) fn image() -> Result<String, String> {
     let image = std::env::var("TICKETING_IMAGE")
         .map_err(|_| "TICKETING_IMAGE names no image; deploy/image builds one".to_owned())?;
@@ -37,7 +37,7 @@ pub(crate) fn image() -> Result<String, String> {
     Ok(image)
 }
 
-/// Takes away what tests have left that were killed.
+/// Removes the containers and networks of tests that were killed.
 fn remove_left_behind() {
     let filter = format!("name={PREFIX}");
     let is_over = |name: &&str| {
@@ -74,13 +74,13 @@ impl Drop for Network {
     }
 }
 
-/// A container, which the others in its network reach by its name there.
+/// A container, reachable by name within its network.
 pub(crate) struct Host {
     name: String,
 }
 
 impl Host {
-    /// Starts `ticketing` with these arguments on a host of this name. `options` are Docker's.
+    /// Starts `ticketing` with `arguments` in a container called `name`. `options` are passed to Docker.
     pub(crate) fn start(
         Network(network): &Network,
         name: &str,
@@ -90,13 +90,13 @@ impl Host {
     ) -> Self {
         let full = format!("{network}-{name}");
         let place = ["run", "--detach", "--name", &full, "--network", network, "--network-alias", name];
-        // Before it is started, so that it ends also where that fails.
+        // Create the handle first, so that the container is removed even if it fails to start.
         let host = Self { name: full.clone() };
         docker(&[&place[..], options, &[image], arguments].concat()).expect("a host");
         host
     }
 
-    /// Docker's word on it.
+    /// Returns the output of `docker inspect` for a format string.
     fn look(&self, what: &str) -> String {
         docker(&["inspect", "--format", what, &self.name]).expect("the host is there")
     }
@@ -109,50 +109,50 @@ impl Host {
         docker(&["kill", "--signal", signal, &self.name]).expect("a signal");
     }
 
-    /// Waits until its program has ended, and gives the exit code.
+    /// Waits for the container to exit and returns its exit code.
     pub(crate) fn wait(&self) -> u8 {
         let code = docker(&["wait", &self.name]).expect("it ends");
         code.parse().expect("an exit code")
     }
 
-    /// Ends it in good order.
+    /// Stops the container gracefully.
     pub(crate) fn stop(&self) {
         docker(&["stop", "--time", "60", &self.name]).expect("it stops");
     }
 
-    /// Starts it again, with what is on its disks.
+    /// Restarts the container with its existing volumes.
     pub(crate) fn start_again(&self) {
         docker(&["start", &self.name]).expect("it starts");
     }
 
-    /// Runs `ticketing` there once more.
+    /// Runs another `ticketing` process in the container.
     pub(crate) fn run(&self, arguments: &[&str]) -> Result<String, String> {
         docker(&[&["exec", &self.name, "ticketing"], arguments].concat())
     }
 
-    /// What it has said on stdout.
+    /// Returns the container's stdout.
     pub(crate) fn said(&self) -> String {
         docker(&["logs", &self.name]).expect("a log")
     }
 
-    /// What it has said on stderr.
+    /// Returns the container's stderr.
     pub(crate) fn log(&self) -> String {
         let log = Command::new("docker").args(["logs", &self.name]).output().expect("a log");
         String::from_utf8_lossy(&log.stderr).into_owned()
     }
 
-    /// From now on nothing arrives here that `other` sends. It does not notice.
+    /// Silently drops all packets from `other`.
     pub(crate) fn ignore(&self, other: &Self) {
         self.firewall(&["--append", "INPUT", "--source", &other.address(), "--jump", "DROP"]);
     }
 
-    /// The same, but connections from there are reset.
+    /// Resets all connections from `other`.
     pub(crate) fn refuse(&self, other: &Self) {
         let reset = ["--protocol", "tcp", "--jump", "REJECT", "--reject-with", "tcp-reset"];
         self.firewall(&[&["--append", "INPUT", "--source", &other.address()][..], &reset].concat());
     }
 
-    /// One of so many packets that come here is lost, by chance.
+    /// Drops one in `packets` incoming packets at random.
     pub(crate) fn lose_one_of(&self, packets: u32) {
         let share = (1.0 / f64::from(packets)).to_string();
         let chance = ["--match", "statistic", "--mode", "random", "--probability", &share];
@@ -163,7 +163,7 @@ impl Host {
         self.look("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}")
     }
 
-    /// Everything arrives again.
+    /// Removes all firewall rules.
     pub(crate) fn ignore_nobody(&self) {
         self.firewall(&["--flush", "INPUT"]);
     }
@@ -173,7 +173,7 @@ impl Host {
         say("nsenter", &[&[&network, "iptables", "--wait"], rule].concat()).expect("a rule");
     }
 
-    /// Takes its cable out, or plugs it in again.
+    /// Connects the container to its network, or disconnects it.
     pub(crate) fn plug(&self, Network(network): &Network, name: &str, is_in: bool) {
         let arguments = match is_in {
             true => &["network", "connect", "--alias", name, network, &self.name][..],

@@ -1,4 +1,4 @@
-//! Nodes that die, stand still, and are restarted.
+//! Nodes that are killed, frozen and restarted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
@@ -22,13 +22,13 @@ fn a_leader_that_is_killed_is_replaced_and_comes_back() {
         assert!(token > last, "{token} after {last}");
         last = token;
         cluster.nodes[leader].start_again();
-        // The next one is killed with this one as the one that must agree.
+        // The restarted node must be part of the quorum when the next leader is killed.
         cluster.is_whole();
     }
     load.end();
 }
 
-/// What it held, proposed and timed when it was stopped is nobody's any more when it goes on (`CL-8`, `CL-12`).
+/// A resumed leader must not act on its stale holds, proposals or timers (`CL-8`, `CL-12`).
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_on() {
@@ -39,7 +39,7 @@ fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_
         cluster.nodes[leader].signal("STOP");
         cluster.leader_among(&cluster.others(leader));
         load.lock(&cluster, &format!("without-{time}"));
-        // The clients' leases have 6 s.
+        // Outlast the clients' 6 s leases.
         sleep(Duration::from_secs(8));
         cluster.nodes[leader].signal("CONT");
         cluster.is_whole();

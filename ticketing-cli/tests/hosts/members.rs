@@ -1,9 +1,10 @@
-//! Nodes that join, and one that is lost for good (`CL-16`).
+//! Adding nodes, and replacing one that is permanently lost (`CL-16`).
 
 use crate::cluster::{Cluster, eventually};
 
 impl Cluster {
-    /// Has the leader change who belongs to the cluster, by way of a node. One that has just been started is not there at once.
+    /// Runs a membership change through node `by`. Retries, because a new node takes time to become
+    /// reachable.
     fn change(&self, by: usize, arguments: &[&str]) {
         let command = [&["cluster"], arguments, &["--yes"]].concat();
         eventually("the members change", || {
@@ -11,7 +12,7 @@ impl Cluster {
         });
     }
 
-    /// Starts a node that is to join.
+    /// Starts a new node and returns its id.
     fn newcomer(&mut self) -> String {
         let id = self.nodes.len() + 1;
         self.list(id);

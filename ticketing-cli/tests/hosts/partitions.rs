@@ -1,4 +1,4 @@
-//! Hosts that do not hear each other.
+//! Network partitions and packet loss.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -6,10 +6,11 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::docker::Host;
 
-/// Longer than the others are patient with their leader, and than its leases are for clients.
+/// Longer than both the election timeout and the clients' leases.
 const LONG: Duration = Duration::from_secs(8);
 
-/// Cuts the leader off, looks at who leads without it, and mends the network. The leader's clients still reach it.
+/// Partitions the leader from its peers, checks that it is replaced, and heals the partition. Clients can
+/// still reach the old leader.
 fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
@@ -21,7 +22,7 @@ fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
     cluster.leader_among(&others);
     let first = load.lock(&cluster, "between");
     sleep(LONG);
-    // Whoever asks the old one is sent away, and finds the others (`CL-12`).
+    // The old leader rejects clients, which then find the new one (`CL-12`).
     let second = load.lock(&cluster, "later");
     assert!(second > first, "{second} after {first}");
     cluster.nodes.iter().for_each(Host::ignore_nobody);
@@ -50,7 +51,8 @@ fn a_leader_that_hears_no_other_node_is_replaced() {
     without_their_leader(|cluster, leader, other| cluster.nodes[leader].ignore(&cluster.nodes[other]));
 }
 
-/// Who has lost the leader alone must not depose it, be it silent there or its connections gone.
+/// A node that alone loses contact with the leader must not depose it, whether its connections are reset or
+/// go silent.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
 fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
@@ -78,7 +80,7 @@ fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
     load.end();
 }
 
-/// What is lost is sent again, later than all that comes behind it is wanted.
+/// Retransmissions delay all later data on the connection.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
 fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
@@ -96,7 +98,7 @@ fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
     load.end();
 }
 
-/// Its clients are cut off with it.
+/// The leader is cut off from its clients too.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
 fn a_leader_whose_cable_is_out_is_replaced_and_comes_back() {

@@ -1,4 +1,4 @@
-//! `ticketing bench`, against a server that locks and against some that do not.
+//! `ticketing bench` against a real server and against faulty ones.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -23,7 +23,7 @@ fn report(output: &Output) -> Value {
     serde_json::from_str(&stdout(output)).expect("JSON")
 }
 
-/// A server that grants whatever it is asked for, with the tokens that `next` gives, and knows no holds.
+/// Starts a faulty server that grants every acquire, with tokens from `next`.
 fn planted(next: impl FnMut() -> u64 + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -128,7 +128,8 @@ fn a_token_that_falls_is_seen() {
     assert!(said.contains("VIOLATION: tokens did not increase") && said.contains("999999"), "{said}");
 }
 
-/// Waits until a server whose first token was this one has granted locks to others, or until `is_over`.
+/// Waits until the server has granted a lock to another client, which shows as a gap in its tokens, or until
+/// `is_over` returns true.
 fn has_load(server: &Server, first_token: u64, mut is_over: impl FnMut() -> bool) {
     let mut watch = Wire::connect(&server.address(), b"");
     let mut asked = 0;
@@ -140,8 +141,8 @@ fn has_load(server: &Server, first_token: u64, mut is_over: impl FnMut() -> bool
     });
 }
 
-/// Loads a server that ends, and comes back with these tokens and without its holds. How the load ends: by itself,
-/// or by INT once it has got locks again.
+/// Runs `bench` across a restart that forgets all holds and resumes at `first_token`. Returns its exit code,
+/// report and stderr. Without `arguments`, `bench` is interrupted once it gets locks again.
 fn over_a_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, String) {
     let port = Port::reserve();
     let address = port.address().to_string();
@@ -151,7 +152,7 @@ fn over_a_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, 
     command.args(["--server", &address, "-d", "60", "-q", "--json"]).args(arguments).stdout(Stdio::piped());
     let mut load = Running::spawn_piped(&mut command);
     has_load(&server, 1_000_000, || false);
-    // In good order, so that the load hears of its grants.
+    // Shut down gracefully, so that `bench` receives its pending grants.
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");
     let server = start(first_token);
@@ -196,7 +197,7 @@ fn in_an_open_loop_a_stall_is_everybodys_latency() {
         bench(&planted(stalling), &["-d", "7", "-c", "1", "-W", "1", "--rate", "50", "--json", "-q"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let report = report(&output);
-    // In a closed loop one operation would have been slow; here it is all that were due meanwhile.
+    // A closed loop would record one slow operation. Here, all those scheduled during the stall are slow.
     assert!(report["acquire"]["p50"].as_u64() > Some(100_000_000), "{report}");
 }
 
@@ -207,7 +208,7 @@ fn the_exit_code_says_why_there_was_no_load() {
     let node = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = node.local_addr().expect("an address").to_string();
     thread::spawn(move || {
-        // The greeting of the second node of several (`W3-1`).
+        // The V3 greeting of a cluster's second node (`W3-1`).
         let greeting = [b"TCKCLI3\0\0\x03\x01\x01", &[7; 16][..]].concat();
         node.incoming().for_each(|peer| drop(peer.and_then(|mut peer| peer.write_all(&greeting))));
     });
@@ -245,7 +246,7 @@ fn a_load_may_take_each_wire() {
     let secret = evidence.write("secret", "one of many bytes");
     let others = ["--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"];
     let server = Server::with(&[&["--secret-file", &secret], &others[..]].concat());
-    // Over T2 a server says nothing of a wrong secret (`W2-6`).
+    // A T2 server does not report a wrong secret (`W2-6`).
     for (at, wire, refused) in [(0, "extended", 77), (1, "v3", 77), (2, "t2", 75)] {
         let address = server.addresses[at].to_string();
         let load = |secret: &str| {

@@ -1,4 +1,4 @@
-//! Three nodes are one service, which outlives each of them (`CL-1`, `CL-11`).
+//! A three-node cluster survives the loss of any one node (`CL-1`, `CL-11`).
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Output, Stdio};
@@ -9,23 +9,24 @@ use nix::sys::signal::Signal;
 
 use crate::support::{Evidence, Server, eventually, quiet_serve, stderr, stdout, ticketing};
 
-/// So many nodes a cluster has at most.
+/// The maximum number of nodes.
 const MOST: u8 = 5;
 
-/// Nodes, each on an address of its own, so that its ports are free: other tests use 127.0.0.1.
+/// A cluster whose nodes each have their own loopback address, so that fixed ports do not collide with other
+/// tests.
 pub(crate) struct Cluster {
     pub(crate) evidence: Evidence,
-    /// The first address's second number.
+    /// The base for the second octet of the nodes' addresses.
     first: u8,
-    /// By their ids less 1.
+    /// Indexed by id minus 1.
     pub(crate) nodes: Vec<Option<Server>>,
 }
 
 impl Cluster {
-    /// The nodes 1, 2 and 3.
+    /// Starts nodes 1, 2 and 3.
     pub(crate) fn start() -> Self {
         let mut cluster = Self::empty(3);
-        // They are founded together.
+        // Start the nodes concurrently, because they bootstrap together.
         cluster.nodes = thread::scope(|scope| {
             let starting: Vec<_> = (1..=3)
                 .map(|id| {
@@ -40,7 +41,7 @@ impl Cluster {
         cluster
     }
 
-    /// The file of a cluster of that many nodes, of which none runs.
+    /// Writes the files of a cluster with `count` nodes, without starting any.
     pub(crate) fn empty(count: usize) -> Self {
         static CLUSTERS: AtomicU8 = AtomicU8::new(0);
         let first = 10 + MOST * CLUSTERS.fetch_add(1, Ordering::Relaxed);
@@ -50,9 +51,9 @@ impl Cluster {
         cluster
     }
 
-    /// Has the file say that there are the first so many nodes.
+    /// Writes a cluster file that lists the first `count` nodes.
     pub(crate) fn list(&self, count: usize) {
-        // Nodes that share a busy machine with other tests hear each other late, and a leader counts as none before that.
+        // A long election timeout prevents spurious elections on a busy machine.
         let mut file =
             String::from("cluster = \"tests\"\nsecret-file = \"peers.secret\"\nelection-timeout = 20\n");
         for id in 1..=count {
@@ -67,22 +68,22 @@ impl Cluster {
         Ipv4Addr::new(127, self.first + u8::try_from(id).expect("few nodes"), high, low.max(1))
     }
 
-    /// Where other nodes reach a node.
+    /// Returns a node's peer address.
     pub(crate) fn peer(&self, id: usize) -> String {
         format!("{}:5301", self.host(id))
     }
 
-    /// Where clients do.
+    /// Returns a node's client address.
     pub(crate) fn address(&self, id: usize) -> String {
         format!("{}:5225", self.host(id))
     }
 
-    /// Where operators do.
+    /// Returns a node's admin address.
     pub(crate) fn endpoint(&self, id: usize) -> String {
         format!("{}:5226", self.host(id))
     }
 
-    /// Where clients reach all nodes that there will ever be.
+    /// Returns the client addresses of all current and future nodes.
     pub(crate) fn addresses(&self) -> Vec<String> {
         (1..=usize::from(MOST)).map(|id| self.address(id)).collect()
     }
@@ -91,7 +92,7 @@ impl Cluster {
         Server::spawn(self.command(id))
     }
 
-    /// What starts a node, with an endpoint for operators.
+    /// Returns the command that starts a node with the admin API enabled.
     pub(crate) fn command(&self, id: usize) -> Command {
         let mut command = quiet_serve();
         command.args(["--cluster", &self.evidence.text("cluster.toml"), "--node", &id.to_string()]);
@@ -99,13 +100,13 @@ impl Cluster {
         command
     }
 
-    /// A subcommand that finds the leader.
+    /// Runs a client subcommand with the addresses of all nodes.
     pub(crate) fn ask(&self, subcommand: &str, arguments: &[&str]) -> Output {
         let mut command = ticketing(subcommand);
         command.args(["--server", &self.addresses().join(",")]).args(arguments).output().expect("it starts")
     }
 
-    /// The token of a lock that is held from then on.
+    /// Acquires `key`, leaves it held, and returns its token.
     pub(crate) fn acquire(&self, key: &str) -> u64 {
         let output = self.ask("acquire", &["-w", "60", key]);
         let said = stdout(&output);
@@ -113,7 +114,7 @@ impl Cluster {
         token.unwrap_or_else(|| panic!("{said}{}", stderr(&output)))
     }
 
-    /// Which node leads.
+    /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
         let mut leader = None;
         eventually("a leader", || {
@@ -127,7 +128,7 @@ impl Cluster {
     }
 }
 
-/// `AU-9`, `CL-17`: its addresses are in the cluster's file, and not among the options of a server.
+/// The exposure checks also cover addresses that come from the cluster file (`AU-9`, `CL-17`).
 #[test]
 fn a_node_that_strangers_could_use_is_refused() {
     let cluster = Cluster::empty(1);
@@ -154,7 +155,7 @@ fn a_node_that_strangers_could_use_is_refused() {
     );
 }
 
-/// Where something else knows a node by its name, its id may change: it gets another one with another disk.
+/// An orchestrator knows a node by its address, while the id changes when the disk is replaced.
 #[test]
 fn a_node_is_named_by_its_id_or_by_its_address() {
     let cluster = Cluster::empty(2);
@@ -245,7 +246,7 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
     }
 }
 
-/// A server alone would grant what the cluster's clients hold.
+/// A standalone server would grant locks that the cluster's clients hold.
 #[test]
 fn a_server_alone_does_not_take_a_nodes_state() {
     let cluster = Cluster::start();

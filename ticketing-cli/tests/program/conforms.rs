@@ -1,4 +1,5 @@
-//! What the conformance suite says of a cluster: the node that leads is a server like any other, and the others say so.
+//! Runs the conformance suite against a cluster: the leader behaves like a standalone server, and followers
+//! redirect.
 
 use std::sync::Mutex;
 use std::thread;
@@ -16,7 +17,7 @@ use crate::support::Server;
 #[ignore = "slow: runs the whole conformance suite against a cluster"]
 fn three_nodes_pass_the_conformance_suite() {
     let mut report = judge();
-    // A machine that pauses nodes and suite for too long shows nothing of a case.
+    // A long pause on a busy machine makes a case inconclusive, so retry.
     for _ in 0..2 {
         if !report.cases.iter().any(|case| matches!(case.outcome, Outcome::Inconclusive(_))) {
             break;
@@ -29,7 +30,7 @@ fn three_nodes_pass_the_conformance_suite() {
     assert_eq!(passed.filter(|case| case.info.id.starts_with("cluster/")).count(), 5, "{report}");
 }
 
-/// What the suite says of a new cluster.
+/// Runs the suite against a new cluster.
 fn judge() -> Report {
     let cluster = Cluster::empty(3);
     let start = &|id| {
@@ -51,7 +52,7 @@ fn judge() -> Report {
         connections: Some(250),
         unauthenticated: Some(80),
     };
-    // They are founded together.
+    // Start the nodes concurrently, because they bootstrap together.
     let servers = thread::scope(|scope| {
         [1, 2, 3].map(|id| scope.spawn(move || start(id))).map(|node| node.join().expect("a node"))
     });
@@ -65,7 +66,7 @@ fn judge() -> Report {
         let at = addresses.iter().position(|other| other == address).expect("one of them");
         let mut server = servers[at].lock().expect("no panic");
         server.signal(Signal::SIGTERM);
-        // Until then it may still confirm what another one does.
+        // Until it exits, the node can still acknowledge entries.
         server.child.wait()?;
         Ok(())
     };

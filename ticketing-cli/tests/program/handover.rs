@@ -1,4 +1,4 @@
-//! A leader that hands over, with the program's parts in one process: so a test can pause the other node.
+//! Leadership transfer, with the nodes in one process so that a test can pause a node's runtime.
 
 use std::future::pending;
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::cluster::Cluster;
 use crate::support::{Wire, eventually};
 
 const SECRET: &[u8] = b"a secret of all clients";
-/// Nothing but the test may have another node lead.
+/// Long enough that only the test can cause a leader change.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A node that keeps nothing.
+/// Returns the configuration of a node with in-memory storage.
 fn config(cluster: &Cluster, id: u64) -> NodeConfig {
     let file = ClusterConfig::read(Path::new(&cluster.evidence.text("cluster.toml"))).expect("it is good");
     let mut config = NodeConfig::new(file, id, Storage::Memory, Token::new(1));
@@ -26,7 +26,7 @@ fn config(cluster: &Cluster, id: u64) -> NodeConfig {
     config
 }
 
-/// The server in front of it.
+/// Binds a lock server for a node.
 fn bind(runtime: &Runtime) -> (ClusterServer, LeadHandle) {
     let clients = ServerConfig::new(Secret::new(SECRET), fresh_tokens().expect("a clock"));
     runtime.block_on(ClusterServer::bind_node("127.0.0.1:0", clients, "here:1")).expect("a port")
@@ -42,13 +42,13 @@ async fn leads(node: &Node) {
     tokio::time::timeout(Duration::from_secs(60), leads).await.expect("it leads").expect("it runs");
 }
 
-/// `OP-7`: or else nobody could have it until the lease is over.
+/// Otherwise the lock would be unavailable until its lease expires (`OP-7`).
 #[test]
 fn what_was_granted_to_a_client_that_has_gone_is_free_when_the_next_node_leads() {
     let cluster = Cluster::empty(2);
     let (here, there) = (runtime(2), runtime(1));
     let next = there.block_on(Node::start(config(&cluster, 2))).expect("it starts");
-    // It runs until the end of the test: of two nodes, the next leader needs both.
+    // This node runs until the test ends, because a two-node quorum needs both.
     let node = Arc::new(here.block_on(Node::start(config(&cluster, 1))).expect("it starts"));
     here.block_on(leads(&node));
 
@@ -92,7 +92,7 @@ fn who_drives_a_leader_only_to_leave_has_it_hand_over() {
     here.block_on(leads(&next));
 }
 
-/// The holds know nothing yet of what the earlier one had under way.
+/// A new epoch is needed, because the holds do not yet reflect the previous driver's pending proposals.
 #[test]
 fn who_drives_a_node_again_does_so_in_another_leadership() {
     let (cluster, here) = (Cluster::empty(1), runtime(2));
@@ -112,7 +112,7 @@ fn who_drives_a_node_again_does_so_in_another_leadership() {
                 true
             }
         });
-        // There is one at a time.
+        // Only one driver can be active, so a second one returns immediately.
         assert_eq!(here.block_on(drive(&node, &lead, async {})), Ok(()));
         assert_eq!(clients.readiness(), Ok(()), "the second one has ended it");
         driving.abort();

@@ -1,4 +1,4 @@
-//! What operators see of the extended protocol.
+//! Labels, renewals and resumes as shown by the admin API and the admin subcommands.
 
 use ticketing_program::admin::{LockDetails, Locks};
 

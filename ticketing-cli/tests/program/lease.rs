@@ -1,4 +1,4 @@
-//! The work never outlives the lease, whoever is killed or stopped.
+//! The command never outlives the lease, whichever process is killed or stopped.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -15,13 +15,13 @@ use crate::support::{
     Evidence, Running, Server, Wire, alive, eventually, guard_of, pid, process_state, stderr, stop, ticketing,
 };
 
-/// A command that ignores TERM and leaves a mark every 10 ms for as long as it lives.
+/// Returns a script that ignores SIGTERM and writes a heartbeat every 10 ms.
 fn stubborn(evidence: &Evidence) -> String {
     let [pid, beats] = ["pid", "beats"].map(|name| evidence.text(name));
     format!("echo $$ > '{pid}'; trap '' TERM; while :; do date +%s.%N >> '{beats}'; sleep 0.01; done")
 }
 
-/// When the stubborn command was last alive, in seconds since 1970.
+/// Returns the time of the script's last heartbeat, in Unix seconds.
 fn last_beat(evidence: &Evidence) -> f64 {
     let beats = evidence.read("beats");
     let whole = beats.rfind('\n').map_or("", |end| &beats[..end]);
@@ -32,11 +32,11 @@ fn seconds_since_1970() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs_f64()
 }
 
-/// Starts the stubborn command under a lease of 20 s that was waited for for 5 s. Returns when it works, with the
-/// lease's end at the server, which is not before that, in seconds since 1970.
+/// Starts the heartbeat script under a 20 s lease, after a 5 s wait for the lock. Returns once the script
+/// runs, with a lower bound on the lease expiry at the server, in Unix seconds.
 ///
-/// On the base protocol `run` counts its lease from the request, so it must stop the command 5 s before that end.
-/// That leaves enough margin for a busy machine.
+/// On the base protocol, `run` counts its lease from the request, so it must stop the command 5 s before that
+/// expiry. That leaves enough margin for a busy machine.
 fn start(server: &Server, evidence: &Evidence, grace: &str, command: &[&str]) -> (Running, f64) {
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 250, 1, "k");
@@ -54,13 +54,13 @@ fn start(server: &Server, evidence: &Evidence, grace: &str, command: &[&str]) ->
     (run, released + 20.0)
 }
 
-/// Waits for the lock by hand and tells when it came, in seconds since 1970. By then the stubborn command is dead.
+/// Waits for the lock, asserts that the heartbeat script is dead, and returns the grant time in Unix seconds.
 fn wait_for_the_lock(server: &Server, evidence: &Evidence) -> f64 {
     let mut waiter = Wire::connect(&server.address(), b"");
     waiter.acquire(60, 1, 1, "k");
     assert_eq!(waiter.acquired("k").0, b'A');
     let granted = seconds_since_1970();
-    // What it has just forked looks the same, and may still have to begin.
+    // Match by pid, because a child that the script has just forked has the same command line.
     let command = Pid::from_raw(evidence.read("pid").trim().parse().expect("its number"));
     if alive(&evidence.text("beats")).iter().any(|(pid, _)| *pid == command) {
         kill(command, Signal::SIGKILL).expect("it is alive");
@@ -108,14 +108,14 @@ fn kill_9_of_run_frees_the_key_as_soon_as_nobody_of_the_group_is_alive() {
         let evidence = Evidence::new();
         let script = stubborn(&evidence);
         let mut command = server.run(&["--grace", "0.5", "k", "--", leave, "sh", "-c", &script]);
-        // Where it was alone in its group, there is nobody whose group the guard could join.
+        // `run` is alone in its process group, so the group disappears when it is killed.
         command.process_group(0);
         let mut run = Running::spawn(command);
         eventually("a first beat", || evidence.read("beats").contains('\n'));
         let guard = guard_of(&run.0);
         run.signal(Signal::SIGKILL);
         run.wait();
-        // Its lease is far longer than patience.
+        // The lease is far longer than the test's timeout, so a grant proves a release.
         let granted = wait_for_the_lock(&server, &evidence);
         assert!(last_beat(&evidence) < granted);
         eventually("the guard's end", || !alive("__guard").iter().any(|(pid, _)| *pid == guard));
@@ -131,7 +131,7 @@ fn kill_9_of_run_before_the_command_starts_frees_the_key_too() {
     let mut command = ticketing("run");
     let mut run = Running::spawn_piped(command.args(["-v", "-s", &address, "k", "--", "sleep", "60"]));
     let (mut server, owner) = Wire::asked_for_k(&listener);
-    // Without it nothing goes on.
+    // Stopping the guard keeps the command from starting.
     let guard = guard_of(&run.0);
     stop(guard);
     server.grant_k(7, owner);
@@ -167,7 +167,7 @@ fn kill_9_of_run_ends_the_command_without_waiting_for_the_lease() {
         evidence.text("term"),
         evidence.text("up")
     );
-    // Its whole process group is killed, as shells and supervisors do it.
+    // Kill `run`'s whole process group, as shells and supervisors do.
     let mut command = server.run(&["--lease", "60", "k", "--", "sh", "-c", &script]);
     command.process_group(0);
     let mut run = Running::spawn(command);
@@ -187,7 +187,7 @@ fn whoever_kills_runs_own_group_does_not_get_the_guard() {
     command.process_group(0);
     let mut run = Running::spawn(command);
     let command = Pid::from_raw(evidence.line("up").parse().expect("its number"));
-    // Another one of the group, as the rest of a script.
+    // Another member of the group stands in for the rest of a script.
     let mut rest =
         Command::new("sleep").arg("60").process_group(run.0.id().cast_signed()).spawn().expect("sleep");
     run.signal(Signal::SIGKILL);
@@ -200,7 +200,7 @@ fn whoever_kills_runs_own_group_does_not_get_the_guard() {
 
 #[test]
 fn kill_9_of_a_waiter_frees_its_place_at_once() {
-    // There is room for one waiter, so whoever is refused shows that somebody waits (`AD-3`).
+    // The queue holds one waiter, so a `busy` reply proves that another client is waiting (`AD-3`).
     let server = Server::with(&["--max-waiters-per-key", "1"]);
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 250, 1, "k");
@@ -211,7 +211,7 @@ fn kill_9_of_a_waiter_frees_its_place_at_once() {
     loop {
         eventually("its connections, or its end", || server.connections() == 4 || waiter.has_ended());
         if waiter.has_ended() {
-            // It found the place taken by the probe below.
+            // The probe below had taken the only queue slot.
             waiter = start_waiter();
             continue;
         }
@@ -228,7 +228,7 @@ fn kill_9_of_a_waiter_frees_its_place_at_once() {
         other.acquired("k").0 == b'T'
     });
     other.acquire(250, 250, 2, "k");
-    // What comes behind it is answered, and it is not: it waits.
+    // The sentinel's reply comes first, so the acquire is queued.
     other.release(0, "k");
     assert_eq!(other.released("k"), b'N', "the place was free");
     holder.release(token, "k");
@@ -355,7 +355,7 @@ fn descendants_in_the_group_end_with_the_lease_too() {
 fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     let server = Server::start();
     let evidence = Evidence::new();
-    // One with much memory takes its time to die. `tail` keeps all of what it got in memory.
+    // A process with a lot of memory is slow to exit. `tail` buffers all its input.
     let (up, hog) = (evidence.text("up"), evidence.text("hog"));
     let script = format!(
         "{{ head -c 200000000 /dev/zero; echo up > '{up}'; sleep 60; }} | {{ \
@@ -367,7 +367,7 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     let hog = Pid::from_raw(evidence.line("hog").parse().expect("a pid"));
     let mut waiter = Wire::connect(&server.address(), b"");
     waiter.acquire(60, 1, 1, "k");
-    // Without its guard, `run` itself ends what the command leaves.
+    // Without its guard, `run` itself terminates the leftover processes.
     kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard is there");
     run.signal(Signal::SIGUSR1);
     assert_eq!(waiter.acquired("k").0, b'A');
@@ -382,7 +382,7 @@ fn a_command_that_leaves_its_group_is_ended_all_the_same() {
     let end = |kill_run: bool| {
         let server = Server::start();
         let evidence = Evidence::new();
-        // `setsid` makes no process of its own here: the command itself goes.
+        // `setsid` does not fork here, so the command itself leaves the group.
         let (mut run, end) = start(&server, &evidence, "0.2", &["setsid"]);
         if kill_run {
             run.signal(Signal::SIGKILL);
@@ -421,7 +421,7 @@ fn a_server_that_slept_longer_than_a_lease_grants_the_waiter_at_once() {
     let token = holder.acquired("k").1.expect("held");
     let mut waiter = Wire::connect(&server.address(), b"");
     waiter.acquire(60, 60, 1, "k");
-    // A sentinel behind it, answered: it waits.
+    // The sentinel's reply comes first, so the acquire is queued.
     waiter.acquire(0, 5, 2, "s");
     assert_eq!(waiter.acquired("s").0, b'A');
     stop(pid(&server.child));
@@ -429,7 +429,7 @@ fn a_server_that_slept_longer_than_a_lease_grants_the_waiter_at_once() {
     sleep(slept);
     server.signal(Signal::SIGCONT);
     let next = waiter.acquired("k").1.expect("granted");
-    // If its clock had stood still, it would come that much after the lease.
+    // If the server's clock had paused, the grant would be late by the length of the pause.
     let elapsed = before.elapsed();
     assert!(elapsed < Duration::from_secs(u64::from(LEASE)) + slept, "{elapsed:?}");
     assert!(next > token);
@@ -467,12 +467,12 @@ fn nothing_is_left_when_a_run_has_ended() {
     evidence.line("up");
     let guard = guard_of(&run.0);
     let told = Instant::now();
-    // What `run` does not reap comes to this process, which reaps no strangers, as the first one of many containers.
+    // Adopt anything that `run` fails to reap and leave it a zombie, as PID 1 of many containers does.
     set_child_subreaper(true).expect("Linux");
     run.signal(Signal::SIGTERM);
     assert_eq!(run.code(), Some(143));
     set_child_subreaper(false).expect("Linux");
-    // It waits for a second at most.
+    // `run` waits at most one second for the guard.
     let is_gone = !alive("__guard").iter().any(|(pid, _)| *pid == guard);
     assert!(is_gone || told.elapsed() >= Duration::from_secs(1));
     let is_reaped = process_state(guard) != Some('Z');

@@ -1,4 +1,4 @@
-//! The program as its users meet it: the real binary, real processes, real sockets on free ports.
+//! End-to-end tests of the `ticketing` binary, with real processes and sockets.
 
 mod backups;
 mod bench;

@@ -1,4 +1,4 @@
-//! What an operator's service manager hears, and what the log tells when it is asked for more.
+//! Service manager notifications, and changing the log level by signal.
 
 use std::fs::File;
 use std::os::linux::net::SocketAddrExt as _;
@@ -8,11 +8,11 @@ use nix::sys::signal::Signal;
 
 use crate::support::{Evidence, PATIENCE, Server, Wire, eventually, quiet_serve, ticketing};
 
-/// A service manager's socket.
+/// A fake service manager's notification socket.
 struct Manager(UnixDatagram);
 
 impl Manager {
-    /// The next message that has this line.
+    /// Waits for the next message that contains `line`.
     fn hears(&self, line: &str) -> String {
         let mut buffer = [0; 4096];
         loop {

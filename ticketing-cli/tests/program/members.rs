@@ -1,4 +1,4 @@
-//! A cluster whose operator restarts, adds, replaces and removes nodes, and takes over a server's state (`CL-16`, `CL-18`).
+//! Rolling restarts, membership changes, and migration from a standalone server (`CL-16`, `CL-18`).
 
 use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,11 +12,11 @@ use ticketing_tokio::{AcquireOptions, ClientBuilder};
 use crate::cluster::Cluster;
 use crate::support::{Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
-/// Far more than an election takes, or a busy machine.
+/// Far longer than an election, even on a busy machine.
 const WAIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// `ticketing cluster`, by way of this node.
+    /// Runs `ticketing cluster` against node `by`.
     fn operate(&self, by: usize, arguments: &[&str]) -> Output {
         let endpoint = self.endpoint(by);
         ticketing("cluster").args(arguments).args(["--admin", &endpoint]).output().expect("it starts")
@@ -25,7 +25,8 @@ impl Cluster {
     fn change(&self, by: usize, arguments: &[&str]) {
         eventually("the change", || {
             let output = self.operate(by, &[arguments, &["--yes"]].concat());
-            // A busy machine may keep a node from saying within a second how it is, or what it has.
+            // On a busy machine, a node may miss the 1 s status timeout, and the leader then rejects the
+            // change.
             let is_refused = output.status.code() == Some(75);
             assert!(output.status.success() || is_refused, "{arguments:?}: {}", stderr(&output));
             if is_refused {
@@ -35,7 +36,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until a node leads and all voters are there. The term.
+    /// Waits until the cluster is healthy, and returns the Raft term.
     pub(crate) fn is_well(&self, by: usize) -> u64 {
         eventually("all is well", || self.operate(by, &["status"]).status.success());
         let status = self.operate(by, &["status", "--json"]);
@@ -49,14 +50,15 @@ impl Cluster {
         node.child.wait().expect("it ends");
     }
 
-    /// Starts a node that is to join.
+    /// Starts a new node that has not joined yet.
     fn newcomer(&mut self, id: usize) {
         self.list(id);
         let node = self.node(id);
         self.nodes.push(Some(node));
     }
 
-    /// All that an operator does with a cluster that is well. How often the lead was to change.
+    /// Performs a rolling restart and every kind of membership change. Returns the expected number of leader
+    /// changes.
     fn go_through_all(&mut self) -> u64 {
         let mut changes = 0;
         for id in 1..=3 {
@@ -76,7 +78,7 @@ impl Cluster {
         self.change(3, &["transfer", "4"]);
         assert_eq!(self.leader(), 3, "node 4 leads");
         self.newcomer(5);
-        // It leads, and hands that over first.
+        // Node 4 is the leader, so it transfers leadership first.
         self.change(1, &["replace", "4", "5", &self.peer(5)]);
         self.end(4, Signal::SIGTERM);
         let leader = self.leader() + 1;
@@ -86,7 +88,7 @@ impl Cluster {
     }
 }
 
-/// What clients see who want a lock again and again, until they are told to end: what went wrong.
+/// Acquires and releases a lock until `is_over` is set. Returns the acquire errors.
 fn want_locks(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
@@ -101,7 +103,7 @@ fn want_locks(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
                     let token = ticket.token().value();
                     assert!(token > last, "{token} after {last}");
                     last = token;
-                    // Whether that was confirmed is another question.
+                    // This test does not require releases to be confirmed.
                     let _ = ticket.release().await;
                 }
                 Err(error) => faults.push(error.to_string()),
@@ -131,8 +133,8 @@ fn members_can_be_added_promoted_replaced_and_removed() {
     assert_eq!(status["leader"], 4);
 }
 
-/// A machine that is so busy that a leader is late has another one elected, and then some outcomes are unknown: such a run
-/// shows nothing.
+/// An overloaded machine can cause an unplanned election, which may make acquires indeterminate. The test
+/// then starts over.
 #[test]
 #[ignore = "slow: restarts and replaces nodes under load"]
 fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
@@ -229,7 +231,7 @@ fn a_new_cluster_takes_over_a_servers_tokens_once_its_locks_are_over() {
     assert!(next > token, "{next} after {token}");
     assert!(check().status.success(), "{}", stderr(&check()));
 
-    // Restored from an old backup: its operator knows that more tokens were given.
+    // After restoring an old backup, an operator skips the tokens that were issued since.
     drop(nodes);
     let log = cluster.evidence.path("2").join("log");
     let nodes = thread::scope(|scope| {

@@ -40,7 +40,7 @@ fn queries() -> Vec<String> {
         .collect()
 }
 
-/// The metrics that a text names.
+/// Returns the metric names that occur in `text`.
 fn named(text: &str) -> BTreeSet<&str> {
     text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')
         .filter(|word| word.starts_with("ticketing_") || word.starts_with("process_"))
@@ -112,7 +112,7 @@ fn promtool_accepts_the_metrics_alerts_and_dashboard_queries() {
 fn alerts_and_dashboard_use_only_exported_metrics() {
     let (page, queries) = (node_metrics(), queries());
     let mut known = named(&page);
-    // They are there with TLS.
+    // These metrics are exported only with TLS.
     known.insert("ticketing_certificate_expiry_timestamp_seconds");
     known.insert("ticketing_cluster_certificate_expiry_timestamp_seconds");
     let alerts = std::fs::read_to_string(ops("alerts.yml")).expect("it is there");

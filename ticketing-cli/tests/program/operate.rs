@@ -1,4 +1,4 @@
-//! What operators do: the endpoint, as any HTTP client meets it, and the subcommands that use it.
+//! The admin API over plain HTTP, and the subcommands that use it.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -11,7 +11,7 @@ use ticketing_testkit::certificates::Authority;
 
 use crate::support::{Evidence, PATIENCE, Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
-/// A server with an endpoint for operators, whose log is in the file `log`.
+/// A server with the admin API enabled. It logs to the file `log`.
 pub(crate) struct Operated {
     pub(crate) server: Server,
     pub(crate) admin: String,
@@ -39,7 +39,7 @@ impl Operated {
         Self { server, admin, evidence }
     }
 
-    /// Sends the head of a request, and what follows it. The answer's status, and the rest of it.
+    /// Sends an HTTP request and returns the response's status and body.
     pub(crate) fn ask(&self, head: &str, body: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.admin).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
@@ -76,10 +76,10 @@ impl Operated {
     }
 }
 
-/// What a break must have in its head.
+/// The header that a break request requires.
 const JSON: &str = "\r\nContent-Type: application/json";
 
-/// The names in an object, in their order.
+/// Returns the keys of a JSON object, in order.
 fn names(object: &Value) -> Vec<&str> {
     object.as_object().expect("an object").keys().map(String::as_str).collect()
 }
@@ -186,7 +186,7 @@ fn a_lock_is_broken_by_the_token_that_was_seen_and_the_next_one_has_a_higher_tok
 #[test]
 fn a_request_has_bounds() {
     let operated = Operated::start(&[]);
-    // What is too long is not read to its end: behind the answer there may be a reset.
+    // The server does not read an oversized request to its end, so a reset may follow the response.
     let status = |request: &str| {
         let mut stream = TcpStream::connect(&operated.admin).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("TCP");

@@ -1,4 +1,4 @@
-//! How a `ticketing run` ends, and what it says of that.
+//! The exit codes, messages and reports of `ticketing run`.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -16,14 +16,15 @@ use crate::support::{
     Evidence, Reply, Running, Server, Wire, eventually, guard_of, reset_signals, stderr, stdout, ticketing,
 };
 
-/// A port where the test plays the server.
+/// Binds a listener for a fake server.
 fn listen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     (listener, address)
 }
 
-/// Runs a script under a lock that the server has forgotten when it is released. The exit code, and what was said.
+/// Runs a script against a fake server that answers the release with "not held". Returns the exit code and
+/// stderr.
 fn lose(options: &[&str], script: &str) -> (Option<i32>, String) {
     let (listener, address) = listen();
     let mut command = ticketing("run");
@@ -47,7 +48,8 @@ fn a_lock_that_was_lost_is_told_and_no_success() {
     assert_eq!(lose(&["--quiet"], "exit 0"), (Some(80), String::new()));
 }
 
-/// A leader that dies between the two answers nobody, and the next one knows that the lock is free.
+/// A leader can die after committing a release but before replying. The next leader then reports that the
+/// lock is not held.
 #[test]
 fn a_lock_that_an_unanswered_release_may_have_ended_is_not_called_lost() {
     let (listener, address) = listen();
@@ -75,7 +77,6 @@ fn without_a_wait_a_server_that_is_silent_is_left_after_5_s() {
     let (_server, _) = Wire::asked_for_k(&listener);
     let start = Instant::now();
     assert_eq!(run.code(), Some(76));
-    // It took 12 s when there was time for an answer and for leave besides.
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }
 
@@ -92,10 +93,10 @@ fn run_ends_5_s_after_the_wait_also_when_a_late_grant_cannot_be_given_back() {
         let grant = Reply::Acquired { token: 7, owner, key: b"k".to_vec() }.encode();
         let is_given_back = server.peer.stream.write_all(&grant).is_ok() && server.peer.request().is_some();
         assert_eq!(run.code(), Some(76));
-        // With the 5 s that a release has it would take 10.5 s.
+        // Waiting the full 5 s for the release would take 10.5 s in total.
         is_given_back && start.elapsed() < Duration::from_millis(10_200)
     };
-    // A machine that pauses for 2 s in between shows nothing.
+    // Retry, because a 2 s pause on a busy machine invalidates an attempt.
     assert!((0..4).any(|_| ends_in_time()));
 }
 
@@ -175,7 +176,7 @@ fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
     assert!(rustix::process::geteuid().is_root(), "only root can start a process as another user");
     let server = Server::start();
     let run = server.run(&["-v", "--lease", "20", "--grace", "0.2", "k", "--", "cat"]);
-    // Without this capability root is a user like others.
+    // Without `CAP_KILL`, root cannot signal other users' processes.
     let mut command = Command::new("setpriv");
     command.args(["--inh-caps", "-kill", "--bounding-set", "-kill"]).arg(run.get_program());
     let mut run = Running::spawn_piped(command.args(run.get_args()).stdin(Stdio::piped()));
@@ -197,7 +198,7 @@ fn a_lock_that_comes_when_the_wait_has_used_its_lease_up_is_a_usage_error_in_wor
     command.args(["--server", &address, "-w", "20", "--lease", "3", "--budget", "2", "k", "--", "true"]);
     let mut run = Running::spawn_piped(&mut command);
     let (mut server, owner) = Wire::asked_for_k(&listener);
-    // Granted after more than 1 s of its 3 s, of which it needs 2.
+    // The wait uses more than 1 s of the 3 s lease, and the command needs 2 s.
     thread::sleep(Duration::from_millis(1500));
     server.grant_k(7, owner);
     assert_eq!(server.confirm_release_of_k(), 7);
@@ -231,7 +232,7 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     let line = evidence.line("other");
     assert!(line.ends_with("; no server available"), "{line}");
 
-    // An attempt without a wait counts none.
+    // With `--no-wait`, the message has no countdown.
     let mut command = ticketing("run");
     command.args(["--server", &address, "-v", "-n", "k", "--", "true"]);
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("once")).expect("made")));
@@ -240,7 +241,7 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     assert_eq!(said.lines().next(), Some("ticketing: trying to acquire k: no server available"));
 }
 
-/// The report of a run that has ended, without what differs from run to run.
+/// Normalizes a report by removing its quotes and the values that vary between runs.
 fn report(text: &str) -> String {
     assert!(text.ends_with("}\n") && text.lines().count() == 1, "{text}");
     let fields = text.trim_end().trim_matches(['{', '}']).split(',');
@@ -329,7 +330,7 @@ fn a_report_that_cannot_be_written_is_told_and_no_success() {
     assert!(stderr(&output).contains("cannot write the report"), "{}", stderr(&output));
 }
 
-/// Whoever reads the file after a run that was refused must not take an earlier run's report for its own.
+/// After a usage error, a reader must not mistake an earlier run's report for the current one.
 #[test]
 fn a_run_that_does_not_come_to_ask_leaves_an_empty_report() {
     let evidence = Evidence::new();

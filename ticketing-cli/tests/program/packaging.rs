@@ -1,4 +1,4 @@
-//! Completions, manual pages, and what the program says of itself.
+//! Shell completions, man pages and `--version`.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What browsers are given by the endpoint for operators. `tests/page.py` has one that uses it.
+//! The web UI's HTTP responses. `tests/page.py` tests the UI in a browser.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,11 +8,11 @@ use serde_json::Value;
 use crate::operate::Operated;
 use crate::support::{Evidence, PATIENCE, Wire};
 
-/// Asks as a browser does that shows the page, and a little more. The head of the answer, and what follows it.
+/// Sends a GET request with extra header `fields`. Returns the response head and a reader for the body.
 fn ask(operated: &Operated, path: &str, fields: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(&operated.admin).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
-    // An answer to this version has no chunks.
+    // HTTP/1.0 avoids chunked encoding.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n{fields}\r\n", operated.admin).expect("sent");
     let (mut head, mut answer) = (String::new(), BufReader::new(stream));
     while !head.ends_with("\r\n\r\n") {
@@ -82,7 +82,7 @@ fn events_are_for_who_knows_the_token_and_each_says_all() {
 fn locks_are_paged_in_the_order_of_their_keys() {
     let operated = Operated::start(&[]);
     let mut holder: Wire = operated.wire();
-    // More than one look of the endpoint finds, and in another order.
+    // More locks than the admin API scans in one batch, acquired in reverse key order.
     let locks = 2500;
     for owner in (0..locks).rev() {
         let key = format!("k{owner:04}");

@@ -17,7 +17,7 @@ fn ping(arguments: &[&str]) -> Output {
     ticketing("ping").args(arguments).output().expect("the program starts")
 }
 
-/// A server that does what `serve` says with its first connection.
+/// Starts a fake server that passes its first connection to `serve`.
 fn fake(serve: impl FnOnce(&mut std::net::TcpStream) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -57,7 +57,7 @@ fn it_prints_how_long_each_step_took() {
     assert!(line.ends_with(" ms\n"), "{line}");
     let line = stdout(&ping(&["--verbose", "--server", &server.address()]));
     assert!(line.ends_with(" ms, extended protocol\n"), "{line}");
-    // Several servers, one of which is not there.
+    // One of several servers is down.
     let closed = Port::reserve();
     let output = ping(&["--server", &server.address(), "--server", &closed.address().to_string()]);
     assert_eq!(output.status.code(), Some(69));
@@ -83,7 +83,7 @@ fn the_exit_code_says_which_step_failed() {
     assert_eq!(code(&closed.address().to_string()), Some(69));
     // The resolver rejects an empty label without sending a query.
     assert_eq!(code("no-such-host..invalid"), Some(69));
-    // Authenticate: silence, nonsense, an end, a refusal.
+    // Authenticate: no challenge, a malformed challenge, EOF, and a rejected secret.
     assert_eq!(code(&fake(|stream| drop(stream.read(&mut [0])))), Some(77));
     assert_eq!(code(&fake(|stream| stream.write_all(b"220 mail.example.net\r\n").expect("sent"))), Some(77));
     assert_eq!(code(&fake(|_| ())), Some(77));
@@ -92,7 +92,7 @@ fn the_exit_code_says_which_step_failed() {
         stream.write_all(b"Eauth_failed\n").expect("sent");
     });
     assert_eq!(code(&refusing), Some(77));
-    // Acquire: busy, or cut.
+    // Acquire: an inactive server, and a closed connection.
     let busy = fake(|stream| {
         until_acquire(stream);
         stream.write_all(b"Enot_active\n").expect("sent");

@@ -51,7 +51,7 @@ fn subcommands_end_quietly_with_their_usual_exit_code() {
         assert_quiet(&words.split(' ').chain(["--admin", &operated.admin]).collect::<Vec<_>>(), 0);
     }
 
-    // A lost token is a failure, and its lock is released.
+    // If `acquire` cannot print the token, it fails and releases the lock.
     assert_exit(&into_closed_pipe(&["acquire", "-s", &server, "k"]), 71, "standard output");
     assert_exit(&operated.server.run_to_end(&["-n", "k", "--", "true"]), 0, "");
 }

@@ -1,4 +1,4 @@
-//! Two holders never meet, whenever a server with a state directory ends (`FI-8`).
+//! Mutual exclusion holds across any restart of a server with a state directory (`FI-8`).
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -13,20 +13,20 @@ use crate::input::assert_exit;
 use crate::operate::Operated;
 use crate::support::{Evidence, Running, Server, Wire, eventually, send, stderr, ticketing};
 
-/// Ends a server by a signal, and waits for the end.
+/// Signals a server and waits for it to exit.
 pub(crate) fn end(mut server: Server, signal: Signal) {
     server.signal(signal);
     server.child.wait().expect("it ends");
 }
 
-/// Takes a lock by hand.
+/// Acquires `key` over a raw connection and returns its token.
 pub(crate) fn take(server: &Server, lease: u8, key: &str) -> u64 {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, lease, 1, key);
     wire.acquired(key).1.expect("granted")
 }
 
-/// What a server says to an acquire, and then closes.
+/// Sends an acquire and returns the error with which the server closes the connection.
 pub(crate) fn refusal(server: &Server) -> Option<String> {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, 1, 1, "other");
@@ -65,7 +65,7 @@ fn after_a_good_end_a_server_goes_on_with_its_locks() {
     assert_eq!(wire.released("k"), b'R');
     take(&server, 1, "k");
 
-    // Whoever starts from what that end has left knows nothing of what came later.
+    // After a crash, the holds saved by the last clean shutdown are out of date.
     end(server, Signal::SIGKILL);
     let server = Server::with(&["--state-dir", &state]);
     assert_eq!(refusal(&server).as_deref(), Some("not_active"));
@@ -146,7 +146,7 @@ fn under_load_no_kill_lets_a_token_fall_or_two_holders_meet() {
     bench.stdout(Stdio::null()).stderr(Stdio::piped());
     let mut bench = Running(bench.spawn().expect("it starts"));
     eventually("there is load", || evidence.read("log").contains("released"));
-    // Some lives end before the leases of the one before are over, some behind that.
+    // Some kills come before the previous run's leases have expired, and some after.
     for pause in [300, 100, 1500, 700, 0, 1900, 1300] {
         thread::sleep(Duration::from_millis(pause));
         end(server, Signal::SIGKILL);

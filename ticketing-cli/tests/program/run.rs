@@ -1,4 +1,4 @@
-//! `ticketing run`: what the command sees, and the exit codes.
+//! `ticketing run`: the command's environment, and the exit codes.
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
@@ -17,7 +17,7 @@ use crate::support::{
 fn two_runs_never_overlap() {
     let server = Server::start();
     let evidence = Evidence::new();
-    // A directory can be made once: who cannot make it has met another.
+    // `mkdir` fails if another job is in the critical section.
     let script = format!(
         "mkdir '{dir}' || echo overlap >> '{log}'; sleep 0.05; rmdir '{dir}'; echo done >> '{log}'",
         dir = evidence.text("inside"),
@@ -110,7 +110,7 @@ fn a_command_that_is_not_there_or_not_executable_ends_as_in_shells() {
     let evidence = Evidence::new();
     let plain = evidence.write("plain", "not executable");
     assert_eq!(server.run_to_end(&["k", "--", &plain]).status.code(), Some(126));
-    // The lock was given back each time.
+    // Both runs released the lock.
     assert_eq!(server.run_to_end(&["-n", "k", "--", "true"]).status.code(), Some(0));
 }
 
@@ -213,7 +213,7 @@ fn a_server_that_falls_silent_after_the_request_is_76() {
                 let mut stream = stream.expect("a peer");
                 let challenge = format!("sha256 {}\n", "n".repeat(43));
                 std::io::Write::write_all(&mut stream, challenge.as_bytes()).expect("sent");
-                // The response and the acquire; then the connection is cut.
+                // Read the response and the acquire, then close the connection.
                 let mut frame = [0; 44 + 13];
                 std::io::Read::read_exact(&mut stream, &mut frame).expect("a response and an acquire");
             });
@@ -304,7 +304,7 @@ fn signals_are_passed_on_to_the_whole_group() {
         (Signal::SIGUSR2, "USR2"),
     ] {
         let evidence = Evidence::new();
-        // A shell and a shell under it, each with a trap of its own.
+        // Two nested shells, each with its own trap.
         let script = format!(
             "trap 'echo outer >> \"{log}\"; exit 42' {name}
              sh -c 'trap \"echo inner >> {log}; exit 0\" {name}; echo ready >> {log}; while :; do sleep 0.02; done'",
@@ -336,7 +336,7 @@ fn a_signal_that_was_ignored_at_the_start_stays_so() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!("echo up > '{}'; kill -HUP $$; sleep 0.3; exit 5", evidence.text("up"));
-    // As nohup does it.
+    // Ignore SIGHUP, as `nohup` does.
     let run = format!(
         "trap '' HUP; exec '{}' run --server {} k -- sh -c \"$0\"",
         env!("CARGO_BIN_EXE_ticketing"),
@@ -363,13 +363,13 @@ fn a_signal_ends_the_wait_and_leaves_the_queue() {
         run.signal(signal);
         assert_eq!(run.code(), Some(code), "{signal}");
     }
-    // Nobody is left in the queue: the next one is granted as soon as the server has heard of that.
+    // The interrupted waiters have left the queue, so the next acquire succeeds.
     holder.release(token.expect("held"), "k");
     assert_eq!(holder.released("k"), b'R');
     assert_eq!(server.run_to_end(&["-w", "20", "k", "--", "true"]).status.code(), Some(0));
 }
 
-/// Waits until there are so many connections beyond this test's own one.
+/// Waits until the server has `count` connections besides the test's own.
 fn wait_for_waiters(server: &Server, count: usize) {
     eventually("connections", || server.connections() > count);
 }
@@ -385,7 +385,7 @@ fn what_the_command_leaves_in_its_group_is_ended_before_the_lock_is_given_back()
     assert!(crate::support::alive(&format!("sleep {mark}")).is_empty());
     assert!(stderr(&output).contains("left processes in its group"), "{}", stderr(&output));
 
-    // One that ignores TERM has the grace.
+    // A leftover process that ignores SIGTERM gets the grace period.
     let script = format!(
         "(trap '' TERM; echo up > '{up}'; while :; do sleep 0.02; done) &
          while [ ! -e '{up}' ]; do sleep 0.01; done; exit 7",
@@ -423,7 +423,7 @@ fn help_says_when_a_command_is_stopped_and_how_to_renew() {
 #[test]
 fn the_command_starts_with_a_clean_slate() {
     let server = Server::start();
-    // Its descriptors and its signals are as they would be without the program in between.
+    // The command's descriptors and signal state are the same as without `run`.
     let script = "ls /proc/self/fd; grep -E '^Sig(Ign|Blk|Cgt)' /proc/self/status";
     let mut direct = Command::new("sh");
     reset_signals(&mut direct);
@@ -448,7 +448,7 @@ fn a_release_that_is_not_confirmed_is_told_and_leaves_the_exit_code_alone() {
     assert!(run.stderr().contains("k: release not confirmed; the lock may stay held"));
 }
 
-/// `CA-8`: a `T` that had come while the program was stopped is certain, however late it is read.
+/// A timeout reply (`T`) that arrived while `run` was stopped is definite, however late it is read (`CA-8`).
 #[test]
 #[ignore = "slow: suspends the client for 13 s"]
 fn a_timeout_that_came_while_it_was_stopped_is_used() {
@@ -460,7 +460,7 @@ fn a_timeout_that_came_while_it_was_stopped_is_used() {
     let (mut wire, owner) = Wire::asked_for_k(&listener);
     run.stop();
     wire.peer.say(&Reply::TimedOut { owner, key: b"k".to_vec() });
-    // More than it would wait for an answer, and more than any grace.
+    // Longer than the wait plus the response grace period.
     std::thread::sleep(Duration::from_secs(13));
     run.signal(Signal::SIGCONT);
     assert_eq!(run.code(), Some(75));

@@ -1,4 +1,4 @@
-//! What scripts need: locks without a process, and short jobs that do not run twice.
+//! `acquire`, `renew`, `release` and `run --hold-at-least`, as scripts use them.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -26,7 +26,7 @@ fn with_input(subcommand: &str, address: &str, input: &str, arguments: &[&str]) 
     command.args(["--server", address]).args(arguments).stdin(Stdio::piped());
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts");
-    // One that reads a file, or fails before it reads, does not take it.
+    // The write fails if the command exits without reading stdin.
     drop(child.stdin.take().expect("a pipe").write_all(input.as_bytes()));
     child.wait_with_output().expect("it ends")
 }
@@ -156,7 +156,7 @@ fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
     assert_eq!(run.code(), Some(0));
     assert!(evidence.read("log").ends_with("k: released\n"), "{}", evidence.read("log"));
 
-    // Also if it came before, and has ended the command.
+    // A signal that terminates the command also skips the minimum hold.
     let begin = format!("echo > {}; exec sleep 100", evidence.text("begun"));
     let mut run = Running::spawn(server.run(&["--hold-at-least", "200", "k", "--", "sh", "-c", &begin]));
     eventually("the command", || evidence.path("begun").exists());
@@ -169,7 +169,8 @@ fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
     assert!(said.contains("--hold-at-least is 20 s; the maximum for a lease of 20 s is 19.98 s"), "{said}");
 }
 
-/// The client can't vouch for a lease that the wait has used up; the server's own is not shortened.
+/// The client counts the wait against the lease, but the server does not. A release would therefore end the
+/// hold too early.
 #[test]
 fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
     let (listener, address) = listen();
@@ -189,7 +190,7 @@ fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
     command.args(["k", "--", "true"]);
     let mut run = Running::spawn(command);
     let (mut server, owner) = Wire::asked_for_k(&listener);
-    // Granted after a wait.
+    // Delay the grant.
     std::thread::sleep(Duration::from_millis(500));
     server.grant_k(7, owner);
     assert_eq!(run.code(), Some(0));

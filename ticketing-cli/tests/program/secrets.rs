@@ -1,4 +1,4 @@
-//! No secret is ever in sight (`A11`).
+//! Secrets never appear in process lists, logs or output (`A11`).
 
 use std::fs;
 use std::io::ErrorKind;
@@ -37,7 +37,7 @@ fn no_secret_is_in_processes_logs_or_output() {
         Ok(environment) => {
             assert!(!String::from_utf8_lossy(&environment).contains(SECRET), "the guard's environment");
         }
-        // It has the secret in its memory, and so nobody but root may look into it.
+        // The guard holds the secret in memory, so only root may inspect the process.
         Err(error) => assert_eq!(error.kind(), ErrorKind::PermissionDenied),
     }
     let mut commands = Vec::new();
@@ -50,7 +50,7 @@ fn no_secret_is_in_processes_logs_or_output() {
         assert!(!String::from_utf8_lossy(&environment).contains(SECRET), "the command's environment");
     }
 
-    // Wrong secrets are logged with the peer's address, and without what it sent.
+    // A failed authentication is logged with the peer's address, but not with the data that it sent.
     let mut stranger = Wire::connect(&server.address(), b"another secret that nobody may see");
     let peer = stranger.peer.stream.local_addr().expect("an address").to_string();
     assert_eq!(stranger.last_word().as_deref(), Some("auth_failed"));
@@ -82,7 +82,7 @@ fn failed_authentications_are_logged_at_a_bounded_rate() {
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");
     let lines = evidence.read("log").lines().count();
-    // 10 a second, and what is said at the start and the end.
+    // Allow 10 lines per second, plus the startup and shutdown messages.
     let most = 10 * (start.elapsed().as_secs() as usize + 2) + 10;
     assert!(lines <= most, "{lines} lines for 300 peers, of at most {most}");
 }

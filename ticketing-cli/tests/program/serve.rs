@@ -1,4 +1,4 @@
-//! `ticketing serve`: configuration, start, end.
+//! `ticketing serve`: configuration, startup and shutdown.
 
 mod check_config;
 mod descriptors;
@@ -70,7 +70,7 @@ fn term_ends_it_in_good_order_with_code_0() {
             .map(|owner| {
                 let mut waiter = Wire::connect(&address, b"");
                 waiter.acquire(60, 60, owner, "k");
-                // Answered behind it: it waits.
+                // The sentinel's reply comes first, so the acquire is queued.
                 waiter.release(1, "s");
                 assert_eq!(waiter.released("s"), b'N');
                 waiter
@@ -81,7 +81,7 @@ fn term_ends_it_in_good_order_with_code_0() {
         assert_eq!(half.released("s"), b'N');
         let mut silent = Wire::silent(&address);
         silent.peer.challenge();
-        // All of the quiet ones are through their handshakes.
+        // Ensure that all idle connections have completed the handshake.
         for wire in &mut quiet {
             wire.release(1, "s");
             assert_eq!(wire.released("s"), b'N');
@@ -98,7 +98,7 @@ fn term_ends_it_in_good_order_with_code_0() {
         drop((quiet, waiting, half, silent, holder));
         let status = server.child.wait().expect("it ends");
         assert_eq!(status.code(), Some(0), "{signal}");
-        // Long before the waits and leases end.
+        // Shutdown does not wait for the waits and leases to expire.
         assert!(start.elapsed() < PATIENCE);
     }
 }
@@ -106,7 +106,7 @@ fn term_ends_it_in_good_order_with_code_0() {
 #[test]
 fn a_second_signal_ends_it_at_once() {
     let mut server = Server::start();
-    // The server would try for 5 s to flush what is owed to it.
+    // This client does not read, so a graceful shutdown would spend 5 s flushing its replies.
     let mut deaf = Wire::connect(&server.address(), b"");
     deaf.be_deaf();
     server.signal(Signal::SIGTERM);
@@ -115,7 +115,7 @@ fn a_second_signal_ends_it_at_once() {
     assert_eq!(server.child.wait().expect("it ends").code(), Some(128 + 15), "0 is the end in good order");
 }
 
-/// `AD-6`: 10 s without progress are the peer's fault only if the server was there to see them.
+/// Time during which the server is suspended does not count towards a peer's 10 s write stall limit (`AD-6`).
 #[test]
 #[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
@@ -124,7 +124,7 @@ fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     deaf.be_deaf();
     stop(pid(&server.child));
     let stream = &mut deaf.peer.stream;
-    // All that the system has for it.
+    // Drain the kernel's socket buffers.
     let mut space = vec![0; 1 << 16];
     stream.set_read_timeout(Some(Duration::from_secs(11))).expect("TCP");
     while stream.read(&mut space).is_ok() {}
@@ -135,7 +135,7 @@ fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     }
 }
 
-/// `FR-6`, `TR-7`, and `TR-8` with the signal that ends it.
+/// Covers `FR-6` and `TR-7`, and `TR-8` for the shutdown signal.
 #[test]
 #[ignore = "suspends the server for 11 s"]
 fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends() {
@@ -143,11 +143,11 @@ fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends()
     let mut framing = Wire::connect(&server.address(), b"");
     framing.acquire(0, 60, 1, "k");
     let token = framing.acquired("k").1.expect("it is free").to_be_bytes();
-    // Its answer shows that what is behind it was read.
+    // The reply to the first request shows that the partial frame after it was read too.
     framing.peer.send(&[b"R\0\0\0\0\0\0\0\x01s\nR", &token[..2]].concat());
     assert_eq!(framing.released("s"), b'N');
     let mut stranger = Wire::silent(&server.address());
-    // The server knows of it.
+    // The challenge shows that the server has accepted the connection.
     stranger.peer.challenge();
     stop(pid(&server.child));
     framing.peer.send(&[&token[2..], b"k\n"].concat());
@@ -182,7 +182,7 @@ fn after_kill_9_it_starts_again_at_once_on_the_same_port() {
     let port = Port::reserve();
     let address = port.address().to_string();
     let mut server = Server::at(&address, &[]);
-    // Connections that the server's side closes, so that its sockets linger.
+    // The server closes these connections first, which leaves its sockets in TIME_WAIT.
     for _ in 0..50 {
         let mut wire = Wire::connect(&address, b"");
         wire.peer.send(b"?");
@@ -194,7 +194,7 @@ fn after_kill_9_it_starts_again_at_once_on_the_same_port() {
     let again = Server::at(&address, &[]);
     assert_eq!(again.address(), address);
     let mut end = Vec::new();
-    // A reset or an end of stream: the old connection did not live on.
+    // The old connection ends with either a reset or EOF.
     let _ = open.peer.stream.read_to_end(&mut end);
     assert_eq!(
         serve(&["--listen", &address]).status.code(),
@@ -242,7 +242,7 @@ fn a_sloppy_secret_is_refused() {
     {
         assert_eq!(with(name, value).status.code(), Some(64), "{name}={value}");
     }
-    // A secret is bytes; one line end of either kind is not part of it, at both ends alike.
+    // A secret is arbitrary bytes. Both client and server strip one trailing LF or CRLF.
     let raw = evidence.write("raw", b"\xff\xfe not UTF-8 at all\r\n");
     let server = Server::with(&["--secret-file", &raw]);
     let same = evidence.write("same", b"\xff\xfe not UTF-8 at all");
@@ -281,7 +281,7 @@ fn a_flag_beats_the_environment_beats_the_file_beats_the_default() {
     assert_eq!(start(&file, Some("127.0.0.3:0"), None), "127.0.0.3");
     assert_eq!(start(&file, Some("127.0.0.3:0"), Some("127.0.0.4:0")), "127.0.0.4");
 
-    // The same with a limit, which one key shows: with 1 allowed, none is.
+    // Limits follow the same precedence. With a limit of 1, a second key is rejected.
     let denied = |variable: Option<&str>, flag: &[&str]| {
         let file = evidence.write("limits.toml", "listen = [\"127.0.0.1:0\"]\nmax-keys = 1\n");
         let mut command = quiet_serve();
@@ -312,7 +312,7 @@ fn a_path_in_the_file_is_relative_to_the_file() {
     let server = Server::spawn(command);
     assert!(evidence.path("state").is_dir());
     Wire::connect(&server.address(), b"sixteen bytes or more").release(1, "k");
-    // A flag's is relative to where the program runs.
+    // A path in a flag is relative to the working directory.
     let output = ticketing("serve")
         .args(["--config", &config, "--check-config", "--secret-file", "secret"])
         .current_dir("/")
@@ -350,11 +350,11 @@ fn check_config_checks_and_does_not_serve() {
     let evidence = Evidence::new();
     let server = Server::start();
     let state = evidence.text("state");
-    // Also while the address is in use, and without making the state directory.
+    // The check passes while the address is in use, and does not create the state directory.
     let output = serve(&["--listen", &server.address(), "--state-dir", &state, "--check-config"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     assert!(!evidence.path("state").exists());
-    // What is in the state directory, and whether there could be one.
+    // The check validates the state directory's contents, and that the directory can be created.
     let used_up = evidence.path("used up");
     fs::create_dir(&used_up).expect("made");
     fs::write(used_up.join("tokens"), format!("tokens up to {}\n", u64::MAX)).expect("written");
@@ -384,7 +384,7 @@ fn a_log_that_nobody_reads_or_that_is_full_does_not_end_or_stall_it() {
     outage(&|command| _ = command.stderr(fs::File::options().write(true).open("/dev/full").expect("Linux")));
     outage(&|command| _ = command.stderr(Stdio::null()).env("TICKETING_LOG_FORMAT", "json"));
 
-    // A reader that takes one line and goes.
+    // A reader that closes the pipe after one line.
     let mut command = ticketing("serve");
     command.args(["--listen", "127.0.0.1:0", "--log-level", "trace"]).stderr(Stdio::piped());
     let mut server = Server::spawn(command);
@@ -393,7 +393,7 @@ fn a_log_that_nobody_reads_or_that_is_full_does_not_end_or_stall_it() {
     BufReader::new(reader).read_line(&mut line).expect("a line");
     serves_a_hundred(&server);
 
-    // A reader that never reads: the pipe is full after a while.
+    // A reader that never reads, so that the pipe fills up.
     let mut command = ticketing("serve");
     command.args(["--listen", "127.0.0.1:0", "--log-level", "trace"]).stderr(Stdio::piped());
     let server = Server::spawn(command);
@@ -415,7 +415,7 @@ fn serves_a_hundred(server: &Server) {
 
 #[test]
 fn it_can_hold_as_many_connections_as_it_was_told_to() {
-    // The soft limit of descriptors is often 1024; the program raises it.
+    // The server raises the soft open file limit, which is often only 1024.
     let limited = format!(
         "ulimit -Sn 64; exec '{}' serve --listen 127.0.0.1:0 --max-connections 400",
         env!("CARGO_BIN_EXE_ticketing")

@@ -1,4 +1,4 @@
-//! Starts programs, and looks at what they do.
+//! Helpers that start and inspect processes, and a raw protocol peer.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -16,7 +16,7 @@ use ticketing_proto::wire::auth::Secret;
 pub(crate) use ticketing_testkit::peer::{PATIENCE, Reply};
 use ticketing_testkit::peer::{Peer, Request, Said, release, response};
 
-/// The program, with nothing of the tests' own environment in its way.
+/// Returns a `ticketing` command that inherits no `TICKETING_*` variables.
 pub(crate) fn ticketing(subcommand: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing"));
     for (name, _) in std::env::vars_os() {
@@ -29,21 +29,21 @@ pub(crate) fn ticketing(subcommand: &str) -> Command {
     command
 }
 
-/// Has a program start with the signals of the keyboard and of a terminal that is gone at their defaults. Tests that
-/// run in the background or under `nohup` have them ignored, and their children would inherit that.
+/// Resets SIGINT, SIGQUIT and SIGHUP to their defaults in the child. Tests that run in the background or
+/// under `nohup` ignore them, and children would inherit that.
 pub(crate) fn reset_signals(command: &mut Command) {
     let reset = || {
         for name in [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP] {
-            // SAFETY: no handler is installed, and none is replaced that anybody would call.
+            // SAFETY: this installs no handler, and the child does not need the previous one.
             unsafe { signal(name, SigHandler::SigDfl) }?;
         }
         Ok(())
     };
-    // SAFETY: between fork and exec it calls `signal` alone, which is async-signal-safe.
+    // SAFETY: the closure only calls `signal`, which is async-signal-safe.
     unsafe { command.pre_exec(reset) };
 }
 
-/// `ticketing serve`, whose log nobody wants to see.
+/// Returns a `ticketing serve` command whose log is discarded.
 pub(crate) fn quiet_serve() -> Command {
     let mut command = ticketing("serve");
     command.stderr(Stdio::null());
@@ -66,7 +66,7 @@ impl Server {
         Self::at("127.0.0.1:0", arguments)
     }
 
-    /// The same where it is to listen.
+    /// Starts a server that listens on `address`.
     pub(crate) fn at(address: &str, arguments: &[&str]) -> Self {
         let mut command = quiet_serve();
         command.args(["--listen", address]).args(arguments);
@@ -80,7 +80,7 @@ impl Server {
         BufReader::new(stdout).read_line(&mut ready_line).expect("a line of UTF-8");
         let list = ready_line.trim_end().strip_prefix("ticketing: ready on ");
         let list = list.unwrap_or_else(|| panic!("not ready: {ready_line:?}"));
-        // Behind the address of another wire stands which one that is.
+        // The addresses of other protocols are followed by the protocol's name.
         let address = |listed: &str| listed.split(' ').next()?.parse().ok();
         let addresses = list.split(", ").map(|listed| address(listed).expect("an address")).collect();
         Self { child, addresses, ready_line }
@@ -94,7 +94,7 @@ impl Server {
         send(&self.child, signal);
     }
 
-    /// How many connections are established to it, as `/proc/net/tcp` has them. A `ticketing run` makes two.
+    /// Returns the number of established connections, from `/proc/net/tcp`. A `ticketing run` opens two.
     pub(crate) fn connections(&self) -> usize {
         let port = format!(":{:04X}", self.addresses[0].port());
         let table = fs::read_to_string("/proc/net/tcp").expect("Linux");
@@ -105,14 +105,14 @@ impl Server {
         table.lines().filter(is_one).count()
     }
 
-    /// A `ticketing run` that uses this server.
+    /// Returns a `ticketing run` command that uses this server.
     pub(crate) fn run(&self, arguments: &[&str]) -> Command {
         let mut command = ticketing("run");
         command.args(["--server", &self.address()]).args(arguments);
         command
     }
 
-    /// The same, run to its end.
+    /// Runs `ticketing run` against this server and waits for its output.
     pub(crate) fn run_to_end(&self, arguments: &[&str]) -> Output {
         self.run(arguments).output().expect("the program starts")
     }
@@ -132,7 +132,7 @@ impl Running {
         Self(command.spawn().expect("the program starts"))
     }
 
-    /// With its stderr in a pipe.
+    /// Spawns the command with stderr piped.
     pub(crate) fn spawn_piped(command: &mut Command) -> Self {
         Self(command.stderr(Stdio::piped()).spawn().expect("the program starts"))
     }
@@ -141,7 +141,7 @@ impl Running {
         send(&self.0, signal);
     }
 
-    /// Stops it. It does nothing any more when this returns.
+    /// Sends SIGSTOP and waits until the process has stopped.
     pub(crate) fn stop(&self) {
         stop(pid(&self.0));
     }
@@ -163,7 +163,7 @@ impl Running {
         self.wait().code()
     }
 
-    /// All of its stderr, once it has ended.
+    /// Reads stderr until EOF.
     pub(crate) fn stderr(&mut self) -> String {
         let mut text = String::new();
         self.0.stderr.take().expect("a pipe").read_to_string(&mut text).expect("UTF-8");
@@ -178,7 +178,7 @@ impl Drop for Running {
 }
 
 fn kill_and_reap(child: &mut Child) {
-    // One that is gone already is as good.
+    // The child may have exited already.
     let _ = child.kill();
     let _ = child.wait();
 }
@@ -193,7 +193,7 @@ pub(crate) fn stop(process: Pid) {
     eventually("it has stopped", || process_state(process) == Some('T'));
 }
 
-/// A process's state, from `/proc`.
+/// Returns a process's state letter from `/proc`.
 pub(crate) fn process_state(process: Pid) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     stat.rsplit(')').next()?.trim_start().chars().next()
@@ -203,7 +203,7 @@ pub(crate) fn pid(child: &Child) -> Pid {
     Pid::from_raw(i32::try_from(child.id()).expect("a pid"))
 }
 
-/// Waits until something is so.
+/// Polls until the condition holds. Panics on timeout.
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
@@ -220,7 +220,7 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).expect("UTF-8")
 }
 
-/// A directory for what commands leave as evidence.
+/// A temporary directory for the files that commands read and write.
 pub(crate) struct Evidence(TempDir);
 
 impl Evidence {
@@ -245,19 +245,19 @@ impl Evidence {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Waits until a command has written a whole line, and gives its words.
+    /// Waits until the file ends with a newline, and returns its trimmed contents.
     pub(crate) fn line(&self, name: &str) -> String {
         eventually(name, || self.read(name).ends_with('\n'));
         self.read(name).trim_end().to_owned()
     }
 }
 
-/// The processes whose command line has `needle` in it and that are alive.
+/// Returns the live processes whose command line contains `needle`.
 pub(crate) fn alive(needle: &str) -> Vec<(Pid, String)> {
     processes().into_iter().filter(|(_, line)| line.contains(needle)).collect()
 }
 
-/// All processes that are alive, with their command lines.
+/// Returns all live processes with their command lines.
 pub(crate) fn processes() -> Vec<(Pid, String)> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").expect("Linux") {
@@ -272,14 +272,14 @@ pub(crate) fn processes() -> Vec<(Pid, String)> {
     found
 }
 
-/// The parent's number, from `/proc`.
+/// Returns the parent's pid from `/proc`.
 pub(crate) fn parent(pid: Pid) -> Option<i32> {
     let stat = fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat")).ok()?;
     stat.rsplit(')').next()?.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// The guard that a `ticketing run` has started, when it has blocked all signals that can be blocked: one that is stopped
-/// before that is ended by the system's HUP when `run` is gone.
+/// Returns the pid of `run`'s guard once it has blocked its signals. A guard stopped before that would be
+/// killed by the kernel's SIGHUP when `run` exits.
 pub(crate) fn guard_of(run: &Child) -> Pid {
     let mut guard = None;
     eventually("the guard", || {
@@ -290,14 +290,14 @@ pub(crate) fn guard_of(run: &Child) -> Pid {
     guard.expect("just seen")
 }
 
-/// From `/proc`.
+/// Returns whether the process blocks SIGHUP, according to `/proc`.
 fn blocks_hangup(process: Pid) -> bool {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:"));
     blocked.is_some_and(|mask| mask.ends_with(['1', '3', '5', '7', '9', 'b', 'd', 'f']))
 }
 
-/// A client of bytes, or a server of them.
+/// A raw base protocol connection that can act as either the client or the server.
 pub(crate) struct Wire {
     pub(crate) peer: Peer,
 }
@@ -311,13 +311,12 @@ impl Wire {
         wire
     }
 
-    /// Connects and says nothing.
+    /// Connects without sending anything.
     pub(crate) fn silent(address: &str) -> Self {
         Self { peer: Peer::over(TcpStream::connect(address).expect("the server listens")) }
     }
 
-    /// What a server gets of a `ticketing run` that asks for the lock `k`, when the test plays the server: the acquire
-    /// has come, and its owner is told.
+    /// Accepts a client and reads its acquire of `k`. Returns the connection and the acquire's owner.
     pub(crate) fn asked_for_k(listener: &TcpListener) -> (Self, u64) {
         let mut wire = Self::greet(listener);
         match wire.peer.request() {
@@ -326,11 +325,11 @@ impl Wire {
         }
     }
 
-    /// Takes the release of `k` on a new connection, and confirms it, as the server. Whose it is.
+    /// Accepts connections until one sends a release of `k`. Confirms the release and returns its token.
     pub(crate) fn accept_release_of_k(listener: &TcpListener) -> u64 {
         loop {
             let mut wire = Self::greet(listener);
-            // Connections of one that is gone end at once.
+            // Connections left by a dead process close immediately.
             if let Some(request) = wire.peer.request() {
                 let token = of_k(request);
                 wire.peer.say(&Reply::Released { token, key: b"k".to_vec() });
@@ -339,7 +338,7 @@ impl Wire {
         }
     }
 
-    /// Greets the next client as the server.
+    /// Accepts a client and performs the server's side of the handshake.
     pub(crate) fn greet(listener: &TcpListener) -> Self {
         listener.set_nonblocking(true).expect("a socket");
         let mut accepted = None;
@@ -349,22 +348,22 @@ impl Wire {
         });
         let mut peer = Peer::over(accepted.expect("just seen").0);
         peer.challenge_client();
-        // At the end of the stream there is none.
+        // Skip the response, which is missing if the client has closed the connection.
         peer.line();
         Self { peer }
     }
 
-    /// Grants `k` by hand, as the server.
+    /// Sends a grant of `k`.
     pub(crate) fn grant_k(&mut self, token: u64, owner: u64) {
         self.peer.say(&Reply::Acquired { token, owner, key: b"k".to_vec() });
     }
 
-    /// Takes the release of `k`, and says nothing. Whose it is.
+    /// Reads a release of `k` without replying, and returns its token.
     pub(crate) fn hear_release_of_k(&mut self) -> u64 {
         of_k(self.peer.request().expect("a release"))
     }
 
-    /// Takes the release of `k`, and confirms it, as the server. Whose it is.
+    /// Reads and confirms a release of `k`, and returns its token.
     pub(crate) fn confirm_release_of_k(&mut self) -> u64 {
         let token = self.hear_release_of_k();
         self.peer.say(&Reply::Released { token, key: b"k".to_vec() });
@@ -379,7 +378,7 @@ impl Wire {
         self.peer.send(&release(token, key));
     }
 
-    /// The next reply, to an acquire: its op, and the token of an `A`.
+    /// Reads the reply to an acquire. Returns its opcode, and the token if it is a grant.
     pub(crate) fn acquired(&mut self, expected: &str) -> (u8, Option<u64>) {
         let (op, token, key) = match self.peer.hear() {
             Said::Reply(Reply::Acquired { token, key, .. }) => (b'A', Some(token), key),
@@ -391,7 +390,7 @@ impl Wire {
         (op, token)
     }
 
-    /// The next reply's op, to a release.
+    /// Reads the reply to a release and returns its opcode.
     pub(crate) fn released(&mut self, expected: &str) -> u8 {
         let (op, key) = match self.peer.hear() {
             Said::Reply(Reply::Released { key, .. }) => (b'R', key),
@@ -402,7 +401,7 @@ impl Wire {
         op
     }
 
-    /// The error that a server says last; `None` if it closes without a word.
+    /// Reads the error that precedes EOF. Returns `None` if the server closes without one.
     pub(crate) fn last_word(&mut self) -> Option<String> {
         let said = match self.peer.hear() {
             Said::Reply(Reply::Error { reason }) => String::from_utf8(reason).expect("a word"),
@@ -413,7 +412,7 @@ impl Wire {
         Some(said)
     }
 
-    /// Sends requests and reads no answer, until the server reads no more either.
+    /// Sends requests without reading replies, until back-pressure stops the server from reading.
     pub(crate) fn be_deaf(&mut self) {
         let stream = &mut self.peer.stream;
         stream.set_write_timeout(Some(Duration::from_secs(2))).expect("TCP");
@@ -422,7 +421,7 @@ impl Wire {
     }
 }
 
-/// Whose release of `k` this is.
+/// Returns the token of a release of `k`.
 fn of_k(request: Request) -> u64 {
     match request {
         Request::Release { token, key } if key == b"k" => token,

@@ -17,7 +17,7 @@ use crate::support::{
     Evidence, PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop,
 };
 
-/// A program on a terminal of its own, as the leader of its session.
+/// A session leader on its own pseudo-terminal.
 struct Session {
     child: Child,
     keyboard: File,
@@ -29,7 +29,7 @@ impl Session {
     fn start(program: &[&str], server: &Server) -> Self {
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = openpty(&size, None).expect("a terminal");
-        // What other tests start meanwhile does not keep it open.
+        // Keep the children of concurrent tests from inheriting the terminal.
         for end in [&pty.master, &pty.slave] {
             fcntl_setfd(end, FdFlags::CLOEXEC).expect("it is open");
         }
@@ -55,7 +55,7 @@ impl Session {
         let shown = Arc::clone(&screen);
         let reader = thread::spawn(move || {
             let mut buffer = [0; 4096];
-            // An error is the end: nobody has the terminal open any more.
+            // The read fails once no process has the terminal open.
             while let Ok(len @ 1..) = master.read(&mut buffer) {
                 shown.lock().expect("not poisoned").push_str(&String::from_utf8_lossy(&buffer[..len]));
             }
@@ -63,7 +63,7 @@ impl Session {
         Self { child, keyboard, screen, reader }
     }
 
-    /// A shell script, in which `run` stands for `ticketing run`.
+    /// Starts a shell script in which `run` stands for `ticketing run`.
     fn script(text: &str, server: &Server) -> Self {
         Self::start(&["sh", "-c", &with_program(text)], server)
     }
@@ -84,7 +84,7 @@ impl Session {
         }
     }
 
-    /// Waits for the end, and gives all that was shown.
+    /// Waits for the session to end and returns all its output.
     fn end(&mut self) -> String {
         eventually("the session ends", || self.child.try_wait().expect("a child").is_some());
         eventually("nobody has the terminal", || self.reader.is_finished());
@@ -92,7 +92,8 @@ impl Session {
     }
 }
 
-/// A script ends with what it waits for when the keyboard interrupts that, once this was `seen`. It would say `onward` behind it.
+/// Presses Ctrl-C once `seen` is on the screen, and asserts that the script is aborted before its next
+/// command.
 fn interrupt(script: &str, seen: &str, server: &Server) {
     let mut session = Session::script(&format!("{script}; echo onward; sleep 60"), server);
     session.wait_for(seen);
@@ -144,7 +145,7 @@ fn in_front_of_a_pager_the_terminal_is_given_only_when_it_is_asked_for() {
 fn an_interrupt_from_the_keyboard_ends_command_and_script() {
     let server = Server::start();
     interrupt("run k -- sh -c 'echo up; exec sleep 60'", "up", &server);
-    // The lock was given back.
+    // The lock was released.
     assert_eq!(server.run_to_end(&["-n", "k", "--", "true"]).status.code(), Some(0));
 }
 
@@ -230,7 +231,7 @@ fn stop_and_continue_work_as_with_any_job() {
     let server = Server::start();
     let program = env!("CARGO_BIN_EXE_ticketing");
     let mut session = Session::start(&["bash", "--norc", "--noprofile", "-i"], &server);
-    // Tell at once what becomes of jobs.
+    // Make the shell report job status changes immediately.
     session.type_in("set -b\n");
     session.type_in(&format!("'{program}' run k -- sh -c 'echo u\"\"p; exec cat'\n"));
     session.wait_for("up");
@@ -247,7 +248,7 @@ fn stop_and_continue_work_as_with_any_job() {
     session.type_in("\x1a");
     eventually("stopped again", || session.screen().matches("Stopped").count() == 2);
     session.type_in("bg\n");
-    // In the background it reads, and so it stops again.
+    // The job reads from the terminal in the background, which stops it again.
     eventually("stopped by reading", || session.screen().matches("Stopped").count() == 3);
     session.type_in("fg\n");
     eventually("in front again", || is_in_front(&session.screen(), 2));
@@ -260,7 +261,7 @@ fn stop_and_continue_work_as_with_any_job() {
     session.end();
 }
 
-/// Whether the shell has said which job it has brought to the front, so many times.
+/// Returns whether the shell has echoed the job's command line after the `times`th `fg`.
 fn is_in_front(screen: &str, times: usize) -> bool {
     let said: Vec<&str> = screen.split("fg\r\n").skip(1).collect();
     said.len() == times && said[times - 1].contains(" run k ")
@@ -286,12 +287,12 @@ fn all_of_a_pipeline_stop_and_go_on() {
     session.type_in("fg\n");
     eventually("it goes on", || process_state(command) != Some('T'));
     session.type_in("\x03");
-    // Some programs stop themselves when they are told to by the keyboard.
+    // A program that stops itself while it has the terminal, as some do on Ctrl-Z.
     session.type_in(&format!("{run} sh -c 'kill -STOP $$; echo on\"\"ward'\n"));
     eventually("stopped by itself", || session.screen().matches("Stopped").count() == 2);
     session.type_in("fg\n");
     session.wait_for("onward");
-    // Others do that when `run` passes it on.
+    // A program that stops itself when `run` forwards SIGTSTP.
     session.type_in(&format!(
         "cat /dev/null | {run} bash -c 'trap \"kill -STOP \\$\\$\" TSTP; trap \"echo again\" CONT; echo t\"\"old; while :; do :; done'\n"
     ));
@@ -301,7 +302,7 @@ fn all_of_a_pipeline_stop_and_go_on() {
     session.type_in("fg\n");
     session.wait_for("\nagain");
     session.type_in("\x03");
-    // Who wants the terminal gets it, before the command or behind it.
+    // Both the command and other members of the pipeline get the terminal when they need it.
     session.type_in(&format!(
         "{run} sh -c 'read a < /dev/tty; echo \"$a\"; exec sleep 60' | \
          sh -c 'read a; read b < /dev/tty; echo \"<$a-$b>\"'\n"
@@ -335,11 +336,11 @@ fn an_interrupt_ends_a_lock_that_is_kept_for_longer_and_the_script() {
 #[ignore = "needs bash"]
 fn an_interrupt_after_the_commands_end_ends_the_script_too() {
     let server = Server::start();
-    // Unlike others, this shell goes by how `run` ends.
+    // Unlike other shells, bash aborts the script only if `run` dies by SIGINT.
     let script = with_program("run k -- sh -c 'echo up; read line'; echo onward");
     let mut session = Session::start(&["bash", "-c", &script], &server);
     session.wait_for("up");
-    // The release is not answered, so there is time for an interrupt.
+    // Freezing the server stalls the release, which leaves time for Ctrl-C.
     stop(pid(&server.child));
     session.type_in("\n");
     let job = pid(&session.child);
@@ -369,7 +370,7 @@ fn a_wait_counts_on_one_line_that_disappears() {
     let token = holder.acquired("k").1.expect("held");
     let session = Session::script("run -w 60 k -- echo go; echo over", &server);
     session.wait_for("waiting for k: ");
-    // Until it has reached the server each line says besides that it has not.
+    // Until `run` has connected, the line ends with "no server available".
     eventually("another second", || {
         let screen = session.screen();
         screen.matches(" of 60 s").count() > 1 && screen.ends_with(" s left")

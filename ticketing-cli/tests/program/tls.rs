@@ -1,4 +1,4 @@
-//! TLS: `serve` with a certificate, `run` and `ping` that refuse wrong ones, changes by HUP, and OpenSSL on either side.
+//! TLS: certificate verification, reloads on SIGHUP, and interoperability with OpenSSL.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -13,7 +13,7 @@ use ticketing_testkit::openssl;
 
 use crate::support::{Evidence, Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
-/// An authority and a server with a certificate of it, whose log is in the file `log`.
+/// A CA and the files for a TLS server, which logs to the file `log`.
 struct Set {
     evidence: Evidence,
     authority: Authority,
@@ -47,7 +47,7 @@ impl Set {
         output(ticketing("ping").args(["--server", address, "--tls-ca", &ca]).args(arguments))
     }
 
-    /// Has the server read its files again, and waits until it says what came of it.
+    /// Sends SIGHUP and waits for another log line that contains `says`.
     fn hang_up(&self, server: &Server, says: &str) {
         let before = self.evidence.read("log").matches(says).count();
         server.signal(Signal::SIGHUP);
@@ -59,7 +59,7 @@ fn output(command: &mut Command) -> Output {
     command.output().expect("the program starts")
 }
 
-/// A failure with this code, whose message has these words.
+/// Asserts the exit code, and that stderr contains `words`.
 #[track_caller]
 fn failed(output: &Output, code: i32, words: &str) {
     let text = stderr(output);
@@ -73,7 +73,7 @@ fn bench_loads_a_server_inside_tls() {
     set.write(&set.authority.identity(&["127.0.0.1"]));
     let server = set.serve(&[]);
     let ca = set.evidence.text("ca");
-    // More than fits one record, each way.
+    // The window is large enough to span several TLS records in each direction.
     let arguments = ["-d", "6", "-c", "2", "-W", "2000", "--server", &server.address()];
     let bench = output(ticketing("bench").args(arguments).args(["--tls-ca", &ca]));
     assert_eq!(bench.status.code(), Some(0), "{}", stderr(&bench));
@@ -98,7 +98,7 @@ fn ping_shows_the_tls_handshake_as_a_step_and_run_runs() {
     assert!(places.iter().all(Option::is_some) && places.is_sorted(), "{line}");
     let mut run = server.run(&["--tls-ca", &set.evidence.text("ca"), "k", "--", "echo", "inside"]);
     assert_eq!(stdout(&output(&mut run)), "inside\n");
-    // The environment says it as well.
+    // The environment variables work too.
     let mut run = server.run(&["k", "--", "echo", "inside"]);
     run.env("TICKETING_TLS_CA", set.evidence.path("ca"));
     assert_eq!(stdout(&output(run.env("TICKETING_TLS", "1"))), "inside\n");
@@ -129,19 +129,19 @@ fn each_certificate_that_is_wrong_is_refused_with_its_reason() {
     failed(&ping(&["--tls-ca", &ca, "--tls-dangerously-without-verification"]), 64, "cannot be used with");
     assert_eq!(ping(&["--tls-ca", &ca, "--tls-name", "locks.example"]).status.code(), Some(0));
     assert_eq!(ping(&["--tls-dangerously-without-verification"]).status.code(), Some(0));
-    // The system's authorities, of which this is none.
+    // `--tls` alone uses the system's trust store.
     let system = output(ticketing("ping").args(["-s", &address, "--tls"]).env("SSL_CERT_FILE", &other));
     failed(&system, 77, untrusted);
     let system = output(ticketing("ping").args(["-s", &address, "--tls"]).env("SSL_CERT_FILE", &ca));
     assert_eq!(system.status.code(), Some(0), "{}", stderr(&system));
 
-    // No other try would help: it does not wait for its deadline.
+    // Retrying would not help, so `run` fails before its deadline.
     let started = Instant::now();
     let run = server.run_to_end(&["--tls-ca", &other, "-w", "255", "k", "--", "echo", "never"]);
     failed(&run, 77, untrusted);
     assert_eq!(stdout(&run), "");
     assert!(started.elapsed() < Duration::from_secs(120), "{:?}", started.elapsed());
-    // Another server may still come up: it says what is wrong, and waits.
+    // Another server may still start, so `run` warns and keeps waiting.
     let closed = ticketing_testkit::port::Port::reserve();
     let servers = format!("{address},{}", closed.address());
     let waits = ticketing("run")
@@ -155,7 +155,7 @@ fn each_certificate_that_is_wrong_is_refused_with_its_reason() {
     );
 }
 
-/// It refuses it on both of its connections.
+/// `run` rejects the certificate on both of its connections.
 #[test]
 fn a_run_that_refuses_the_certificate_leaves_one_warning() {
     let set = Set::new();
@@ -165,17 +165,18 @@ fn a_run_that_refuses_the_certificate_leaves_one_warning() {
     let started = Instant::now();
     failed(&server.run_to_end(&["--tls-ca", &other, "-w", "60", "k", "--", "true"]), 77, "not signed");
     eventually("the refusal is told", || set.evidence.read("log").contains("the peer sent TLS alert"));
-    // When it has ended it has told of all.
+    // Shutting down flushes the log.
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");
-    // One in each second, if they come that late.
+    // The rate limit allows one warning per second.
     let most = 1 + started.elapsed().as_secs() as usize;
     let log = set.evidence.read("log");
     let told = log.lines().filter(|line| line.contains(" WARN connection closed ")).count();
     assert!((1..=most).contains(&told), "{log}");
 }
 
-/// Clients refuse such certificates: a check fails, a start says so, and HUP keeps what it has.
+/// With an expired certificate, `--check-config` fails, startup logs an error, and a reload keeps the old
+/// one.
 #[test]
 fn a_certificate_that_clients_refuse_is_said_to_be_so() {
     let set = Set::new();
@@ -200,7 +201,7 @@ fn a_certificate_that_clients_refuse_is_said_to_be_so() {
     eventually("it is told", || set.evidence.read("log").lines().any(is_told));
 }
 
-/// Others may read the key and the secret: that is no reason not to serve, and not to be kept silent about.
+/// A world-readable key or secret causes a warning, but does not prevent startup.
 #[test]
 fn files_that_are_open_to_others_are_warned_of() {
     let set = Set::new();
@@ -238,7 +239,7 @@ fn files_that_are_open_to_others_are_warned_of() {
     drop(server);
 }
 
-/// N06, at the programs: what is said when one side is inside TLS and the other is not.
+/// A TLS mismatch between client and server gives a clear error on both sides (`N06`).
 #[test]
 fn plain_text_and_tls_do_not_mix_and_say_so() {
     let set = Set::new();
@@ -267,17 +268,17 @@ fn plain_text_and_tls_do_not_mix_and_say_so() {
             failed(&run, 69, "does not speak TLS");
         });
     });
-    // What is no TLS ends at once at the server too, and its log says so.
+    // The server closes a plaintext connection immediately and logs the reason.
     let mut stranger = Wire::silent(&address);
     stranger.peer.send(b"GET / HTTP/1.1\r\n\r\n");
     let mut heard = Vec::new();
-    // An end of stream or a reset.
+    // The connection ends with either EOF or a reset.
     let _ = stranger.peer.stream.read_to_end(&mut heard);
     assert!(!heard.starts_with(b"sha256"), "{heard:?}");
     eventually("a line in the log", || set.evidence.read("log").contains("the peer does not speak TLS"));
 }
 
-/// Everything is checked before it serves, and `--check-config` does no more than that.
+/// `--check-config` performs the same validation as startup.
 #[test]
 fn wrong_certificates_and_keys_are_refused_at_the_start_with_their_reason() {
     let set = Set::new();
@@ -296,14 +297,14 @@ fn wrong_certificates_and_keys_are_refused_at_the_start_with_their_reason() {
     failed(&check(&all), 64, "encrypted with a password");
     set.evidence.write("cert", "");
     failed(&check(&all), 64, "no `BEGIN CERTIFICATE`");
-    // The file of a configuration names them, too.
+    // The paths can also come from the configuration file.
     set.write(&own);
     let [_, cert, _, key] = set.arguments();
     let config = set.evidence.write("config", format!("tls-cert = {cert:?}\ntls-key = {key:?}\n"));
     assert_eq!(check(&["--config".into(), config]).status.code(), Some(0));
 }
 
-/// HUP: certificate, key and secret together; if any of it is wrong, none of it; without any, nothing.
+/// SIGHUP replaces the certificate, key and secret atomically: if one is invalid, none changes.
 #[test]
 fn a_hangup_changes_certificate_key_and_secret_or_nothing() {
     const READ: &str = "credentials reloaded";
@@ -322,7 +323,7 @@ fn a_hangup_changes_certificate_key_and_secret_or_nothing() {
     };
     let ca = set.evidence.text("ca");
     assert_eq!(code(&ca, &first), Some(0));
-    // A holder from before lives on through all that comes.
+    // An existing holder survives all of the reloads.
     let mark = set.evidence.text("go");
     let script = format!("echo up; while ! [ -e '{mark}' ]; do sleep 0.02; done");
     let mut command = server.run(&["--tls-ca", &ca, "--secret-file", &first, "-v", "held", "--", "sh", "-c"]);
@@ -337,12 +338,12 @@ fn a_hangup_changes_certificate_key_and_secret_or_nothing() {
     set.hang_up(&server, KEPT);
     assert!(set.evidence.read("log").contains("key does not match"), "{}", set.evidence.read("log"));
     assert_eq!(code(&ca, &first), Some(0));
-    // A good certificate and a secret that is too short: nothing, either.
+    // A valid certificate and a secret that is too short: nothing changes.
     set.write(&other.identity(&["127.0.0.1"]));
     set.evidence.write("secret", "short\n");
     set.hang_up(&server, KEPT);
     assert_eq!(code(&ca, &first), Some(0));
-    // Both good: both change.
+    // Both are valid, so both take effect.
     set.evidence.write("secret", "the second secret, 16+\n");
     set.hang_up(&server, READ);
     assert_eq!(code(&ca, &first), Some(77));
@@ -369,7 +370,7 @@ fn a_hangup_without_files_ends_nothing() {
     Wire::connect(&server.address(), b"");
 }
 
-/// N12: one in the middle of its TLS handshake does not hold up the end.
+/// A peer in the middle of its TLS handshake does not delay shutdown (`N12`).
 #[test]
 fn term_ends_a_server_with_peers_inside_the_tls_handshake() {
     let set = Set::new();
@@ -378,7 +379,7 @@ fn term_ends_a_server_with_peers_inside_the_tls_handshake() {
     let silent: Vec<_> = (0..10).map(|_| Wire::silent(&server.address())).collect();
     let mut half = Wire::silent(&server.address());
     half.peer.send(b"\x16\x03\x01\x02\x00\x01");
-    // It has accepted all of those by now.
+    // A successful ping shows that the earlier connections have been accepted.
     assert_eq!(set.ping(&server.address(), &[]).status.code(), Some(0));
     let began = Instant::now();
     server.signal(Signal::SIGTERM);
@@ -404,7 +405,7 @@ fn a_server_of_openssl_with_a_wrong_certificate_is_refused() {
             "tls failed: the server's certificate does not match the server name",
         ),
         (set.authority.expired(&names), 77, "tls failed: the server's certificate has expired"),
-        // With a right one it comes as far as the challenge, which such a server does not send.
+        // With a valid certificate, `ping` waits for the challenge, which OpenSSL never sends.
         (set.authority.identity(&names), 77, "authenticate failed"),
     ] {
         set.write(&identity);
@@ -420,7 +421,7 @@ fn kill_9_of_run_frees_the_key_inside_tls_too() {
     let secret = "sixteen bytes or more";
     let server = set.serve(&["--secret-file", &set.evidence.write("secret", secret)]);
     let up = set.evidence.text("up");
-    // A path that means nothing in the guard's own directory.
+    // The CA path is relative, and the guard has a different working directory.
     let run = |arguments: &[&str]| {
         let mut command = server.run(&[&["--tls-ca", "ca"], arguments].concat());
         command.current_dir(set.evidence.path("")).env("TICKETING_SECRET", secret);

@@ -1,4 +1,4 @@
-//! Where tokens start, across restarts (`FI-8`).
+//! The first token, and token order across restarts (`FI-8`).
 
 use std::fs;
 

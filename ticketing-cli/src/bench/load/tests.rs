@@ -7,7 +7,7 @@ fn at(millis: u64) -> Instant {
     Instant::from_origin(Duration::from_millis(millis))
 }
 
-/// One connection with one operation, whose lease is 1 s and whose critical section is 100 ms.
+/// Returns a load with one connection, one slot, a 1 s lease and a 100 ms critical section.
 fn load() -> Load {
     let plan = Plan::of_one(Wait::NONE, Lease::from_secs(1).expect("in range"), Duration::from_millis(100));
     let mut load = Load::new(plan, vec![Key::new(b"k").expect("a key")], at(0));
@@ -15,7 +15,7 @@ fn load() -> Load {
     load
 }
 
-/// What the load sends: `A` with the owner, or `R` with the token.
+/// Drains the output. Returns `A` and the owner for an acquire, and `R` and the token for a release.
 fn sent(load: &mut Load) -> Vec<(char, u64)> {
     load.end_round();
     let bytes = std::mem::take(load.bytes(0));
@@ -91,7 +91,7 @@ fn a_lock_outlives_its_connection_and_an_acquire_does_not() {
     load.act(at(110));
     load.connected(0, at(200));
     assert_eq!(sent(&mut load), [('R', 7)]);
-    // It had never been sent before: the server has forgotten the lock.
+    // The release was sent only once, so the server has lost the lock.
     assert_eq!(load.reply(0, Reply::NotHeld { token: 7, key: key() }, at(210)), Ok(()));
     assert_eq!(errors(&load), [("lost", 1), ("disconnected", 1)]);
 }
@@ -129,7 +129,7 @@ fn an_answer_of_v3_is_that_of_the_operation_with_its_id() {
     assert_eq!(load.answer(0, id, Answer::Acquired(token), at(10)), Ok(()));
     load.act(at(110));
     assert_eq!(sent(&mut load), [('R', 7)]);
-    // Nobody knows whether it is released: so it is asked for again.
+    // The outcome of the release is unknown, so it is resent.
     assert!(matches!(load.answer(0, id, Answer::Unknown, at(111)), Err(Stop::Lost(_))));
     load.lost(0);
     load.connected(0, at(200));

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, and what helps.
+//! Diagnoses cluster problems and suggests remedies.
 
 use ticketing_cluster::MAX_LAG;
 use ticketing_program::admin::{Cluster, Member};
@@ -6,15 +6,15 @@ use ticketing_program::admin::{Cluster, Member};
 /// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
 const MAX_SILENCE: f64 = 5.0;
 
-/// Something to be done.
+/// A finding and its remedy.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Advice {
-    /// It is wrong, and not only to be better.
+    /// The finding makes stopping a node unsafe. Otherwise it is only a recommendation.
     pub(super) is_fault: bool,
     pub(super) text: String,
 }
 
-/// All that is to be said, the worst first.
+/// Returns all findings, the most severe first.
 pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     let voters: Vec<&Member> = cluster.members.iter().filter(|member| member.is_voter).collect();
     let silent: Vec<&Member> = voters.iter().copied().filter(|member| member.fault.is_some()).collect();
@@ -39,7 +39,7 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
         say(
             true,
             match ready.first() {
-                // One that is ready itself has missed its leader only just now.
+                // If the queried node is itself ready, it lost its leader only a moment ago.
                 Some(id) if !ready.contains(&by) => format!(
                     "Node {by} has no leader, but node {id} has one. Query node {id}, and check the \
                      log of node {by} to see if it was removed."
@@ -135,7 +135,7 @@ pub(super) fn unhealthy(id: u64, what: &str) -> String {
     format!("Node {id} {what}. Do not stop another node. If this persists, check its log, disk and network.")
 }
 
-/// More than half.
+/// Returns the quorum size.
 pub(super) const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -131,7 +131,7 @@ pub(crate) struct TransferArgs {
     pub(crate) change: ChangeArgs,
 }
 
-/// What all changes take.
+/// Options shared by all cluster changes.
 #[derive(Args, Debug)]
 pub(crate) struct ChangeArgs {
     /// Skip the confirmation prompt

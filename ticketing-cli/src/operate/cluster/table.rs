@@ -1,11 +1,11 @@
-//! A cluster as a table.
+//! Formats the output of `cluster status`.
 
 use ticketing_program::admin::{Cluster, Member};
 
 use super::advice::Advice;
 use crate::operate::table::span;
 
-/// Who leads, a line for each node, and what is to be done.
+/// Formats the leader, one row per node, and the advice.
 pub(super) fn described(cluster: &Cluster, advice: &[Advice]) -> String {
     let Cluster { name, by, leader, term, members, v3_fingerprint } = cluster;
     let mut text = match leader {

@@ -40,7 +40,7 @@ pub(in crate::run) enum State {
     Dead,
 }
 
-/// What the guard has reported about the command.
+/// The guard's reports about the command.
 #[derive(Default, Debug)]
 pub(in crate::run) struct Observed {
     /// The guard signalled the command before it exited.

@@ -1,4 +1,5 @@
-//! Detects the signals that a terminal sends to the command's process group, which neither supervisor receives.
+//! Detects the signals that a terminal sends to the command's process group, which neither supervisor
+//! receives.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -12,10 +13,11 @@ use crate::run::dispositions::{set_mask, was_ignored};
 use crate::run::linux;
 use crate::run::terminal::Terminal;
 
-/// An idle member of the command's process group. It blocks all signals, so those sent to the group stay pending.
+/// An idle member of the command's process group. It blocks all signals, so those sent to the group stay
+/// pending.
 ///
-/// The kernel signals every member before any of them can exit, so the record is complete once the command has
-/// exited. The witness exits if the guard dies.
+/// The kernel signals every member before any of them can exit, so the record is complete once the command
+/// has exited. The witness exits if the guard dies.
 #[derive(Debug)]
 pub(super) struct Witness(Child);
 
