@@ -1,10 +1,10 @@
-//! What the lock table costs: `cargo bench -p ticketing-proto --bench lock`.
+//! Lock table benchmarks: `cargo bench -p ticketing-proto --bench lock`.
 //!
-//! Each figure is nanoseconds per operation, as the least and the median over slices of 1000 operations: the least
-//! is what the machine can do, the median what else it was doing meanwhile. The goals were set on an idle machine
-//! of two cores: an uncontended acquire and release in 56 ns beside 1000 held keys, 210 ns beside 100 000 and
-//! 500 ns beside a million; a hand-over in 60 ns, however many wait. Machines differ, so there is a yardstick:
-//! the standard library's hash map, with keys in place and a keyed hash, and nothing else of a lock table.
+//! Reports the minimum and median nanoseconds per operation over slices of 1000 operations. The minimum is
+//! the least affected by other load. The goals, on an idle two-core machine, are 56 ns for an uncontended
+//! acquire and release with 1000 held keys, 210 ns with 100,000 and 500 ns with a million, and 60 ns for
+//! granting the next waiter at any queue length. A std `HashMap` with inline keys is the baseline for
+//! comparing machines.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -44,7 +44,7 @@ fn table() -> Table {
     Table::new(NOW, TableConfig { limits, tokens, hash_seed: [1, 2] })
 }
 
-/// Keys of 16 bytes.
+/// Returns `count` keys of 16 bytes.
 fn keys(prefix: &str, count: usize) -> Vec<Key> {
     (0..count).map(|number| Key::new(format!("{prefix}-{number:012}").as_bytes()).unwrap()).collect()
 }
@@ -67,7 +67,7 @@ fn take(table: &mut Table, key: KeyRef<'_>) -> Token {
     }
 }
 
-/// Spans per operation.
+/// Samples in nanoseconds per operation.
 #[derive(Default)]
 struct Spans(Vec<f64>);
 
@@ -88,7 +88,7 @@ impl Spans {
     }
 }
 
-/// Places below `count` in an order that no cache foresees.
+/// Returns a generator of pseudo-random indices below `count`, which defeats prefetching.
 fn shuffled(count: usize) -> impl FnMut() -> usize {
     let mut random = 1_u64;
     move || {
@@ -168,7 +168,7 @@ fn yardstick(held: usize) {
     spans.print(&format!("yardstick: a bare map of {held}, insert and remove"));
 }
 
-/// As many waiters in all, on one key or many.
+/// Measures queueing and granting for 100,000 waiters in total, with `waiters` on each key.
 fn hand_over(waiters: usize) {
     let keys = keys("key", 100_000 / waiters);
     let keys: Vec<KeyRef<'_>> = keys.iter().map(Key::as_key_ref).collect();
@@ -229,7 +229,7 @@ fn timers() {
     }
 }
 
-/// Handles the timeouts of all that there is.
+/// Expires all leases and waits, and returns the time taken.
 fn time_all_out(table: &mut Table) -> Duration {
     let end = NOW + Duration::from_secs(600);
     let start = Clock::now();

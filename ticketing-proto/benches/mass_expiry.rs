@@ -1,8 +1,7 @@
-//! One million leases that end in the same second: `cargo bench -p ticketing-proto --bench mass_expiry`.
+//! Expires a million leases in the same second: `cargo bench -p ticketing-proto --bench mass_expiry`.
 //!
-//! The goals: all of them ended within 250 ms, and no call so long that another request is delayed by more than
-//! 10 ms. Each call's time is its least over several runs, as the runs are the same to the call, so that the greatest
-//! one is the table's and not that of whatever else the machine was doing.
+//! The goals are to expire all of them within 250 ms, and that no call takes more than 10 ms. Runs are
+//! deterministic, so each call's time is its minimum over several runs, which filters out other load.
 
 use std::time::{Duration, Instant as Clock};
 
@@ -16,14 +15,14 @@ const LEASES: u64 = 1_000_000;
 const LEASE: Duration = Duration::from_secs(30);
 const RUNS: usize = 5;
 
-/// How the million ends.
+/// The parameters of one run.
 #[derive(Clone, Copy)]
 struct Scene {
     name: &'static str,
     key_limit: u32,
-    /// Between one grant and the next.
+    /// The interval between grants.
     step: Duration,
-    /// One key in so many has a waiter.
+    /// Every nth key has a waiter.
     waiter_each: Option<u64>,
 }
 
@@ -33,7 +32,7 @@ fn main() {
         scene,
         Scene { name: "spread over the second", step: Duration::from_nanos(999), ..scene },
         Scene { name: "all at once, each tenth with a waiter", waiter_each: Some(10), ..scene },
-        // The millionth key closes it.
+        // The millionth key reaches the 90% watermark, which stops admission.
         Scene { name: "all at once, the gate for keys closed", key_limit: 1_111_111, ..scene },
     ];
     for scene in scenes {
@@ -56,10 +55,10 @@ fn main() {
     }
 }
 
-/// How long the first acquire after the end took, then each call of `handle_timeout`.
+/// The durations of the first acquire after the deadline and of each `handle_timeout` call.
 struct Calls {
     spans: Vec<Duration>,
-    /// So many calls of `handle_timeout` until all had ended.
+    /// The number of `handle_timeout` calls until all leases had expired.
     ending: usize,
 }
 
@@ -90,7 +89,7 @@ fn run(scene: Scene) -> Calls {
     assert!(matches!(outcome, Some(Outcome::Granted(_))), "what is overdue never counts");
     let left = 1 + scene.waiter_each.map_or(0, |each| LEASES / each);
     let (mut spans, mut ending) = (vec![first], 0);
-    // Where nobody waits the sweep ends them: let its time have come.
+    // Only the sweep expires holds without waiters, so advance to its deadline.
     now = now + Duration::from_secs(5);
     while table.poll_timeout().is_some_and(|timeout| timeout <= now) {
         let start = Clock::now();

@@ -1,7 +1,7 @@
-//! What a server costs without its sockets: `cargo bench -p ticketing-proto --bench server`.
+//! Server benchmark without sockets: `cargo bench -p ticketing-proto --bench server`.
 //!
-//! A connection reads a batch of requests, the hub serves them, and the replies are handed over: all that an adapter
-//! has done for it, but for the system calls. Times are for a request.
+//! Measures the time per request for decoding a batch, executing it and polling the replies. This is
+//! everything that an adapter does except for system calls.
 
 #[path = "support/fed.rs"]
 mod fed;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant as Clock};
 
 use fed::Fed;
 
-/// Keys that are taken and released in turn.
+/// The number of keys acquired and released per round.
 const KEYS: usize = 4096;
 const ROUNDS: usize = 41;
 
@@ -29,7 +29,7 @@ fn main() {
     }
 }
 
-/// Nanoseconds for an acquire and for a release.
+/// Returns the nanoseconds per acquire and per release.
 fn round(depth: usize) -> [f64; 2] {
     let mut fed = Fed::new();
     let (mut acquiring, mut releasing) = (Duration::ZERO, Duration::ZERO);

@@ -1,7 +1,7 @@
-//! What TLS costs a server, in memory: `cargo bench -p ticketing-proto --bench tls`.
+//! In-memory benchmark of a server's TLS overhead: `cargo bench -p ticketing-proto --bench tls`.
 //!
-//! Requests of one connection, as many in flight as a batch has, each an acquire or its release; the peer's own part
-//! is not counted. The goal over sockets is 0.6 of what plain text does at 1 × 64 (PF-9).
+//! One connection sends batches of acquires and releases. The client's time is excluded. Over sockets, the
+//! goal is 60% of plaintext throughput with 64 requests in flight on one connection (PF-9).
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ const BATCHES: [usize; 3] = [1, 16, 64];
 const REQUESTS: usize = 64 * 1000;
 const HANDSHAKES: usize = 300;
 
-/// The middle time of one request, the reply's ciphertext included.
+/// Returns the median time per request, including encrypting the reply.
 fn request(world: &World, versions: &[&'static SupportedProtocolVersion], batch: usize) -> Duration {
     let mut server = server((!versions.is_empty()).then(|| world.server_tls()));
     let (id, mut peer) = if versions.is_empty() {
@@ -72,7 +72,7 @@ fn middle(mut times: Vec<Duration>) -> Duration {
     times[times.len() / 2]
 }
 
-/// The middle time of a server's part of both handshakes: full ones, and resumed ones.
+/// Returns the server's median time for a full and for a resumed handshake.
 fn handshakes(world: &World) -> [Duration; 2] {
     let mut server = server(Some(world.server_tls()));
     let known = world.client_config();

@@ -1,7 +1,7 @@
-//! What the wire costs: `cargo bench -p ticketing-proto --bench wire`.
+//! Codec benchmarks: `cargo bench -p ticketing-proto --bench wire`.
 //!
-//! A frame pair is a request that is decoded and its reply that is encoded. The goal is 40 ns for a pair, and no
-//! allocation; `tests/memory/wire.rs` shows the latter.
+//! A frame pair is one decoded request and one encoded reply. The goal is 40 ns per pair without allocating;
+//! `tests/memory/wire.rs` checks the allocations.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ fn serve(input: &[u8], piece_len: usize, out: &mut Vec<u8>) -> usize {
     pairs
 }
 
-/// The same from the client's side: decodes replies only.
+/// Decodes replies, as a client would.
 fn read_replies(input: &[u8]) -> usize {
     let mut decoder = Decoder::<FromServer>::new();
     let mut replies = 0;
@@ -65,7 +65,7 @@ fn read_replies(input: &[u8]) -> usize {
     replies
 }
 
-/// The least and the middle time of several rounds, for one of `per_round` things.
+/// Prints the median and minimum time per item over several rounds of `per_round` items.
 fn measure(name: &str, per_round: usize, mut act: impl FnMut() -> usize) {
     let mut times: Vec<Duration> = (0..ROUNDS)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! `Arbitrary` for those types of which not every value is legal.
+//! `Arbitrary` implementations for types with validity constraints.
 
 use core::time::Duration;
 
@@ -89,7 +89,7 @@ impl<'a> Arbitrary<'a> for Reply<'a> {
     }
 }
 
-/// Some text if it is an address, or else one that is.
+/// Generates a valid address, falling back to a fixed one.
 fn address<'a>(u: &mut Unstructured<'a>) -> Result<&'a str> {
     let text: &str = u.arbitrary()?;
     Ok(if is_address(text) { text } else { "node-1:5225" })

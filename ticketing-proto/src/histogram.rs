@@ -2,11 +2,11 @@
 
 use core::time::Duration;
 
-/// The span of the first bucket: 2^-13 s, in sixteenths of a nanosecond.
+/// The upper bound of the first bucket, 2^-13 s, in sixteenths of a nanosecond.
 const FIRST: u64 = 1_953_125;
-/// The power of two, in seconds, that the first bucket ends at.
+/// The base-2 exponent of the first bucket's upper bound in seconds.
 const FIRST_POWER: i32 = -13;
-/// How many buckets there are: the last but one ends at 2^16 s, which no lease is longer than.
+/// The number of buckets. The highest finite bound, 2^16 s, exceeds every lease.
 const BUCKETS: usize = 31;
 
 /// A histogram whose bucket bounds are powers of two, from 2^-13 s (0.12 ms) to 2^16 s (18 h).
@@ -14,7 +14,7 @@ const BUCKETS: usize = 31;
 /// Upper bounds are inclusive. Recording does not allocate.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Histogram {
-    /// The last one has what is longer than all ends.
+    /// The last bucket counts samples above the highest bound.
     buckets: [u64; BUCKETS],
     sum: u128,
 }
@@ -23,7 +23,7 @@ impl Histogram {
     /// Records a duration in nanoseconds.
     #[inline]
     pub fn record(&mut self, nanos: u64) {
-        // Whole buckets' ends are in their own bucket.
+        // Subtracting 1 makes the upper bounds inclusive.
         let firsts = nanos.saturating_mul(16).saturating_sub(1) / FIRST;
         let bucket = (u64::BITS - firsts.leading_zeros()) as usize;
         self.buckets[bucket.min(BUCKETS - 1)] += 1;

@@ -58,7 +58,7 @@ pub enum InvalidKey {
 /// A borrowed key: 1 to 128 bytes of UTF-8 without space or LF (`FI-4`), compared byte for byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyRef<'a>(
-    /// Valid UTF-8. It was looked at once; what compares and copies it need not look again.
+    /// Validated as UTF-8 on construction, so comparing and copying need no check.
     &'a [u8],
 );
 
@@ -71,7 +71,7 @@ impl<'a> KeyRef<'a> {
         Self::new_scanned(bytes, scan::first_odd(bytes).is_none())
     }
 
-    /// The same of bytes that were looked at before: `is_plain` if none of them is [odd](scan::first_odd).
+    /// Like [`new`](Self::new), for scanned bytes. `is_plain` means that [`scan::first_odd`] found nothing.
     #[inline]
     pub(crate) fn new_scanned(bytes: &'a [u8], is_plain: bool) -> Result<Self, InvalidKey> {
         if is_plain && (1..=MAX_KEY_LEN).contains(&bytes.len()) {

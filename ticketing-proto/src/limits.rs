@@ -163,7 +163,7 @@ impl LeaseSecs {
         Duration::from_secs(self.0.get() as u64)
     }
 
-    /// The span in nanoseconds.
+    /// Returns the lease in nanoseconds.
     pub(crate) const fn nanos(self) -> u64 {
         self.0.get() as u64 * 1_000_000_000
     }
@@ -263,7 +263,7 @@ impl fmt::Display for UnsupportedDuration {
 
 impl core::error::Error for UnsupportedDuration {}
 
-/// Whole seconds, rounded up, never wrapping.
+/// Returns `span` in seconds, rounded up and saturating.
 pub(crate) const fn whole_secs_up(span: Duration) -> u64 {
     if span.subsec_nanos() == 0 { span.as_secs() } else { span.as_secs().saturating_add(1) }
 }

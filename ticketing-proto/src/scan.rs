@@ -1,11 +1,11 @@
-//! Looking at bytes eight at a time.
+//! Byte searches that process eight bytes at a time (SWAR).
 
 /// A one in each byte.
 const ONES: u64 = u64::MAX / 255;
 /// The top bit of each byte.
 const TOPS: u64 = ONES << 7;
 
-/// Where `needle` stands first.
+/// Returns the index of the first `needle`.
 #[inline]
 pub(crate) fn position(bytes: &[u8], needle: u8) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
@@ -20,14 +20,14 @@ pub(crate) fn position(bytes: &[u8], needle: u8) -> Option<usize> {
     rest.iter().position(|&byte| byte == needle).map(|at| before + at)
 }
 
-/// Where the first byte stands that is no letter, digit or sign of ASCII: a space, a control character, or none of ASCII.
+/// Returns the index of the first space, ASCII control character below it, or non-ASCII byte.
 #[inline]
 pub(crate) fn first_odd(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
     let mut before = 0;
     for &word in words {
         let word = u64::from_le_bytes(word);
-        // What is below `!` borrows from the byte above it: only the lowest hit counts.
+        // A byte below `!` borrows from the next byte, so only the lowest hit is reliable.
         let hits = (word.wrapping_sub(repeated(b'!')) | word) & TOPS;
         if hits != 0 {
             return Some(before + hits.trailing_zeros() as usize / 8);
@@ -41,7 +41,7 @@ const fn repeated(byte: u8) -> u64 {
     byte as u64 * ONES
 }
 
-/// The top bit of the lowest byte that is zero, and perhaps of higher ones; 0 if none is.
+/// Sets the top bit of the lowest zero byte, and possibly of higher bytes. Returns 0 if no byte is zero.
 const fn zeros(word: u64) -> u64 {
     word.wrapping_sub(ONES) & !word & TOPS
 }
@@ -52,7 +52,7 @@ mod tests {
     use alloc::vec::Vec;
     use proptest::prelude::*;
 
-    /// Bytes among which those that matter, and their neighbours, are frequent.
+    /// Generates bytes biased towards delimiters and boundary values.
     fn bytes() -> impl Strategy<Value = Vec<u8>> {
         let byte = prop_oneof![
             1 => any::<u8>(),

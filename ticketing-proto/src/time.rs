@@ -35,7 +35,7 @@ impl Instant {
         Duration::from_nanos(self.nanos_since(earlier))
     }
 
-    /// The same in nanoseconds.
+    /// Like [`saturating_since`](Self::saturating_since), in nanoseconds.
     pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -56,7 +56,7 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// The span in nanoseconds, or as many as there are.
+/// Returns `span` in nanoseconds, saturating at `u64::MAX`.
 pub(crate) const fn saturating_nanos(span: Duration) -> u64 {
     let nanos = span.as_nanos();
     if nanos > u64::MAX as u128 { u64::MAX } else { nanos as u64 }

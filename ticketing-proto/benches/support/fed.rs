@@ -1,4 +1,4 @@
-//! A connection that is fed with requests, without a socket.
+//! Drives a server connection in memory.
 
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::TokenRange;
@@ -11,11 +11,11 @@ const KEY_LEN: usize = 16;
 pub(crate) const LEN_OF_A: usize = 1 + 16 + KEY_LEN + 1;
 const LEN_OF_R: usize = LEN_OF_A - 8;
 
-/// A hub, and an authenticated connection of it.
+/// A hub with one authenticated connection.
 pub(crate) struct Fed {
     hub: Hub,
     connection: Connection,
-    /// What the connection was last told.
+    /// The output of the last `serve` call.
     out: Vec<u8>,
 }
 
@@ -33,7 +33,7 @@ impl Fed {
         fed
     }
 
-    /// What an adapter does for a connection that has sent `input`, but for the system calls.
+    /// Processes `input` and collects the replies, as an adapter would.
     pub(crate) fn serve(&mut self, input: &[u8]) {
         let Self { hub, connection, out } = self;
         out.clear();
@@ -50,10 +50,10 @@ impl Fed {
         }
     }
 
-    /// What gives back all that was just granted.
+    /// Encodes a release for each grant in the last output.
     ///
     /// # Panics
-    /// If something was not.
+    /// If any reply is not a grant.
     pub(crate) fn releases(&self) -> Vec<u8> {
         let replies = self.out.chunks_exact(LEN_OF_A);
         assert!(
@@ -65,14 +65,14 @@ impl Fed {
     }
 
     /// # Panics
-    /// If the connection was last told anything but that so many locks are released.
+    /// Unless the last output is exactly `count` successful releases.
     pub(crate) fn assert_released(&self, count: usize) {
         assert_eq!(self.out.len(), count * LEN_OF_R);
         assert!(self.out.iter().step_by(LEN_OF_R).all(|&op| op == b'R'), "all are released");
     }
 }
 
-/// Acquires of so many free keys of 16 bytes, from this one on.
+/// Encodes `count` acquires of distinct 16-byte keys, numbered from `first`.
 pub(crate) fn acquires(first: usize, count: usize) -> Vec<u8> {
     let mut acquires = Vec::new();
     for number in first..first + count {

@@ -1,7 +1,7 @@
 //! Builds `ticketing-proto` into a static library without std.
 //!
-//! It runs nowhere: that it builds is the statement. The panic handler below is the only one there may be, so
-//! std can't come in by any path, and the functions call the core, so that its code has to be generated.
+//! The library is only built, never run. Its panic handler conflicts with that of std, so linking std fails
+//! the build. The exported functions force code generation for the core.
 #![no_std]
 
 extern crate alloc;
@@ -19,10 +19,10 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{LineDecoder, Secret, parse_challenge, respond};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 
-/// Has no memory to give.
+/// An allocator that always fails.
 struct Nothing;
 
-// SAFETY: a null pointer is the documented answer of an allocator that is out of memory.
+// SAFETY: an allocator may return null to signal that it is out of memory.
 unsafe impl GlobalAlloc for Nothing {
     unsafe fn alloc(&self, _: Layout) -> *mut u8 {
         core::ptr::null_mut()
@@ -44,17 +44,17 @@ fn halt(_: &PanicInfo<'_>) -> ! {
 /// # Safety
 /// `data` points to `len` readable bytes.
 unsafe fn bytes<'a>(data: *const u8, len: usize) -> &'a [u8] {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     unsafe { core::slice::from_raw_parts(data, len) }
 }
 
-/// The wire, as a server sees it: how many requests stand in the bytes.
+/// Returns the number of valid requests in the input.
 ///
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ticketing_count_requests(data: *const u8, len: usize) -> usize {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let mut input = unsafe { bytes(data, len) };
     let mut decoder = Decoder::<FromClient>::new();
     let mut encoded = Vec::new();
@@ -68,13 +68,13 @@ pub unsafe extern "C" fn ticketing_count_requests(data: *const u8, len: usize) -
     requests
 }
 
-/// The wire, as a client sees it: how many replies stand in the bytes.
+/// Returns the number of valid replies in the input.
 ///
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ticketing_count_replies(data: *const u8, len: usize) -> usize {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let mut input = unsafe { bytes(data, len) };
     let mut decoder = Decoder::<FromServer>::new();
     let mut encoded = Vec::new();
@@ -88,13 +88,13 @@ pub unsafe extern "C" fn ticketing_count_replies(data: *const u8, len: usize) ->
     replies
 }
 
-/// The handshake, as a client sees it: the first byte of the response, or 0.
+/// Returns the first byte of the response to a challenge, or 0 if the challenge is invalid.
 ///
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ticketing_respond(data: *const u8, len: usize) -> u8 {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let mut input = unsafe { bytes(data, len) };
     let mut decoder = LineDecoder::new();
     let Ok(Some(line)) = decoder.next(&mut input) else { return 0 };
@@ -102,13 +102,13 @@ pub unsafe extern "C" fn ticketing_respond(data: *const u8, len: usize) -> u8 {
     respond(&Secret::default(), nonce).first().copied().unwrap_or_default()
 }
 
-/// One node, as a server uses it: how many bytes answer these.
+/// Runs a server on the input and returns the length of its output.
 ///
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ticketing_serve(data: *const u8, len: usize) -> usize {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let input = unsafe { bytes(data, len) };
     let Some(tokens) = Token::new(1).zip(Token::new(u64::MAX)) else { return 0 };
     let config = ServerConfig {
@@ -132,13 +132,13 @@ pub unsafe extern "C" fn ticketing_serve(data: *const u8, len: usize) -> usize {
     out.len()
 }
 
-/// A client, as a program uses it: how many bytes it sends when it gets these.
+/// Runs a client on the input and returns the length of its output.
 ///
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ticketing_ask(data: *const u8, len: usize) -> usize {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let input = unsafe { bytes(data, len) };
     let now = Instant::ORIGIN;
     let Ok(mut broker) = Broker::new(now, BrokerConfig::new(["node:5225"], 0)) else { return 0 };

@@ -36,7 +36,7 @@ pub struct Keys<'a>(Repr<'a>);
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Repr<'a> {
     One(KeyRef<'a>),
-    /// More than one.
+    /// Two or more keys.
     Several(Box<[KeyRef<'a>]>),
 }
 

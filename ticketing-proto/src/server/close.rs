@@ -1,4 +1,4 @@
-//! Why connections end, what they are told, and what their timers are for.
+//! Reasons for closing a connection and for its timeouts.
 
 use core::fmt;
 
@@ -114,7 +114,7 @@ pub enum TimeoutReason {
 }
 
 impl CloseReason {
-    /// The `E` that a peer of the text wire gets as its last frame.
+    /// Returns the reason in the final `E` frame of the text protocol, if one is sent.
     pub(super) const fn error(self) -> Option<Reason> {
         match self {
             Self::AuthFailed => Some(Reason::AuthFailed),

@@ -1,7 +1,7 @@
-//! How peers speak. The rest of the server knows wires by this module alone.
+//! Dispatch over the protocol variants.
 //!
-//! What a connection reads goes to the codec of its wire in whole batches: the choice is made once for each, and the way of a
-//! request through the server exists once for each wire. What is said rarely is chosen as it is said.
+//! A connection selects its codec once per batch of input, and the request path is monomorphized per codec.
+//! Infrequent output is dispatched per frame.
 
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ use crate::wire::auth::NONCE_LEN;
 use crate::wire::extended::Features;
 use crate::wire::v3::{Place, WELCOME};
 
-/// The way from the first byte to the first request.
+/// The authentication state of a connection.
 pub(super) struct Handshake {
     pub(super) keyring: Keyring,
     /// The session to use if the client selects the extension. `None` if it is not offered.
@@ -47,7 +47,7 @@ impl Handshake {
         Self { keyring, offer, exchange }
     }
 
-    /// Appends what the server says first.
+    /// Appends the server's challenge.
     pub(super) fn challenge(&self, out: &mut Vec<u8>) {
         match &self.exchange {
             Exchange::Text(handshake) => handshake.challenge(out),
@@ -73,7 +73,7 @@ impl Handshake {
     }
 }
 
-/// What has come of a peer's requests, behind its handshake.
+/// The request decoder of an authenticated connection.
 pub(super) enum Requests {
     Text(text::Requests),
     T2(t2::Requests),
@@ -99,7 +99,7 @@ impl Requests {
         }
     }
 
-    /// The stream has ended.
+    /// Reports end of stream. Fails if a frame is incomplete.
     pub(super) fn finish(&mut self) -> Result<(), CloseReason> {
         match self {
             Self::Text(requests) => requests.finish(),
@@ -136,7 +136,7 @@ impl Protocol {
         }
     }
 
-    /// [`Codec::REFUSES_SINGLY`]
+    /// Returns the protocol's [`Codec::REFUSES_SINGLY`].
     pub(super) const fn refuses_singly(self) -> bool {
         match self {
             Self::Text => text::Requests::REFUSES_SINGLY,
@@ -146,7 +146,7 @@ impl Protocol {
         }
     }
 
-    /// What a peer hears whose response to the challenge is good.
+    /// Returns the bytes that acknowledge a successful authentication.
     pub(super) const fn welcome(self) -> &'static [u8] {
         match self {
             Self::Text | Self::T2 | Self::Extended => &[],
@@ -154,7 +154,7 @@ impl Protocol {
         }
     }
 
-    /// Whether a peer is told that when its connection ends because of it.
+    /// Returns whether the protocol sends `notice` as a final frame.
     pub(super) const fn ends_with(self, notice: Notice<'_>) -> bool {
         match self {
             Self::Text | Self::Extended => true,
@@ -163,7 +163,7 @@ impl Protocol {
         }
     }
 
-    /// Appends the answer to a request that could not be answered at once.
+    /// Appends a deferred reply.
     pub(super) fn answer(self, deferred: &Deferred, out: &mut Vec<u8>) {
         match (deferred, self) {
             (Deferred::Extended(completion), _) => {
@@ -184,7 +184,7 @@ impl Protocol {
         }
     }
 
-    /// Appends what answers no request.
+    /// Appends an unsolicited message.
     pub(super) fn notify(self, notice: Notice<'_>, out: &mut Vec<u8>) {
         match self {
             Self::Text | Self::T2 => text::notify(notice, out),

@@ -96,7 +96,7 @@ pub enum NotReady {
 }
 
 impl NotReady {
-    /// For so long, in seconds rounded up.
+    /// Creates [`Quarantined`](Self::Quarantined), rounding `left` up to seconds.
     pub(super) fn quarantined(left: Duration) -> Self {
         Self::Quarantined { secs: left.as_secs() + u64::from(left.subsec_nanos() > 0) }
     }

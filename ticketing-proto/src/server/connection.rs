@@ -43,27 +43,27 @@ use phase::{FrameClock, Open, Phase};
 pub struct Connection {
     id: ConnectionId,
     now: Instant,
-    /// `TR-7`
+    /// The deadline for authenticating (`TR-7`).
     handshake_deadline: Instant,
     phase: Phase,
     channel: Channel,
     delivery: Delivery,
-    /// `AD-6`: since when the transport has taken nothing of what is owed; `None` while nothing is.
+    /// When pending output last made progress, or `None` if there is none (`AD-6`).
     stalled_since: Option<Instant>,
     silence: Silence,
     liveness: Liveness,
     close_reason: Option<CloseReason>,
     protocol: Protocol,
     is_authenticated: bool,
-    /// `AD-5`: too much is owed for more requests.
+    /// Whether back-pressure has paused reading (`AD-5`).
     is_paused: bool,
-    /// The peer's stream has ended.
+    /// Whether the client has closed its side of the connection.
     peer_ended: bool,
-    /// The hub has not heard yet that the waiters must leave their queues.
+    /// Whether the hub has yet to remove this connection's waiters.
     has_left: bool,
-    /// The adapter has not heard yet that writing must be shut down.
+    /// Whether the adapter has yet to shut down the write half.
     write_shutdown: bool,
-    /// Which of the node's roles the peer knows of.
+    /// The version of the node's role that was last applied.
     known_role: u16,
     /// The version of the hub's credentials and offer that was last applied.
     known_policy: u16,
@@ -80,7 +80,7 @@ struct Extras {
     forwarding: Option<Forwarding>,
 }
 
-/// Whether the peer has asked for a lease that is longer than the operator allows. The first one is told to the adapter.
+/// Tracks the first request for a lease above the configured maximum, which the adapter logs.
 #[derive(Clone, Copy)]
 enum LongLease {
     None,
@@ -93,7 +93,7 @@ enum LongLease {
 #[derive(Debug)]
 pub struct Opened<'a> {
     opening: Opening<'a>,
-    /// How many bytes it was.
+    /// The input length before decryption.
     len: usize,
 }
 
@@ -104,7 +104,7 @@ impl Opened<'_> {
 }
 
 impl Connection {
-    /// A connection that was accepted at `now`. The challenge is the first thing that it owes (`AU-1`).
+    /// Creates a connection accepted at `now`, and queues its challenge (`AU-1`).
     pub(super) fn accepted(
         now: Instant,
         id: ConnectionId,
@@ -223,13 +223,13 @@ impl Connection {
     /// so call it outside any shared mutex. Without TLS it passes the input through.
     pub fn open<'a>(&mut self, data: &'a [u8]) -> Opened<'a> {
         let is_read = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_)) && !self.peer_ended;
-        // What is discarded need not be opened for that.
+        // Input that will be discarded is not decrypted.
         let opening = if is_read { self.channel.open(data) } else { Opening::default() };
         Opened { opening, len: data.len() }
     }
 
-    /// What the peer has sent. Each request that is whole goes to `serve`, in order (`OP-8`); its answer may come at once
-    /// or later. Gives how many were refused.
+    /// Decodes input and passes each complete request to `service`, in order (`OP-8`). Returns the counts of
+    /// rejected requests.
     #[expect(clippy::needless_pass_by_value, reason = "it is used up: nothing may be served twice")]
     pub(super) fn receive(
         &mut self,
@@ -419,8 +419,8 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// The answer to an earlier request. A grant that the peer can't get any more is [reported](Report::Undelivered); so is
-    /// that of a waiter if the peer's stream ends before any of its bytes is on its way (`TR-10`).
+    /// Queues a deferred reply. An undeliverable grant is [reported](Report::Undelivered). So is a waiter's
+    /// grant if the client's stream ends before any of it is offered to the transport (`TR-10`).
     pub(super) fn answer(&mut self, now: Instant, answer: &Deferred) {
         let now = self.advance_clock(now);
         let (asked, grant) = answer.accounting();
@@ -481,7 +481,7 @@ impl Connection {
         own.into_iter().chain(stall).chain(look).chain(liveness).min_by_key(|&(deadline, _)| deadline)
     }
 
-    /// Does what was due at `due`, one after the other.
+    /// Handles the timeouts that were due at `due`, in order.
     fn expire(&mut self, due: Instant) {
         let now = self.now;
         while let Some((deadline, reason)) = self.next_timeout()
@@ -497,7 +497,8 @@ impl Connection {
                 TimeoutReason::Shutdown => {
                     let since = self.shut_down_at().unwrap_or(now);
                     self.leave(since, CloseReason::NotActive, Standing::NotActive);
-                    // Whoever comes late here, after a pause, says the last word before the flush's time is judged.
+                    // After a process pause, the flush deadline may have passed too. Return so that the final
+                    // frame can be written first.
                     return;
                 }
             }

@@ -1,4 +1,4 @@
-//! From a request's receipt to the last byte of its answer.
+//! Tracks each request from receipt until its reply is fully transmitted.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -10,26 +10,26 @@ use super::extended::Session;
 use super::outbox::{Begun, Kind, Outbox, Withdrawn};
 use crate::lock::{Asked, Grant};
 
-/// The outbox of one connection, and the account of what is not answered and not delivered yet.
+/// A connection's outbox, with counts of unanswered requests and undelivered replies.
 #[derive(Default, Debug)]
 pub(super) struct Delivery {
     outbox: Outbox,
-    /// Grants that never reached the peer, for the locks to take back (`OP-7`).
+    /// Undelivered grants that the hub must revoke (`OP-7`).
     undelivered: Vec<Grant>,
-    /// Requests that were received and have no answer yet.
+    /// The number of requests that await a reply.
     unanswered: u32,
-    /// Releases among them.
+    /// The number of releases in `unanswered`.
     releases: u32,
-    /// Acquires between receipt and the last byte of their answer (`AD-1`).
+    /// The number of acquires whose reply is not yet fully transmitted (`AD-1`).
     in_flight: u32,
-    /// Acquires that have left flight since they were last asked for.
+    /// The number of acquires completed since the last `take_finished`.
     finished: u32,
-    /// Frames that the transport has taken to the last byte since they were last asked for.
+    /// The number of frames fully transmitted since the last `take_sent`.
     sent: u32,
 }
 
 impl Delivery {
-    /// Appends what neither answers a request that is under way nor is a notice.
+    /// Appends a frame that needs no request accounting.
     pub(super) fn say(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         self.outbox.push(Kind::Other, None, encode);
     }
@@ -40,7 +40,7 @@ impl Delivery {
         self.in_flight = self.in_flight.saturating_add(1);
     }
 
-    /// A request was received whose answer does not come at once.
+    /// Counts a request whose reply is deferred.
     pub(super) const fn defer(&mut self, asked: Asked) {
         self.unanswered = self.unanswered.saturating_add(1);
         if matches!(asked, Asked::Release) {
@@ -48,21 +48,22 @@ impl Delivery {
         }
     }
 
-    /// Appends an `L` (`RD-3`), in place of one that is not on its way yet: so a peer that does not read costs no memory.
+    /// Appends an `L` frame (`RD-3`), replacing any that is still buffered. This bounds memory for a client
+    /// that does not read.
     pub(super) fn announce_leader(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let withdrawn = self.outbox.withdraw(|kind, _| kind == Kind::LeaderChange);
         self.account_for(withdrawn);
         self.outbox.push(Kind::LeaderChange, None, encode);
     }
 
-    /// Begins the answer to a request that was deferred, for who appends it.
+    /// Begins the reply to a deferred request. The caller appends the bytes.
     pub(super) fn begin_answer(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
         self.begin_answer_at_once(asked, grant)
     }
 
-    /// The same for one that was not. Inlined, as callers know what was asked.
+    /// Begins an immediate reply. Inlined because `asked` is usually a constant.
     #[inline(always)]
     pub(super) fn begin_answer_at_once(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
         let kind = match asked {
@@ -73,7 +74,7 @@ impl Delivery {
         self.outbox.begin(kind, grant)
     }
 
-    /// An answer that the peer will not get.
+    /// Accounts for a reply that cannot be delivered.
     pub(super) fn drop_answer(&mut self, asked: Asked, grant: Option<Grant>) {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
@@ -81,30 +82,30 @@ impl Delivery {
         self.finish(u32::from(asked != Asked::Release));
     }
 
-    /// So many requests will never be answered: they were waiters, and have left, also flight.
+    /// Accounts for `count` removed waiters, which get no reply.
     pub(super) const fn waiters_left(&mut self, count: u32) {
         self.unanswered = self.unanswered.saturating_sub(count);
         self.in_flight = self.in_flight.saturating_sub(count);
     }
 
-    /// How many requests wait for their answers, but for acquires, which have a bound of their own.
+    /// Returns the number of unanswered requests other than acquires, which have their own limit.
     pub(super) const fn releases_under_way(&self) -> u32 {
         self.releases
     }
 
-    /// `TR-10`: grants of waiters of which no byte is on its way.
+    /// Withdraws waiters' grants that are still only buffered (`TR-10`).
     pub(super) fn withdraw_waiters_grants(&mut self) {
         let withdrawn = self.outbox.withdraw(|kind, is_grant| kind == Kind::Waiter && is_grant);
         self.account_for(withdrawn);
     }
 
-    /// `OP-7`: what is not wholly in the transport's hands.
+    /// Withdraws frames that are neither fully transmitted nor in an outstanding write (`OP-7`).
     pub(super) fn withdraw_unfinished(&mut self) {
         let withdrawn = self.outbox.withdraw_unfinished();
         self.account_for(withdrawn);
     }
 
-    /// `OP-7`: what the transport did not take before it went.
+    /// Withdraws all frames that were not fully transmitted when the transport closed (`OP-7`).
     pub(super) fn withdraw_all(&mut self) {
         let withdrawn = self.outbox.withdraw_all();
         self.account_for(withdrawn);
@@ -115,12 +116,12 @@ impl Delivery {
         self.finish(withdrawn.acquires);
     }
 
-    /// What comes next, at most a batch of it.
+    /// Returns the next batch of output.
     pub(super) fn offer(&mut self) -> &[u8] {
         self.outbox.offer()
     }
 
-    /// So much of what is owed is inside TLS.
+    /// Records that TLS has encrypted the next `len` bytes, so they cannot be withdrawn.
     pub(super) fn hold(&mut self, len: usize) {
         self.outbox.hold(len);
     }
@@ -132,7 +133,7 @@ impl Delivery {
         self.finish(acquires);
     }
 
-    /// How many frames the transport has taken to the last byte since the last call.
+    /// Returns the number of frames fully transmitted since the last call.
     pub(super) const fn take_sent(&mut self) -> u32 {
         core::mem::replace(&mut self.sent, 0)
     }
@@ -158,17 +159,17 @@ impl Delivery {
         self.unanswered > self.releases
     }
 
-    /// Whether the locks are to hear of something.
+    /// Returns whether there are completed acquires or undelivered grants to report.
     pub(super) fn has_reports(&self) -> bool {
         self.finished > 0 || !self.undelivered.is_empty()
     }
 
-    /// How many acquires have left flight since the last call.
+    /// Returns the number of acquires completed since the last call.
     pub(super) const fn take_finished(&mut self) -> u32 {
         core::mem::replace(&mut self.finished, 0)
     }
 
-    /// The grants that never reached the peer, since the last call.
+    /// Takes the undelivered grants.
     pub(super) fn take_undelivered(&mut self) -> Vec<Grant> {
         core::mem::take(&mut self.undelivered)
     }
@@ -189,9 +190,9 @@ impl Delivery {
     }
 }
 
-/// Who serves requests as they are read.
+/// Executes requests as a connection decodes them.
 pub(super) trait Service {
-    /// Serves one that is to be served. Its answer may come at once or later.
+    /// Executes one valid request. The reply may be deferred.
     fn serve<'a, C: Codec>(&mut self, request: Request<'a, C::Set<'a>>, answers: &mut Answers<'_, C>);
 
     /// Executes all complete extended requests in `input`, and returns whether there were any.
@@ -204,7 +205,7 @@ pub(super) trait Service {
     ) -> Result<bool, CloseReason>;
 }
 
-/// Where the answers to a connection's requests go while its input is read.
+/// The sink for a connection's replies while its input is processed.
 pub(super) struct Answers<'a, C> {
     pub(super) delivery: &'a mut Delivery,
     /// The connection's credential, unless it is the unrestricted shared secret.
@@ -218,7 +219,7 @@ impl<'a, C: Codec> Answers<'a, C> {
         Self { delivery, scope, codec: PhantomData }
     }
 
-    /// The answer to the request at hand.
+    /// Queues the reply to the current request.
     #[inline(always)]
     pub(super) fn answer_at_once(&mut self, answered: &Answered<'_>) {
         let frame = self.delivery.begin_answer_at_once(answered.asked, revocable(answered.outcome));
@@ -226,24 +227,25 @@ impl<'a, C: Codec> Answers<'a, C> {
         frame.end();
     }
 
-    /// The answer to the request at hand comes later.
+    /// Defers the reply to the current request.
     pub(super) const fn defer(&mut self, asked: Asked) {
         self.delivery.defer(asked);
     }
 
-    /// The answer to a request that was deferred.
+    /// Queues the reply to a deferred request.
     pub(super) fn answer(&mut self, answered: &Answered<'_>) {
         let frame = self.delivery.begin_answer(answered.asked, revocable(answered.outcome));
         C::answer(answered, frame.bytes);
         frame.end();
     }
 
-    /// The request at hand is not served, and is told why.
+    /// Rejects the current request.
     pub(super) fn refuse(&mut self, asked: Asked, id: u64, key: &[u8], why: Refusal) {
         self.delivery.say(|out| C::refuse(&Refused { why, asked, id, key }, out));
     }
 
-    /// This connection's acquires in flight, the one at hand included (`AD-1`, `AD-4`).
+    /// Returns the number of acquires in flight on this connection, including the current one (`AD-1`,
+    /// `AD-4`).
     pub(super) const fn in_flight(&self) -> u32 {
         self.delivery.in_flight()
     }

@@ -1,4 +1,4 @@
-//! What a connection hears from its peer, and says to it, whatever the wire.
+//! Protocol-independent requests, replies and notifications.
 
 use alloc::vec::Vec;
 use core::convert::Infallible;
@@ -11,45 +11,46 @@ use crate::limits::LeaseSecs;
 use crate::lock::{Answer, Asked, Grant, Keys, Outcome};
 use crate::wire::{Reason, is_address};
 
-/// One wire: it cuts requests out of a peer's bytes, and makes bytes of answers.
+/// Decodes the requests and encodes the replies of one protocol variant.
 pub(super) trait Codec {
-    /// Whether a single request can be told that it is not served, and that nobody knows what became of it. Else the
-    /// connection ends, and speaks for all of them (`RD-1`, `CL-10`).
+    /// Whether the protocol can reject a single request or report it as indeterminate. If not, the server
+    /// closes the connection, which affects all pending requests (`RD-1`, `CL-10`).
     const REFUSES_SINGLY: bool;
-    /// Whether an acquire with the id of an earlier one is the same acquisition, see
+    /// Whether an acquire that repeats an earlier ID is a retry. See
     /// [`Locks::acquire_once`](crate::lock::Locks::acquire_once).
     const ASKS_AGAIN: bool;
-    /// The keys of a set. A wire without sets has no such value, and so nothing that serves them.
+    /// The keys of a set. Protocols without sets use an uninhabited type, which compiles out the code for
+    /// sets.
     type Set<'a>: AsKeys<'a>
     where
         Self: 'a;
 
-    /// The next request that is whole, taken off the input.
+    /// Consumes and returns the next complete request of `input`.
     ///
     /// # Errors
-    /// Nothing behind it can be trusted (`FR-9`).
+    /// Returns a fatal error, after which no input can be trusted (`FR-9`).
     fn next<'a, 'i: 'a>(
         &'a mut self,
         input: &mut &'i [u8],
     ) -> Result<Option<Request<'a, Self::Set<'a>>>, CloseReason>;
 
-    /// Whether a request has begun and is not whole.
+    /// Returns whether a partial request is buffered.
     fn is_inside_request(&self) -> bool;
 
-    /// The stream has ended.
+    /// Reports end of stream.
     ///
     /// # Errors
-    /// A request was not whole.
+    /// Fails if a request is incomplete.
     fn finish(&mut self) -> Result<(), CloseReason>;
 
-    /// Appends an answer. [`Outcome::Unknown`] has none, unless the wire can say so.
+    /// Appends a reply. Appends nothing for [`Outcome::Unknown`] if the protocol cannot express it.
     fn answer(answered: &Answered<'_>, out: &mut Vec<u8>);
 
-    /// Appends what a request is told that is not served.
+    /// Appends the reply to a rejected request.
     fn refuse(refused: &Refused<'_>, out: &mut Vec<u8>);
 }
 
-/// The keys of a set.
+/// Converts a [`Codec::Set`] to [`Keys`].
 pub(super) trait AsKeys<'a> {
     fn as_keys(&self) -> &Keys<'a>;
 }
@@ -66,9 +67,9 @@ impl<'a> AsKeys<'a> for Infallible {
     }
 }
 
-/// What a peer asks for.
+/// A decoded request.
 pub(super) enum Request<'a, S> {
-    /// The answer carries `id`. Without a `wait` it waits for ever.
+    /// The reply echoes `id`. A `wait` of `None` never times out.
     Acquire {
         id: u64,
         wait: Option<Duration>,
@@ -80,7 +81,7 @@ pub(super) enum Request<'a, S> {
         token: u64,
         key: KeyRef<'a>,
     },
-    /// The keys are one acquire: all of them or none.
+    /// Acquires all keys atomically.
     AcquireSet {
         id: u64,
         wait: Option<Duration>,
@@ -92,16 +93,16 @@ pub(super) enum Request<'a, S> {
         token: u64,
         keys: S,
     },
-    /// It is told why, and may go on.
+    /// An invalid request. It is rejected, and the connection stays open.
     Refused(Refused<'a>),
 }
 
-/// How a request ends.
+/// The result of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Answered<'a> {
     pub(super) asked: Asked,
     pub(super) id: u64,
-    /// Of a set the first one.
+    /// The key, or the first key of a set.
     pub(super) key: KeyRef<'a>,
     pub(super) is_set: bool,
     pub(super) outcome: Outcome,
@@ -120,22 +121,22 @@ pub(super) const fn revocable(outcome: Outcome) -> Option<Grant> {
     if let Outcome::Granted(grant) = outcome { Some(grant) } else { None }
 }
 
-/// A request that is not served: nothing of it was done, nor will be.
+/// A rejected request, which is never executed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refused<'a> {
     pub(super) why: Refusal,
     pub(super) asked: Asked,
     pub(super) id: u64,
-    /// What came in the key's place.
+    /// The key bytes as received, which may be invalid.
     pub(super) key: &'a [u8],
 }
 
-/// Why a request is not served.
+/// The reason a request is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Refusal {
     BadKey,
     BadLease,
-    /// Longer than the operator allows.
+    /// The lease exceeds the configured maximum.
     LongLease(LeaseSecs),
     BadKeySet,
     BadToken,
@@ -143,12 +144,12 @@ pub(super) enum Refusal {
     Forbidden,
     NotActive,
     NoLeader,
-    /// Another node leads: that of this number.
+    /// The node in this slot is the leader.
     Moved(u8),
 }
 
 impl Refusal {
-    /// As it is counted.
+    /// Returns the reason under which statistics count the rejection.
     pub(super) const fn reason(self) -> Option<Reason> {
         match self {
             Self::BadKey | Self::BadKeySet => Some(Reason::BadKey),
@@ -161,7 +162,7 @@ impl Refusal {
     }
 }
 
-/// What a node is, as one wire names it: a [`Role`] is the same for all.
+/// A [`Role`], with the leader identified as one protocol variant requires.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Standing<'a> {
     Active,
@@ -170,17 +171,17 @@ pub(super) enum Standing<'a> {
     Moved(Leader<'a>),
 }
 
-/// The node that leads.
+/// The leader, as clients of one protocol variant know it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leader<'a> {
-    /// Where clients of the wire reach it.
+    /// The leader's client address.
     pub(super) address: &'a str,
-    /// Its place in the list of nodes, where the wire has one.
+    /// The leader's index in the node list, for protocols that use one.
     pub(super) slot: u8,
 }
 
 impl Standing<'_> {
-    /// Why nothing is served; `None`: it is.
+    /// Returns the reason to reject requests, or `None` if the node is active.
     pub(super) const fn refusal(self) -> Option<Refusal> {
         match self {
             Self::Active => None,
@@ -202,19 +203,19 @@ impl From<Standing<'_>> for Role {
     }
 }
 
-/// What a server says that answers no request.
+/// An unsolicited server message.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Notice<'a> {
-    /// `RD-1`: as the last frame.
+    /// A redirect, sent as the final frame (`RD-1`).
     Moved { leader: &'a str },
-    /// `RD-3`
+    /// A leader notification (`RD-3`).
     LeaderChanged { leader: Option<Leader<'a>> },
-    /// As the last frame.
+    /// An error, sent as the final frame.
     Error(Reason),
 }
 
 impl<'a> Notice<'a> {
-    /// That the leader is there. What is not an address is none.
+    /// Returns a redirect to `leader`, or `no_leader` if the address is invalid.
     pub(super) fn moved(leader: &'a str) -> Self {
         if is_address(leader) { Self::Moved { leader } } else { Self::Error(Reason::NoLeader) }
     }

@@ -60,14 +60,14 @@ pub struct Hub<L = Table> {
     peers: Peers,
     next_id: u64,
     role: Role,
-    /// How often the role has changed.
+    /// Counts role changes.
     role_version: u16,
-    /// Where clients reach this node, if it is one of several.
+    /// This node's client address, if it is in a cluster.
     address: Option<Box<str>>,
-    /// When it becomes active by itself.
+    /// When the quarantine ends and the node becomes active.
     quarantined_until: Option<Instant>,
     shut_down_at: Option<Instant>,
-    /// Without what the locks count.
+    /// Excludes the counters that the lock backend keeps.
     statistics: Statistics,
 }
 
@@ -197,7 +197,7 @@ impl<L: Locks> Hub<L> {
         })
     }
 
-    /// Whether there is room for one more connection.
+    /// Checks whether another connection may be accepted.
     fn admit(&self) -> Result<(), Refused> {
         let Limits { connections, unauthenticated, .. } = self.limits;
         if self.is_shutting_down() {
@@ -412,7 +412,7 @@ impl<L: Locks> Hub<L> {
         self.now
     }
 
-    /// What comes before new input of a connection: due deadlines (`OP-6`), answers for it, the node's role.
+    /// Applies due lock deadlines (`OP-6`), deferred replies and role changes before new input is processed.
     fn take_input(&mut self, now: Instant, connection: &mut Connection) -> Instant {
         let now = self.advance_clock(now);
         self.locks.handle_deadlines(now);
@@ -420,8 +420,8 @@ impl<L: Locks> Hub<L> {
         self.catch_up(now, connection)
     }
 
-    /// What is new for a connection. Not the locks' deadlines: those who are woken by one batch of them must not each do
-    /// the next, or a call would have no bound.
+    /// Applies deferred replies, policy and role changes to a connection. It skips lock deadlines: if each
+    /// connection woken by one batch of expiries ran the next batch, the work per call would be unbounded.
     fn catch_up(&mut self, now: Instant, connection: &mut Connection) -> Instant {
         let now = self.advance_clock(now);
         self.deliver_answers(now, connection);
@@ -440,7 +440,7 @@ impl<L: Locks> Hub<L> {
         }
     }
 
-    /// What follows for the others from what has become of a connection, and the shutdown, if there is one.
+    /// Applies any shutdown to a connection, then processes its reports and routes the resulting replies.
     fn conclude(&mut self, now: Instant, connection: &mut Connection) {
         if let Some(since) = self.shut_down_at {
             connection.shut_down(since);
@@ -475,7 +475,7 @@ impl<L: Locks> Hub<L> {
         });
     }
 
-    /// How many there were.
+    /// Removes a connection's waiters and returns their number.
     fn waiters_leave(&mut self, now: Instant, id: ConnectionId) -> usize {
         let mut left = 0;
         self.locks.disconnect(now, id, |_| left += 1);
@@ -500,7 +500,7 @@ impl<L: Locks> Hub<L> {
 
     #[cold]
     fn reject_waiters(&mut self, now: Instant, connection: &mut Connection, left: &[u64]) {
-        // Those who waited are told, also where the node serves again since.
+        // Reject the removed waiters even if the node has become active again.
         let standing = match self.wires.standing(connection.wire(), &self.role) {
             Standing::Active if self.is_shutting_down() => Standing::NotActive,
             Standing::Active => Standing::NoLeader,
@@ -540,7 +540,7 @@ impl<L: Locks> Hub<L> {
     }
 }
 
-/// Keeps an answer for its connection. One that nobody waits for is dropped, and its grant is taken back.
+/// Stores a reply for its connection. If the connection is gone, drops the reply and revokes its grant.
 #[inline]
 fn keep<L: Locks>(
     locks: &mut L,

@@ -96,7 +96,7 @@ pub use role::Role;
 pub use stats::{HandshakeFailure, Statistics, WireStatistics};
 pub use wires::{NodeNames, Nodes, Wire, Wires};
 
-/// How many connections one call of [`Server::handle_timeout`] asks for at most.
+/// The maximum number of `Overdue` events from one [`Server::handle_timeout`] call.
 const TIMEOUTS_PER_CALL: usize = 1024;
 
 /// An I/O action or notification for the event loop that drives a [`Server`].
@@ -184,13 +184,13 @@ pub struct Server<L = Table> {
 #[derive(Debug)]
 struct Peer {
     connection: Connection,
-    /// As it stands in `deadlines`.
+    /// The connection's entry in `deadlines`.
     deadline: Option<Instant>,
-    /// When the loop was told that it is overdue, until the loop has done what it is to do then.
+    /// When `Overdue` was emitted, until the event loop handles it.
     overdue: Option<Instant>,
-    /// The loop has been told to send, and has not sent all.
+    /// Whether `Transmit` was emitted and output remains.
     is_sending: bool,
-    /// The loop reads.
+    /// Whether the event loop is reading.
     is_reading: bool,
 }
 
@@ -399,7 +399,7 @@ impl<L: Locks> Server<L> {
         self.peers.is_empty()
     }
 
-    /// Does something with one connection, then what follows for it and for the others.
+    /// Runs `act` on a connection, then emits events for it and for any connections it woke.
     fn with(&mut self, now: Instant, id: ConnectionId, act: impl FnOnce(&mut Hub<L>, &mut Connection)) {
         if let Some(peer) = self.peers.get_mut(&id) {
             act(&mut self.hub, &mut peer.connection);
@@ -417,7 +417,7 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// Tells the loop of connections that are due, of so many at most.
+    /// Emits `Overdue` for up to `count` connections whose timeout is due.
     fn announce_overdue(&mut self, now: Instant, count: usize) {
         for _ in 0..count {
             let Some((deadline, id)) = self.deadlines.pop_first() else { return };
@@ -432,7 +432,7 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// Tells the loop what is new with a connection.
+    /// Emits events for changes in a connection's state, and updates its deadline.
     fn publish(&mut self, now: Instant, id: ConnectionId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Peer { connection, deadline, overdue, is_sending, is_reading } = &mut **peer;

@@ -1,4 +1,4 @@
-//! What a connection owes its peer, frame by frame, and how much of it the transport has taken.
+//! A connection's output buffer, with delivery tracked per frame.
 
 use alloc::vec::Vec;
 
@@ -6,29 +6,29 @@ use crate::id::Token;
 use crate::limits::MAX_BATCH;
 use crate::lock::Grant;
 
-/// What an empty outbox keeps if frames come singly, so that it does not allocate for each. After a batch it keeps
-/// nothing: so a connection that is quiet after a burst is small.
+/// The capacity that an empty outbox retains, so that single replies do not allocate. After a batch it
+/// retains nothing, which keeps idle connections small.
 const KEPT_BYTES: usize = 96;
-/// The same, in frames.
+/// Like [`KEPT_BYTES`], in frames.
 const KEPT_FRAMES: usize = 2;
-/// What an outbox grows by when it needs more than it keeps.
+/// The minimum growth in bytes beyond the retained capacity.
 const GROWTH: usize = 4096;
-/// Transmitted bytes are moved away once there are this many of them, and more than of the others.
+/// The buffer is compacted once its transmitted prefix reaches this size and exceeds half of it.
 const COMPACTION: usize = 4096;
 
-/// What a frame is, as far as an outbox has to know.
+/// The kind of a frame, for accounting and withdrawal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
-    /// The answer to an acquire, which is in flight until then (`AD-1`).
+    /// The reply to an acquire, which is in flight until the reply is transmitted (`AD-1`).
     Acquire,
-    /// The same, of one that had queued (`TR-10`).
+    /// The reply to an acquire that queued (`TR-10`).
     Waiter,
-    /// An `L` (`RD-3`).
+    /// An `L` frame (`RD-3`).
     LeaderChange,
     Other,
 }
 
-/// A frame: what it is, and what it grants, as the bytes are not read again.
+/// A frame's metadata, kept so that its bytes need not be parsed again.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     token: Option<Token>,
@@ -61,32 +61,33 @@ impl Frame {
     }
 }
 
-/// What became of frames that were withdrawn.
+/// A summary of withdrawn frames.
 #[derive(Default, Debug)]
 pub(super) struct Withdrawn {
-    /// How many of them answered an acquire.
+    /// The number of replies to acquires.
     pub(super) acquires: u32,
-    /// The grants among them, in their order.
+    /// The withdrawn grants, in order.
     pub(super) grants: Vec<Grant>,
 }
 
 /// A queue of encoded frames.
 ///
-/// A byte is in one of three places: *transmitted*, the transport's; *offered* by the last [`offer`](Self::offer), so
-/// that it may be on its way; or in hand. Only frames that are wholly in hand can be withdrawn.
+/// A byte is *transmitted* (accepted by the transport), *offered* (returned by the last
+/// [`offer`](Self::offer), and possibly being written) or *buffered*. Only fully buffered frames can be
+/// withdrawn.
 #[derive(Default, Debug)]
 pub(super) struct Outbox {
     bytes: Vec<u8>,
-    /// From `first` on one per frame in `bytes[start..]`. Those before it are transmitted.
+    /// `frames[first..]` describes `bytes[start..]`. Earlier entries are transmitted.
     frames: Vec<Frame>,
     first: usize,
-    /// Where the first frame starts in `bytes`.
+    /// The offset in `bytes` of the first pending frame.
     start: usize,
-    /// How many bytes of the first frame are transmitted.
+    /// The number of transmitted bytes of the first pending frame.
     transmitted: usize,
-    /// How many bytes behind the transmitted ones were offered.
+    /// The number of offered bytes after the transmitted ones.
     offered: usize,
-    /// Whether more frames than it keeps room for came together last time: then there is room for a batch at once.
+    /// Whether the last burst exceeded [`KEPT_FRAMES`]. If so, the next allocation is sized for a batch.
     expects_batch: bool,
 }
 
@@ -108,14 +109,14 @@ impl Begun<'_> {
 }
 
 impl Outbox {
-    /// Appends a frame. `grant` says what it grants, if it does.
+    /// Appends a frame, and records its grant, if any.
     pub(super) fn push(&mut self, kind: Kind, grant: Option<Grant>, encode: impl FnOnce(&mut Vec<u8>)) {
         let frame = self.begin(kind, grant);
         encode(frame.bytes);
         frame.end();
     }
 
-    /// The same, for who appends the bytes without a closure.
+    /// Like [`push`](Self::push), but lets the caller append the bytes directly.
     #[inline(always)]
     pub(super) fn begin(&mut self, kind: Kind, grant: Option<Grant>) -> Begun<'_> {
         if self.frames.len() == self.frames.capacity() {
@@ -125,7 +126,7 @@ impl Outbox {
         Begun { before: bytes.len(), bytes, frames, kind, grant }
     }
 
-    /// Makes room for single frames first, then for a batch.
+    /// Reserves capacity for single frames at first, and for a batch after that.
     #[inline(never)]
     fn grow(&mut self) {
         if self.frames.capacity() == 0 && !self.expects_batch {
@@ -137,12 +138,12 @@ impl Outbox {
         }
     }
 
-    /// How many bytes are not transmitted.
+    /// Returns the number of untransmitted bytes.
     pub(super) const fn owed(&self) -> usize {
         self.bytes.len() - self.start - self.transmitted
     }
 
-    /// What comes next, at most [`MAX_BATCH`] frames of it (`FR-11`). The same again until it is transmitted.
+    /// Returns up to [`MAX_BATCH`] frames (`FR-11`). The same bytes are offered until they are transmitted.
     pub(super) fn offer(&mut self) -> &[u8] {
         let batch: usize = self.waiting().iter().take(MAX_BATCH).map(|frame| frame.len()).sum();
         let next = &self.bytes[self.start + self.transmitted..self.start + batch];
@@ -150,7 +151,7 @@ impl Outbox {
         next
     }
 
-    /// The frames that are not wholly transmitted.
+    /// Returns the frames that are not fully transmitted.
     fn waiting(&self) -> &[Frame] {
         &self.frames[self.first..]
     }
@@ -160,13 +161,13 @@ impl Outbox {
         self.waiting().iter().filter_map(|frame| frame.grant())
     }
 
-    /// How many frames are not wholly transmitted.
+    /// Returns the number of frames that are not fully transmitted.
     pub(super) const fn frames(&self) -> usize {
         self.frames.len() - self.first
     }
 
-    /// The transport took `len` of the bytes that were offered, and nothing of the others. Gives how many
-    /// answers to acquires are wholly transmitted by that.
+    /// Marks the first `len` offered bytes as transmitted and the rest as buffered. Returns the number of
+    /// acquire replies that this completes.
     pub(super) fn handle_transmitted(&mut self, len: usize) -> u32 {
         self.transmitted += len.min(self.offered);
         self.offered = 0;
@@ -184,21 +185,19 @@ impl Outbox {
         acquires
     }
 
-    /// Of the bytes behind the transmitted ones this many are out of hand, though the transport has not taken them: they
-    /// are inside TLS.
+    /// Marks the next `len` untransmitted bytes as offered, because TLS has encrypted them.
     pub(super) fn hold(&mut self, len: usize) {
         debug_assert!(len <= self.owed(), "more is inside TLS than is owed");
         self.offered = len;
     }
 
-    /// Withdraws the frames that `matches`, by their kind and by whether they grant something, of those that are wholly in
-    /// hand.
+    /// Withdraws the fully buffered frames for which `matches(kind, is_grant)` is true.
     pub(super) fn withdraw(&mut self, matches: impl FnMut(Kind, bool) -> bool) -> Withdrawn {
         let out_of_hand = self.start + self.transmitted + self.offered;
         self.remove(out_of_hand, matches)
     }
 
-    /// Withdraws every frame that is not wholly transmitted or offered.
+    /// Withdraws every frame that is neither fully transmitted nor offered.
     pub(super) fn withdraw_unfinished(&mut self) -> Withdrawn {
         let out_of_hand =
             if self.offered == 0 { self.start } else { self.start + self.transmitted + self.offered };
@@ -208,13 +207,14 @@ impl Outbox {
         self.remove(out_of_hand, |_, _| true)
     }
 
-    /// Withdraws every frame that is not wholly transmitted: the transport is gone, and with it what was offered.
+    /// Withdraws every frame that is not fully transmitted, including offered ones. Call it after the
+    /// transport has closed.
     pub(super) fn withdraw_all(&mut self) -> Withdrawn {
         self.offered = 0;
         self.withdraw_unfinished()
     }
 
-    /// Removes the frames that `matches`, of those that start at `from` or behind it.
+    /// Removes the matching frames that start at or after `from`.
     fn remove(&mut self, from: usize, mut matches: impl FnMut(Kind, bool) -> bool) -> Withdrawn {
         let Self { bytes, frames, first, start, .. } = self;
         frames.drain(..core::mem::take(first));
@@ -263,7 +263,7 @@ mod tests {
     use crate::key::KeyRef;
     use crate::wire::{Reason, Reply};
 
-    /// Appends a reply; `waited` says that its request had queued.
+    /// Appends a reply. `waited` means that its request had queued.
     fn push(outbox: &mut Outbox, reply: &Reply<'_>, waited: bool) {
         let (kind, grant) = match *reply {
             Reply::Acquired { token, .. } => {
@@ -413,7 +413,7 @@ mod tests {
         }
         assert_eq!(acquires, 5000);
         assert_eq!((outbox.bytes.capacity(), outbox.frames.capacity()), (0, 0));
-        // The first one alone shows that there is no batch any more.
+        // The first single frame still gets a batch-sized buffer, and clears `expects_batch`.
         for kept in [(0, 0), (KEPT_BYTES, KEPT_FRAMES), (KEPT_BYTES, KEPT_FRAMES)] {
             push(&mut outbox, &acquired(1, "k"), false);
             let len = offered(&mut outbox).len();

@@ -1,4 +1,4 @@
-//! Who is connected, and answers for other connections than the one at hand, until those are updated.
+//! The hub's connection registry, which stores deferred replies until each connection is updated.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -35,40 +35,40 @@ impl Deferred {
     }
 }
 
-/// No slot: the end of a list.
+/// Marks the end of a list.
 const NONE: u32 = u32::MAX;
-/// How many slots stay when no answer waits.
+/// The number of slots retained when no reply is stored.
 const KEPT_SLOTS: usize = 1024;
 
-/// The connections of a hub, and the answers that wait for them.
+/// A hub's connections and their deferred replies.
 #[derive(Default, Debug)]
 pub(super) struct Peers {
     peers: BTreeMap<ConnectionId, Peer>,
     unauthenticated: usize,
     waiting: Waiting,
-    /// The requests of those whose waiters have left, until they hear of it.
+    /// The request IDs of removed waiters, until their connection is updated.
     left: BTreeMap<ConnectionId, Vec<u64>>,
-    /// How many are to be woken: those for whom an answer waits among them.
+    /// The number of connections that need an update, which includes all with a stored reply.
     to_wake: usize,
-    /// Which those are, each once until it is updated. It may name some that need it no more.
+    /// The connections to wake, each queued once per update. Entries may be stale.
     wake: VecDeque<ConnectionId>,
 }
 
 #[derive(Debug)]
 struct Peer {
-    /// The answers for it are a list, so that a connection without any costs next to nothing, and one that has some
-    /// allocates nothing.
+    /// The head of a linked list of replies in the shared slab, so that a connection needs no allocation of
+    /// its own.
     first: u32,
     last: u32,
     is_authenticated: bool,
     is_to_wake: bool,
 }
 
-/// The answers that wait, of all connections.
+/// A slab of deferred replies, shared by all connections.
 #[derive(Default, Debug)]
 struct Waiting {
     slots: Vec<Slot>,
-    /// The first free slot; the others follow from there.
+    /// The head of the free list.
     free: Option<u32>,
     len: usize,
 }
@@ -88,7 +88,7 @@ impl Peers {
         self.unauthenticated
     }
 
-    /// A new connection, not authenticated yet.
+    /// Registers an unauthenticated connection.
     pub(super) fn open(&mut self, id: ConnectionId) {
         let peer = Peer { first: NONE, last: NONE, is_authenticated: false, is_to_wake: false };
         self.peers.insert(id, peer);
@@ -104,7 +104,7 @@ impl Peers {
         }
     }
 
-    /// The connection is no more. The answers for it must have been delivered: there may be a grant.
+    /// Removes a connection. Deliver its stored replies first, because they may include a grant.
     pub(super) fn close(&mut self, id: ConnectionId) {
         if let Some(peer) = self.peers.remove(&id) {
             debug_assert_eq!(peer.first, NONE);
@@ -114,7 +114,7 @@ impl Peers {
         }
     }
 
-    /// Keeps the answer for its connection, and wakes that. Gives it back if there is no such connection.
+    /// Stores a reply and wakes its connection. Returns the reply if the connection is gone.
     #[inline]
     pub(super) fn keep(&mut self, answer: Deferred) -> Result<(), Deferred> {
         let id = answer.connection();
@@ -133,10 +133,10 @@ impl Peers {
         Ok(())
     }
 
-    /// Gives each answer that waits for the connection to `give`, and the ids of its waiters that
-    /// [have left](Self::waiters_leave) since. It needs no waking then.
+    /// Passes each stored reply of a connection to `give` and clears its wake flag. Returns the IDs of its
+    /// [removed waiters](Self::waiters_leave).
     pub(super) fn deliver(&mut self, id: ConnectionId, mut give: impl FnMut(&Deferred)) -> Vec<u64> {
-        // Mostly nobody has any: looking for the connection costs more than serving a request.
+        // Usually no reply is stored, and the lookup would cost more than executing a request.
         if self.to_wake == 0 {
             return Vec::new();
         }
@@ -150,7 +150,8 @@ impl Peers {
         self.left.remove(&id).unwrap_or_default()
     }
 
-    /// All waiters leave; `leave` has those of one connection do so, and gives their ids. All connections are to be woken.
+    /// Removes all waiters and wakes all connections. `leave` removes one connection's waiters and returns
+    /// their IDs.
     pub(super) fn waiters_leave(&mut self, mut leave: impl FnMut(ConnectionId) -> Vec<u64>) {
         for &id in self.peers.keys() {
             let left = leave(id);
@@ -170,13 +171,13 @@ impl Peers {
         }
     }
 
-    /// Those behind this one in the order of their ids, and whether they are authenticated.
+    /// Iterates in ID order over the connections after `id`, with whether each is authenticated.
     pub(super) fn behind(&self, id: Option<ConnectionId>) -> impl Iterator<Item = (ConnectionId, bool)> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         self.peers.range((from, Bound::Unbounded)).map(|(&id, peer)| (id, peer.is_authenticated))
     }
 
-    /// The next one to be woken. It is not named again until it was updated.
+    /// Returns the next connection to wake. It is not returned again until it has been updated.
     pub(super) fn poll_wake(&mut self) -> Option<ConnectionId> {
         loop {
             let id = self.wake.pop_front()?;
@@ -209,7 +210,7 @@ impl Waiting {
         self.slots[before as usize].next = at;
     }
 
-    /// The answer in a slot, and the slot that follows it.
+    /// Removes the reply in slot `at`, and returns it with the next slot of its list.
     #[inline(always)]
     fn remove(&mut self, at: u32) -> Option<(Deferred, u32)> {
         let slot = self.slots.get_mut(at as usize)?;
@@ -218,7 +219,7 @@ impl Waiting {
         self.free = Some(at);
         self.len -= 1;
         if self.len == 0 {
-            // After a burst the memory is given back.
+            // Free the memory after a burst.
             self.slots.clear();
             self.slots.shrink_to(KEPT_SLOTS);
             self.free = None;

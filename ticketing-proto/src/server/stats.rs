@@ -1,4 +1,4 @@
-//! What a server has seen, for those who watch it.
+//! Server statistics.
 
 use super::close::CloseReason;
 use super::config::Refused;
@@ -147,7 +147,8 @@ impl HandshakeFailure {
         }
     }
 
-    /// Why an unauthenticated connection failed that ends for this reason; `None` if it did not.
+    /// Classifies the close of an unauthenticated connection. Returns `None` if it is not a handshake
+    /// failure.
     const fn of(reason: CloseReason) -> Option<Self> {
         Some(match reason {
             CloseReason::AuthFailed | CloseReason::OtherCluster => Self::WrongSecret,
@@ -162,13 +163,13 @@ impl HandshakeFailure {
     }
 }
 
-/// The frames of one read that were refused, and behind which the connection goes on.
+/// Counts of the non-fatal invalid requests in one read.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Refusals {
     bad_keys: u64,
     bad_leases: u64,
     bad_tokens: u64,
-    /// The longest lease that was asked for and is longer than allowed.
+    /// The longest lease rejected for exceeding the maximum.
     pub(super) long_lease: Option<LeaseSecs>,
 }
 
@@ -178,7 +179,7 @@ impl Refusals {
             Some(Reason::BadKey) => self.bad_keys += 1,
             Some(Reason::BadLease) => self.bad_leases += 1,
             Some(Reason::BadRequest) => self.bad_tokens += 1,
-            // All others are of the node, and count elsewhere.
+            // The other reasons depend on the node's state, and the hub counts them.
             _ => {}
         }
         if let Refusal::LongLease(lease) = why {
@@ -206,7 +207,7 @@ impl Statistics {
         self.handshake_failures[failure as usize]
     }
 
-    /// With what only the table knows.
+    /// Returns a copy that includes the lock backend's counters.
     pub(super) fn with_locks(&self, locks: &LockStatistics) -> Self {
         Self {
             expired: locks.expired,
@@ -230,7 +231,7 @@ impl Statistics {
         }
     }
 
-    /// A request is answered.
+    /// Counts the result of a base-protocol request.
     #[inline]
     pub(super) const fn count(&mut self, asked: Asked, outcome: Outcome) {
         let count = match (outcome, asked) {
@@ -273,7 +274,7 @@ impl Statistics {
         }
     }
 
-    /// A request was told that the node does not serve it.
+    /// Counts a request rejected because the node is not active.
     pub(super) const fn count_refusal(&mut self, why: Refusal) {
         if let Some(reason) = why.reason() {
             self.errors[reason as usize] += 1;
@@ -288,7 +289,7 @@ impl Statistics {
         self.frames_in += bad_keys + bad_leases + bad_tokens;
     }
 
-    /// A connection has ended. `error` is what the peer was told for the reason.
+    /// Counts a closed connection. `error` is the final error sent to the client.
     pub(super) fn count_end(&mut self, reason: CloseReason, error: Option<Reason>, is_authenticated: bool) {
         if let Some(error) = error.filter(|_| reason != CloseReason::NotActive || is_authenticated) {
             self.errors[error as usize] += 1;

@@ -1,14 +1,15 @@
-//! The text wire T2 as a server speaks it. Handshake and answers are those of the [text wire](super::text).
+//! The server side of the T2 protocol. It shares the handshake and replies of the [text
+//! protocol](super::text).
 //!
-//! What its clients make of what they are told decides what they are told:
+//! Failures are reported in the way that existing clients handle best:
 //!
-//! | what | told | as |
+//! | Failure | Reply | Reason |
 //! | --- | --- | --- |
-//! | a key that is none, a lease of 0 or longer than allowed | `T`, a release `N` | an `E` answers nobody: the caller would wait for ever |
-//! | a wrong response | nothing | `Eauth_failed` has them come back at once, thousands of times in a second |
-//! | the node does not serve, or knows no leader | nothing | likewise; after a plain end they wait, longer each time |
-//! | another node leads | `M` | they go there |
-//! | what can't be cut into frames any further | `E` | it stands in their logs |
+//! | Invalid key or lease | `T`, or `N` for a release | `E` names no request, so the caller would hang |
+//! | Wrong secret | None | `Eauth_failed` makes clients reconnect in a tight loop |
+//! | Inactive, or no leader | None | Clients back off only after a silent close |
+//! | Another node is the leader | `M` | Clients follow the redirect |
+//! | Framing error | `E` | Clients log it |
 
 use alloc::vec::Vec;
 use core::convert::Infallible;
@@ -22,7 +23,7 @@ use crate::lock::Asked;
 use crate::wire::t2::{self, FromClient};
 use crate::wire::{self, Decoder, Reason};
 
-/// Cuts requests out of a peer's bytes.
+/// Decodes T2 requests.
 pub(super) struct Requests {
     decoder: Decoder<FromClient>,
     max_lease: LeaseSecs,
@@ -88,7 +89,7 @@ impl Codec for Requests {
     }
 }
 
-/// Whether a peer is told that when its connection ends because of it.
+/// Returns whether T2 sends `notice` as a final frame.
 pub(super) const fn ends_with(notice: Notice<'_>) -> bool {
     !matches!(notice, Notice::Error(Reason::AuthFailed | Reason::NotActive | Reason::NoLeader))
 }

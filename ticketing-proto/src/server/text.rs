@@ -1,4 +1,4 @@
-//! The text wire as a server speaks it: handshake, requests, answers.
+//! The server side of the text protocol: handshake, requests and replies.
 
 use alloc::vec::Vec;
 use core::convert::Infallible;
@@ -11,10 +11,10 @@ use crate::wire::auth::{self, LineDecoder, NONCE_LEN, TEXT_LEN, Verdict};
 use crate::wire::extended::{self, Features};
 use crate::wire::{self, Decoder, FromClient, Reason, Reply};
 
-/// What TLS begins with: a handshake record, of a version 3.x.
+/// The first bytes of a TLS connection: a handshake record of version 3.x.
 pub(super) const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
 
-/// The way from the challenge to the first request (`AU`).
+/// The state of the challenge-response handshake (`AU`).
 pub(super) struct Handshake {
     offered: Features,
     selected: Features,
@@ -39,7 +39,7 @@ impl Handshake {
         self.selected.contains(Features::FORWARDED)
     }
 
-    /// Appends what the server says first (`AU-1`).
+    /// Appends the challenge (`AU-1`).
     pub(super) fn challenge(&self, out: &mut Vec<u8>) {
         auth::encode_challenge(&self.nonce, out);
     }
@@ -74,7 +74,7 @@ impl Handshake {
     }
 }
 
-/// Cuts requests out of a peer's bytes.
+/// Decodes text-protocol requests.
 pub(super) struct Requests(Decoder<FromClient>);
 
 impl Requests {
@@ -109,7 +109,7 @@ impl Codec for Requests {
                     wire::RequestError::BadLease { .. } => Refusal::BadLease,
                     wire::RequestError::BadKey(_) => Refusal::BadKey,
                 };
-                // Its error names neither the request nor its kind.
+                // The `E` reply identifies no request, so these fields are placeholders.
                 Ok(Some(Request::Refused(Refused { why, asked: Asked::Acquire, id: 0, key: &[] })))
             }
         }
@@ -123,7 +123,7 @@ impl Codec for Requests {
         self.0.finish().map_err(CloseReason::Malformed)
     }
 
-    /// At an [`Outcome::Unknown`] the connection ends instead.
+    /// Appends nothing for [`Outcome::Unknown`], which closes the connection instead.
     #[inline(always)]
     fn answer(&Answered { id, key, outcome, .. }: &Answered<'_>, out: &mut Vec<u8>) {
         let key = key.as_bytes();
@@ -150,7 +150,7 @@ impl Codec for Requests {
     }
 }
 
-/// Appends what answers no request.
+/// Appends an unsolicited message.
 pub(super) fn notify(notice: Notice<'_>, out: &mut Vec<u8>) {
     match notice {
         Notice::Moved { leader } => Reply::Moved { leader },

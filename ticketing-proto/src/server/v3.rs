@@ -1,16 +1,16 @@
-//! The binary wire V3 as a server speaks it: handshake, requests, answers.
+//! The server side of the binary V3 protocol: handshake, requests and replies.
 //!
-//! What its clients make of what they are told decides what they are told:
+//! Failures are reported in the way that existing clients handle best:
 //!
-//! | what | told | as |
+//! | Failure | Reply | Reason |
 //! | --- | --- | --- |
-//! | a response that is wrong | `00` | they never come back, and their callers learn that it is the secret |
-//! | any other failure of the handshake | nothing | only after a plain end they come back |
-//! | a request that can't be served | `E` with a code | it has an id: the others go on |
-//! | the node does not serve, or knows no leader; another one leads | `E` 3, `E` 4; `M` | likewise; they try again in time |
-//! | nobody can know what became of a request | `I` | likewise |
-//! | a wait that is over | `T`, a little early | at the end itself they close the connection, with all that is under way on it |
-//! | what can't be cut into frames any further | nothing | there is no word for it |
+//! | Wrong proof | `00` | Clients stop reconnecting and report the wrong secret |
+//! | Other handshake failure | None | Clients reconnect only after a silent close |
+//! | Invalid request | `E` with a code | It carries an ID, so other requests continue |
+//! | Inactive, no leader, or not the leader | `E` 3, `E` 4 or `M` | Clients retry only that request |
+//! | Indeterminate result | `I` | It carries an ID, so other requests continue |
+//! | Expired wait | `T`, slightly early | At their own deadline, clients close the whole connection |
+//! | Framing error | None | V3 has no reply for it |
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -25,11 +25,11 @@ use crate::wire::Reason;
 use crate::wire::auth::NONCE_LEN;
 use crate::wire::v3::{self, Decoder, ErrorCode, Greeting, NO_SLOT, PROOF_LEN, Place, REJECTION, Reply};
 
-/// The way from the greeting to the first request.
+/// The state of the greeting-and-proof handshake.
 pub(super) struct Handshake {
     greeting: Greeting,
     proof: [u8; PROOF_LEN],
-    /// How much of it has come.
+    /// The number of proof bytes received.
     len: usize,
 }
 
@@ -39,7 +39,7 @@ impl Handshake {
         Self { greeting: Greeting::new(place, nonce), proof: [0; PROOF_LEN], len: 0 }
     }
 
-    /// Appends what the server says first.
+    /// Appends the greeting.
     pub(super) fn challenge(&self, out: &mut Vec<u8>) {
         self.greeting.encode(out);
     }
@@ -62,21 +62,22 @@ impl Handshake {
             None if self.proof.starts_with(&TLS_HANDSHAKE) => {
                 Err(CloseReason::UnexpectedTls(Reason::BadRequest))
             }
-            // Whoever is told so never comes back. It may know the secret, and the nodes of before a change.
+            // A rejected client never reconnects. This one may have the right secret and an outdated node
+            // list, so close silently.
             None if self.greeting.is_of_node() => Err(CloseReason::OtherCluster),
             None => Err(CloseReason::AuthFailed),
         }
     }
 }
 
-/// Cuts requests out of a peer's bytes.
+/// Decodes V3 requests.
 pub(super) struct Requests {
     decoder: Decoder,
     early: Duration,
 }
 
 impl Requests {
-    /// Waits end so much early.
+    /// Creates a decoder that shortens each wait by `early`.
     pub(super) const fn new(early: Duration) -> Self {
         Self { decoder: Decoder::new(), early }
     }
@@ -165,17 +166,17 @@ impl Codec for Requests {
     }
 }
 
-/// The id is enough for the answer.
+/// Builds a rejection. A V3 error needs only the request ID.
 const fn refused<'a>(id: u64, why: Refusal) -> Request<'a, Keys<'a>> {
     Request::Refused(Refused { why, asked: Asked::Acquire, id, key: &[] })
 }
 
-/// Whether a peer is told that when its connection ends because of it.
+/// Returns whether V3 sends `notice` as a final frame.
 pub(super) const fn ends_with(notice: Notice<'_>) -> bool {
     matches!(notice, Notice::Error(Reason::AuthFailed))
 }
 
-/// Appends what answers no request. Of what [ends](ends_with) a connection there is only the refusal of its proof.
+/// Appends an unsolicited message. The only [final frame](ends_with) is the rejection of a proof.
 pub(super) fn notify(notice: Notice<'_>, out: &mut Vec<u8>) {
     match notice {
         Notice::LeaderChanged { leader } => {

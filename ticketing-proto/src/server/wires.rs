@@ -1,4 +1,4 @@
-//! Which wires there are, and what a server says over them that is not the same for all.
+//! The protocol variants and their settings.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -80,7 +80,7 @@ pub struct NodeNames {
 }
 
 impl Wires {
-    /// A node by its address for clients of the text wire, as clients of this wire know it.
+    /// Translates a node's text-protocol address to its identity in `wire`.
     fn leader<'a>(&'a self, wire: Wire, address: &'a str) -> Option<Leader<'a>> {
         if wire == Wire::Text {
             return Some(Leader { address, slot: NO_SLOT });
@@ -92,8 +92,8 @@ impl Wires {
         Some(Leader { address, slot })
     }
 
-    /// What a node of that role is to clients of this wire. Who leads and can't be named is nobody; `address` is that of the
-    /// node itself, if it is one of several.
+    /// Translates `role` for clients of `wire`. A leader that the protocol cannot identify becomes
+    /// `NoLeader`.
     pub(super) fn standing<'a>(&'a self, wire: Wire, role: &'a Role) -> Standing<'a> {
         match role {
             Role::Active => Standing::Active,
@@ -103,7 +103,7 @@ impl Wires {
         }
     }
 
-    /// The node with this address for clients of the text wire, as clients of V3 find it.
+    /// Returns the V3 identity of the node with this text-protocol address.
     pub(super) fn place(&self, address: Option<&str>) -> Place {
         let fingerprint = self.nodes.as_ref().map(|nodes| nodes.fingerprint);
         match address.and_then(|address| self.leader(Wire::V3, address)).zip(fingerprint) {
@@ -112,7 +112,7 @@ impl Wires {
         }
     }
 
-    /// This node, with this address for clients of the text wire, as the one that leads.
+    /// Returns how this node, with the text-protocol `address`, announces itself as the leader.
     pub(super) fn this<'a>(&'a self, wire: Wire, address: Option<&'a str>) -> Option<Leader<'a>> {
         self.leader(wire, address?)
     }

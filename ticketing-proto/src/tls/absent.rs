@@ -1,4 +1,4 @@
-//! TLS without the feature `tls`: there is none. Nothing here has a value, so nothing of it can be called.
+//! Uninhabited stand-ins for the TLS types, used without the `tls` feature.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -113,13 +113,13 @@ impl ClientTls {
             return Some(name.clone());
         }
         let (host, _) = address.rsplit_once(':')?;
-        // Brackets and the scope of an IPv6 literal are no part of the address that a certificate names.
+        // Certificates name an IPv6 address without brackets or a zone.
         let literal = host.strip_prefix('[').and_then(|literal| literal.strip_suffix(']'));
         let host = literal.map_or(host, |literal| literal.split('%').next().unwrap_or(literal));
         ServerName::try_from(host).ok().map(|name| name.to_owned())
     }
 
-    /// Whether the server at this address has a name that a certificate can hold for.
+    /// Returns whether `address` yields a valid server name.
     pub(crate) fn can_name(&self, address: &str) -> bool {
         self.name_at(address).is_some()
     }
@@ -140,7 +140,7 @@ fn builder(
         .map_err(|_| TlsConfigError::Unusable)
 }
 
-/// Accepts every certificate. What is signed with its key is checked all the same.
+/// Accepts any certificate, but still verifies handshake signatures.
 #[derive(Debug)]
 struct NoVerification(WebPkiSupportedAlgorithms);
 

@@ -76,19 +76,19 @@ pub use absent::{ClientTls, ServerTls};
 
 use alloc::borrow::Cow;
 
-/// What came out of a channel.
+/// The result of decrypting input.
 #[derive(Debug, Default)]
 pub(crate) struct Opening<'a> {
     pub(crate) plain: Cow<'a, [u8]>,
-    /// What follows behind the plaintext, if that is the last of it.
+    /// Set if the stream ends after `plain`.
     pub(crate) end: Option<End>,
 }
 
-/// How a peer's plaintext ends.
+/// The reason a TLS stream ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "without TLS nothing ends inside of it"))]
 pub(crate) enum End {
-    /// With close_notify.
+    /// The peer sent `close_notify`.
     Closed,
     Failed(TlsError),
 }

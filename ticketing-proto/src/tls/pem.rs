@@ -1,4 +1,4 @@
-//! Certificates and keys out of PEM.
+//! Parses PEM certificates and keys.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::error::{PemFault, PemInput, TlsConfigError};
 use super::normalize::normalize_pem;
 
-/// All certificates, in their order. Other blocks are passed over.
+/// Returns all certificates in order, skipping other blocks.
 pub(super) fn certificates(
     input: PemInput,
     text: &[u8],
@@ -25,9 +25,9 @@ pub(super) fn certificates(
     Ok(certificates)
 }
 
-/// The first key. Other blocks are passed over.
+/// Returns the first private key, skipping other blocks.
 pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
-    // Of such keys the parser sees either nothing or lines that are no base64.
+    // The parser would report an encrypted key as missing or as invalid base64.
     if contains(text, b"-----BEGIN ENCRYPTED PRIVATE KEY-----") || contains(text, b"Proc-Type: 4,ENCRYPTED") {
         return Err(TlsConfigError::EncryptedKey);
     }
@@ -39,7 +39,7 @@ pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConf
     })
 }
 
-/// `None`: nothing is wrong, but nothing was found.
+/// Returns the syntax error, or `None` if the text merely has no matching block.
 const fn malformed(error: &pem::Error) -> Option<PemFault> {
     match error {
         pem::Error::NoItemsFound => None,

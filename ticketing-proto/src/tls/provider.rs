@@ -1,4 +1,4 @@
-//! The cryptography behind TLS.
+//! The TLS crypto provider.
 
 use alloc::sync::Arc;
 

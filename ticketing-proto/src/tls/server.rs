@@ -9,7 +9,7 @@ use super::error::{PemInput, TlsConfigError};
 use super::pem;
 use super::provider::crypto_provider;
 
-/// Sessions that a server remembers for those who come back.
+/// The size of the session resumption cache.
 const SESSIONS: usize = 4096;
 
 /// A server's TLS configuration: certificate, private key and session cache.
@@ -50,10 +50,10 @@ impl ServerTls {
             .map_err(|_| TlsConfigError::Unusable)?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-        // Remembered sessions rather than sealed tickets: rustls turns the keys of those by the system's clock, not
-        // by the one that is passed in.
+        // Use a session cache, because rustls rotates stateless ticket keys on the system clock and ignores
+        // the injected one.
         config.session_storage = ServerSessionMemoryCache::new(SESSIONS);
-        // A connection comes back once.
+        // One ticket per connection is enough for one reconnect.
         config.send_tls13_tickets = 1;
         Self::new(Arc::new(config))
     }

@@ -1,4 +1,4 @@
-//! Ciphertext outside, plaintext inside: what one connection knows of TLS, in either role.
+//! Wraps a rustls client or server connection, and tracks which plaintext has been transmitted.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -11,37 +11,37 @@ use rustls::{CertificateError, InvalidMessage, ServerConnection};
 
 use super::{ClientTls, End, Opening, ServerTls, TlsError};
 
-/// The most plaintext in a record, unless a configuration says less.
+/// The default maximum plaintext length of a record.
 const MAX_PLAIN: usize = 16_384;
-/// What a configured fragment size counts besides plaintext.
+/// The record header length, which `max_fragment_size` includes.
 const RECORD_HEADER: usize = 5;
-/// The type of a record that carries plaintext. With TLS 1.3 others look the same from outside.
+/// The record type of application data. TLS 1.3 uses it for all encrypted records.
 const APPLICATION_DATA: u8 = 23;
-/// What an empty buffer for ciphertext keeps.
+/// The capacity that the empty ciphertext buffer retains.
 const KEPT_BYTES: usize = 256;
 
-/// A record that carries plaintext and is not wholly taken.
+/// An application data record that is not fully transmitted.
 struct Record {
-    /// Where it ends in `sealed`.
+    /// The record's end offset in `sealed`.
     end: usize,
     plain: usize,
 }
 
-/// TLS of one connection.
+/// The TLS state of one connection.
 pub(crate) struct Stage {
     tls: rustls::Connection,
     max_plain: usize,
-    /// Ciphertext, of which the transport has taken the first `taken` bytes.
+    /// Outgoing ciphertext. The first `taken` bytes are transmitted.
     sealed: Vec<u8>,
     taken: usize,
-    /// Where the bytes end that were given out and not reported on; 0: none.
+    /// The end offset of the outstanding write, or 0 if there is none.
     shown: usize,
     records: VecDeque<Record>,
-    /// Plaintext in `records`.
+    /// The total plaintext length of `records`.
     plain: usize,
-    /// No more plaintext enters.
+    /// Whether further plaintext is rejected.
     is_closed: bool,
-    /// Nothing comes out any more.
+    /// Whether all output is discarded.
     is_abandoned: bool,
     has_failed: bool,
 }
@@ -54,14 +54,14 @@ impl Stage {
         Self::new(connection.into(), config.max_fragment_size)
     }
 
-    /// A client's, of the server at this address. Its first flight is there at once.
+    /// Creates the client side for `address`, and queues the `ClientHello`.
     pub(crate) fn client(tls: &ClientTls, address: &str) -> Result<Box<Self>, TlsError> {
         let connection = tls.connection(address)?;
         Ok(Self::new(connection.into(), tls.config().max_fragment_size))
     }
 
     fn new(mut tls: rustls::Connection, max_fragment_size: Option<usize>) -> Box<Self> {
-        // What goes out is bounded here.
+        // Callers bound the output, so rustls needs no limit.
         tls.set_buffer_limit(None);
         let mut stage = Box::new(Self {
             tls,
@@ -79,8 +79,8 @@ impl Stage {
         stage
     }
 
-    /// Bytes from the transport. Costs time in proportion to them, but for the handshake; the plaintext of one
-    /// record more than came may come out.
+    /// Decrypts received bytes in linear time, except during the handshake. The result may exceed the input
+    /// by one buffered record.
     pub(crate) fn open(&mut self, mut data: &[u8]) -> Opening<'static> {
         let (mut plain, mut end) = (Vec::new(), None);
         let (given, was_handshaking) = (data.len(), self.tls.is_handshaking());
@@ -92,7 +92,7 @@ impl Stage {
             end = match (read, processed) {
                 (_, Err(error)) => Some(End::Failed(TlsError::of(&error, is_first))),
                 (_, Ok(state)) if state.peer_has_closed() => Some(End::Closed),
-                // A handshake message that is larger than any can be.
+                // rustls refuses input when a handshake message exceeds its size limit.
                 (Err(_) | Ok(0), Ok(_)) => Some(End::Failed(TlsError::Malformed)),
                 (Ok(_), Ok(_)) => None,
             };
@@ -100,25 +100,26 @@ impl Stage {
         self.has_failed |= matches!(end, Some(End::Failed(_)));
         self.collect();
         if plain.len() > given || (was_handshaking && !self.tls.is_handshaking()) {
-            // A record, or a flight, had to be kept until it was whole: its room is given back by the next read.
+            // rustls buffered a partial record or flight. An empty read makes it shrink that buffer.
             let _ = self.tls.read_tls(&mut Nothing);
         }
         Opening { plain: plain.into(), end }
     }
 
-    /// Whether plaintext may enter: the handshake is over, and all that went before is taken.
+    /// Returns whether [`seal`](Self::seal) may be called: the handshake is complete and all ciphertext is
+    /// transmitted.
     pub(crate) fn accepts_plaintext(&self) -> bool {
         self.sealed.is_empty() && !self.is_closed && !self.has_failed && !self.tls.is_handshaking()
     }
 
-    /// Plaintext enters. After an error, [`plain`](Self::plain) says how much of it has.
+    /// Encrypts `plain`. After an error, [`plain`](Self::plain) returns how much was encrypted.
     pub(crate) fn seal(&mut self, plain: &[u8]) -> Result<(), TlsError> {
         debug_assert!(self.accepts_plaintext());
         for piece in plain.chunks(self.max_plain) {
             let start = self.sealed.len();
             let entered = self.tls.writer().write(piece).is_ok_and(|len| len == piece.len());
             self.collect();
-            // With TLS 1.2 and keys that are used up, what was written is gone and close_notify comes out.
+            // When TLS 1.2 keys are exhausted, rustls drops the plaintext and emits `close_notify`.
             if !entered || last_record_type(&self.sealed[start..]) != Some(APPLICATION_DATA) {
                 self.has_failed = true;
                 return Err(TlsError::KeysUsedUp);
@@ -129,7 +130,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Appends all ciphertext that is not taken; the same again until [`take`](Self::take).
+    /// Appends all pending ciphertext. The same bytes are repeated until [`take`](Self::take).
     pub(crate) fn show(&mut self, out: &mut Vec<u8>) {
         if self.owed() > 0 {
             out.extend_from_slice(&self.sealed[self.taken..]);
@@ -137,8 +138,8 @@ impl Stage {
         }
     }
 
-    /// The transport took the first `len` bytes of what was shown. Gives how much plaintext is in the records that
-    /// are wholly taken by that.
+    /// Marks `len` polled bytes as transmitted, and returns the plaintext length of the records that this
+    /// completes.
     pub(crate) fn take(&mut self, len: usize) -> usize {
         self.taken += len.min(self.shown.saturating_sub(self.taken));
         self.shown = 0;
@@ -156,17 +157,17 @@ impl Stage {
         plain
     }
 
-    /// How much ciphertext is not taken.
+    /// Returns the number of untransmitted ciphertext bytes.
     pub(crate) const fn owed(&self) -> usize {
         self.sealed.len() - self.taken
     }
 
-    /// How much plaintext is in records that are not wholly taken.
+    /// Returns the plaintext length of the records that are not fully transmitted.
     pub(crate) const fn plain(&self) -> usize {
         self.plain
     }
 
-    /// Whether bytes were given out and not reported on.
+    /// Returns whether a write is outstanding.
     pub(crate) const fn is_shown(&self) -> bool {
         self.shown > 0
     }
@@ -175,8 +176,8 @@ impl Stage {
         self.has_failed
     }
 
-    /// Nothing follows what has entered but close_notify. What comes in must not be opened after that: a failure
-    /// would need an alert, and none may follow.
+    /// Queues `close_notify`. Do not decrypt input afterwards: a failure would need an alert, and no record
+    /// may follow.
     pub(crate) fn close(&mut self) {
         if !core::mem::replace(&mut self.is_closed, true) && !self.has_failed {
             self.tls.send_close_notify();
@@ -184,7 +185,7 @@ impl Stage {
         }
     }
 
-    /// Nothing goes out any more.
+    /// Discards pending and future output.
     pub(crate) fn abandon_output(&mut self) {
         (self.is_closed, self.is_abandoned) = (true, true);
         self.sealed = Vec::new();
@@ -204,7 +205,7 @@ impl Stage {
         }
     }
 
-    /// Takes over what rustls has to send.
+    /// Moves rustls's pending output to `sealed`.
     fn collect(&mut self) {
         while self.tls.wants_write() {
             self.tls.write_tls(&mut self.sealed).expect("a vector takes all bytes");
@@ -216,7 +217,7 @@ impl Stage {
 }
 
 impl fmt::Debug for Stage {
-    /// Neither keys nor bytes.
+    /// Omits keys and data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stage")
             .field("owed", &self.owed())
@@ -227,7 +228,7 @@ impl fmt::Debug for Stage {
     }
 }
 
-/// A transport that has nothing at the moment.
+/// A reader that always returns `WouldBlock`.
 struct Nothing;
 
 impl Read for Nothing {
@@ -282,7 +283,7 @@ fn certificate_reason(error: &CertificateError) -> TlsError {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             TlsError::WrongPurpose
         }
-        // The second one: it can't be by that key, which is of another kind.
+        // An algorithm that does not match the key type also means that the key did not sign.
         CertificateError::BadSignature
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => TlsError::BadSignature,
         CertificateError::Other(error)

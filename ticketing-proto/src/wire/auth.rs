@@ -151,7 +151,7 @@ pub struct LineTooLong;
 pub struct LineDecoder {
     line: [u8; MAX_FRAME_LEN],
     len: usize,
-    /// The line has been given out: the next call begins another one.
+    /// Whether the buffered line was returned, so that the next call starts a new one.
     spent: bool,
     failed: bool,
 }

@@ -73,17 +73,17 @@ pub struct Frame<'a, D> {
     pub header: &'a [u8],
     /// The bytes between the fixed header and the LF.
     pub body: &'a [u8],
-    /// Whether no byte of the body is [odd](scan::first_odd).
+    /// Whether [`scan::first_odd`] finds nothing in the body.
     is_plain: bool,
     direction: PhantomData<fn() -> D>,
 }
 
 impl<'a, D: Direction> Frame<'a, D> {
-    /// The frame at the front of `bytes` and what is behind its LF, if it lies there whole and is not too long.
+    /// Splits off the first frame of `bytes`. Returns `None` if it is incomplete or invalid.
     #[inline(always)]
     fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&op, rest) = bytes.split_first()?;
-        // The header is binary and may contain LF (`FR-2`): the search starts behind it.
+        // The binary header may contain LF (`FR-2`), so the search starts after it.
         let (header, rest) = rest.split_at_checked(D::header_len(op)?)?;
         let odd = scan::first_odd(rest)?;
         let (body, rest) = rest.split_at_checked(odd)?;
@@ -97,7 +97,7 @@ impl<'a, D: Direction> Frame<'a, D> {
 }
 
 impl<'a, D> Frame<'a, D> {
-    /// The same where the body is not plain.
+    /// The slow path of `split`, for a body that is not plain ASCII.
     #[cold]
     fn split_odd(bytes: &'a [u8], header_len: usize) -> Option<(Self, &'a [u8])> {
         let (&op, rest) = bytes.split_first()?;
@@ -109,7 +109,7 @@ impl<'a, D> Frame<'a, D> {
             .then_some((Self { op, header, body, is_plain: false, direction: PhantomData }, rest))
     }
 
-    /// The key that is the body.
+    /// Validates the body as a key.
     #[inline(always)]
     pub(super) fn key(self) -> Result<KeyRef<'a>, InvalidKey> {
         KeyRef::new_scanned(self.body, self.is_plain)
@@ -122,10 +122,10 @@ impl<'a, D> Frame<'a, D> {
 /// inline. Errors are permanent (`FR-9`).
 #[derive(Clone, Debug)]
 pub struct Decoder<D> {
-    /// With the LF, and so a byte more than a frame may have.
+    /// Buffers a partial frame. The extra byte is for the LF.
     carry: [u8; MAX_FRAME_LEN + 1],
     len: u8,
-    /// The first `len` bytes of `carry` were a frame that has been given out.
+    /// Whether `carry` holds a frame that was already returned.
     spent: bool,
     fault: Option<Fault>,
     direction: PhantomData<fn() -> D>,
@@ -133,12 +133,12 @@ pub struct Decoder<D> {
 
 const _: () = assert!(MAX_FRAME_LEN < u8::MAX as usize);
 
-/// A [`DecodeError`], smaller: each connection has a decoder.
+/// A compact [`DecodeError`], which keeps the per-connection decoder small.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     UnknownOp(u8),
     LineTooLong,
-    /// Behind what is carried.
+    /// The decoder's `len` is the truncated length.
     Truncated,
 }
 
@@ -159,7 +159,7 @@ impl<D: Direction> Decoder<D> {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, D>>, DecodeError> {
-        // Nearly all frames lie whole in the input, one behind the other.
+        // Fast path: the input starts with a complete frame.
         let frame = if self.len == 0
             && self.fault.is_none()
             && let Some((frame, rest)) = Frame::split(input)
@@ -167,7 +167,7 @@ impl<D: Direction> Decoder<D> {
             *input = rest;
             frame
         } else {
-            // Taken apart here, so that the frame above never is in memory.
+            // Destructuring here lets the fast path keep its frame in registers.
             let Some(frame) = self.next_of_any(input)? else { return Ok(None) };
             frame
         };
@@ -245,7 +245,7 @@ impl<D: Direction> Decoder<D> {
         }
     }
 
-    /// Where the LF of the frame stands that begins with `bytes`, if it has come; the first `known` bytes have been looked at.
+    /// Returns the index of the frame's LF, if received. The first `known` bytes were already searched.
     fn find_end(bytes: &[u8], known: usize) -> Result<Option<usize>, Fault> {
         let Some(&op) = bytes.first() else { return Ok(None) };
         let header_len = D::header_len(op).ok_or(Fault::UnknownOp(op))?;
@@ -258,7 +258,7 @@ impl<D: Direction> Decoder<D> {
         }
     }
 
-    /// Keeps as many of the bytes as there is room for. How many that is.
+    /// Buffers as much of `bytes` as fits, and returns that length.
     fn carry(&mut self, bytes: &[u8]) -> usize {
         let room = self.carry.get_mut(usize::from(self.len)..).unwrap_or_default();
         let taken = room.len().min(bytes.len());

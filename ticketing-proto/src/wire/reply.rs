@@ -131,8 +131,8 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// Appends an `A`. This and its like echo whatever the wire at hand lets through: T2 has an owner 0. What is answered most is
-/// inlined, as all else there is little to do.
+/// Appends an `A` frame. These encoders take unvalidated fields, because T2 allows owner 0. Only the most
+/// frequent replies are inlined.
 #[inline(always)]
 pub(crate) fn acquired(token: Token, owner: u64, key: &[u8], out: &mut Vec<u8>) {
     let [t0, t1, t2, t3, t4, t5, t6, t7] = token.value().to_be_bytes();
@@ -171,7 +171,7 @@ fn encode_with_word(out: &mut Vec<u8>, op: u8, word: u64, key: &[u8]) {
     encode(out, [op, w0, w1, w2, w3, w4, w5, w6, w7], key);
 }
 
-/// The header as up to two big-endian words; a word that the header does not have is 0.
+/// Reads the header as two big-endian words. A missing word is 0.
 fn header_words(header: &[u8]) -> [u64; 2] {
     let mut words = header.chunks_exact(8).map(|chunk| chunk.try_into().map_or(0, u64::from_be_bytes));
     [words.next().unwrap_or(0), words.next().unwrap_or(0)]

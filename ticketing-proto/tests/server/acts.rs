@@ -1,5 +1,5 @@
-//! Bytes, reports and times that make no sense, in any order: no panic, no reply that is none, nothing left in the
-//! end.
+//! Applies arbitrary bytes, write reports and times to a server, in any order. Checks that it never panics,
+//! sends only valid replies and leaks nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::{Decoder, FromServer, Reply};
 
-/// Something that happens to a server. Connections are numbered as they go round.
+/// One input to the server. Connection indices wrap around.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
     Connect,
@@ -21,7 +21,7 @@ pub(crate) enum Act {
     Eof(usize),
     Disconnect(usize),
     Show(usize),
-    /// How much of what was shown was written, whether or not anything was.
+    /// Reports a write of this length, even if nothing was polled.
     Report(usize, usize),
     Timeout,
     Time(Duration),
@@ -30,11 +30,11 @@ pub(crate) enum Act {
     ShutDown,
 }
 
-/// What one peer was given: a line, then replies.
+/// Decodes one client's stream: the challenge, then replies.
 #[derive(Default)]
 struct Inbox {
     is_past_the_challenge: bool,
-    /// A report that made no sense: who knows what was written.
+    /// Set after an invalid write report, which makes the stream's content unknown.
     is_lost: bool,
     decoder: Decoder<FromServer>,
 }
@@ -57,7 +57,7 @@ impl Inbox {
     }
 }
 
-/// Does all of it, disconnects everyone, and lets every lease end.
+/// Applies the actions, disconnects all clients and expires all leases.
 pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
     let mut now = Instant::from_origin(Duration::from_secs(1_000_000));
     let config = ServerConfig {
@@ -72,7 +72,7 @@ pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
     };
     let mut server = Server::new(now, config).expect("limits above 0");
     let mut ids = Vec::new();
-    // The server's time does not go back with the caller's.
+    // The server clamps time, so track the latest time passed to it.
     let mut latest = now;
     let mut inboxes: BTreeMap<ConnectionId, Inbox> = BTreeMap::new();
     let mut tokens = BTreeSet::new();

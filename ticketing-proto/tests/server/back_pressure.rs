@@ -1,4 +1,4 @@
-//! Peers that do not read, or not as fast as they ask.
+//! Clients that read slowly or not at all.
 
 use ticketing_proto::limits::{Limits, MAX_BATCH, MAX_OWED, READ_BUFFER_LEN};
 use ticketing_proto::server::CloseReason;
@@ -6,7 +6,7 @@ use ticketing_proto::wire::Reason;
 
 use crate::rig::*;
 
-/// Releases of nothing: each has a reply of its own length.
+/// Returns `count` releases of an unheld key and their replies, which have the same length.
 fn releases(count: u64) -> (Vec<u8>, Vec<u8>) {
     let requests = (0..count).flat_map(|number| release(number, "nothing")).collect();
     let replies = (0..count).flat_map(|number| not_held(number, "nothing")).collect();
@@ -62,7 +62,7 @@ fn ad_5_reading_stops_at_64_kib_and_goes_on_below_half_of_that() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.set_room(peer, 0);
-    // The reply to each has 16 bytes.
+    // Each reply has 16 bytes.
     let request = release(0, "6bytes");
     rig.write(peer, &request.repeat(MAX_OWED / 16 - 1));
     assert!(rig.server.wants_read(peer));
@@ -156,7 +156,7 @@ fn fr_6_the_clock_of_a_frame_stands_while_the_server_does_not_read() {
     rig.send(peer, &begun[..4]);
     rig.advance(secs(3));
     rig.set_room(peer, 0);
-    // The frame ends, another begins, and the server stops reading in its middle.
+    // Complete one frame and start another, so that reading pauses mid-frame.
     rig.send(peer, &[&begun[4..], &requests, &begun[..4]].concat());
     assert!(!rig.server.wants_read(peer));
     rig.advance(secs(9));
@@ -176,7 +176,7 @@ fn fr_6_the_clock_goes_on_where_it_stood() {
     rig.set_room(peer, 0);
     let key = "k".repeat(128);
     rig.send(holder, &acquire(0, 3, 1, &key));
-    // So many waiters that their replies, which come without a request, stop the reading.
+    // The timeouts of these waiters produce enough output to pause reading without further input.
     for owner in 1..=500 {
         rig.send(peer, &acquire(2, 5, owner, &key));
     }
@@ -270,7 +270,7 @@ fn r03_floods_of_one_connection_delay_no_reply_of_another() {
         rig.send(requests, &flood);
         rig.now = rig.now + millis(10);
     }
-    // No timer was looked at: the first piece of input at the deadline brings the grant with it.
+    // No timeout was handled. The first input at the deadline triggers the grant.
     rig.send(keep_alives, b"\n");
     assert_eq!(rig.take(waiter), acquired(3 + 2, 2, "k"));
 }

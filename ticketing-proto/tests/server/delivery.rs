@@ -1,4 +1,4 @@
-//! Who gets which reply, and what becomes of grants whose peer is gone.
+//! Reply delivery, and revocation of grants whose client is gone.
 
 use ticketing_proto::limits::Limits;
 use ticketing_proto::server::CloseReason;
@@ -65,7 +65,7 @@ fn a_flush_that_runs_out_of_time_gives_the_locks_back() {
     rig.expect_nothing_left();
 }
 
-/// A waiter that is granted while its transport takes only so many bytes of the grant.
+/// Grants a lock to a waiter whose transport accepts only `capacity` bytes of the reply.
 fn granted_with_room(room: usize) -> (Rig, Id, Id, Id) {
     let mut rig = Rig::new();
     let [holder, waiter, next] = [(); 3].map(|()| rig.login());
@@ -200,7 +200,7 @@ fn l13_a_wait_that_ends_around_the_release_gets_a_grant_or_a_timeout_and_never_b
             rig.send(holder, &acquire(0, 250, 1, "k"));
             rig.send(waiter, &acquire(1, 250, 2, "k"));
             if stopped {
-                // The release is read before any timer is looked at.
+                // The release is read before any timeout is handled.
                 rig.now = rig.now + millis(release_at);
             } else {
                 rig.advance(millis(release_at));
@@ -251,7 +251,7 @@ fn t10_after_a_stop_the_waiter_is_granted_and_the_old_token_is_over_whichever_ca
         assert_eq!(rig.take(holder), not_held(1, "k"));
         let grant = if release_first { acquired(2, 2, "k") } else { vec![] };
         assert_eq!(rig.take(waiter), grant);
-        // The new lease starts where the stop ended.
+        // The new lease starts at the end of the pause.
         rig.advance(millis(4_999));
         rig.send(waiter, &release(2, "k"));
         assert_eq!(rig.take(waiter), released(2, "k"));

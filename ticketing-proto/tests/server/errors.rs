@@ -1,4 +1,4 @@
-//! The `ER` table, row by row, and the bytes that lead to it.
+//! One test group for each row of the `ER` table.
 
 use ticketing_proto::server::CloseReason;
 use ticketing_proto::wire::{DecodeError, Reason};
@@ -7,17 +7,17 @@ use crate::rig::*;
 
 const OWNER_1: &[u8] = b"\0\0\0\0\0\0\0\x01";
 
-/// An acquire with wait 0, lease 5, owner 1 and any body.
+/// Encodes an acquire with wait 0, lease 5, owner 1 and an unvalidated body.
 fn acquire_with(body: &[u8]) -> Vec<u8> {
     frame(b'A', &[&[0, 5], OWNER_1].concat(), body)
 }
 
-/// A release of token 1 with any body.
+/// Encodes a release of token 1 with an unvalidated body.
 fn release_with(body: &[u8]) -> Vec<u8> {
     frame(b'R', OWNER_1, body)
 }
 
-/// Sends bytes that end the connection: the peer gets `E`, and what stands behind them is not executed.
+/// Asserts that `bytes` close the connection with an `E` frame, and that later requests are not executed.
 #[track_caller]
 fn expect_fatal(bytes: &[u8], reason: Reason, cause: CloseReason) {
     let victim = acquire(0, 30, 1, "victim");
@@ -36,7 +36,7 @@ fn expect_fatal(bytes: &[u8], reason: Reason, cause: CloseReason) {
     }
 }
 
-/// Sends a frame that gets an `E` and no more: the connection stays open and nothing is held.
+/// Asserts that `bytes` get an `E` frame, acquire nothing and leave the connection open.
 #[track_caller]
 fn expect_harmless(bytes: &[u8], reason: Reason) {
     let mut rig = Rig::new();

@@ -1,18 +1,18 @@
-//! Frames however they arrive, and the clock that runs while one is incomplete.
+//! Split frames and the frame timeout.
 
 use ticketing_proto::server::{CloseReason, ServerTimeoutReason, TimeoutReason};
 use ticketing_proto::wire::Reason;
 
 use crate::rig::*;
 
-/// Sends each piece in a call of its own.
+/// Sends each piece in a separate call.
 fn send_pieces(rig: &mut Rig, peer: Id, pieces: &[&[u8]]) {
     for piece in pieces {
         rig.send(peer, piece);
     }
 }
 
-/// The replies to `bytes` after a handshake, cut at these places.
+/// Sends `bytes`, split at two offsets, on an authenticated connection and returns the replies.
 fn replies_to_cut(bytes: &[u8], first: usize, second: usize) -> Vec<u8> {
     let mut rig = Rig::new();
     let peer = rig.login();
@@ -318,7 +318,7 @@ fn the_timeout_that_is_due_has_a_name() {
     let holder = rig.login();
     rig.send(holder, &acquire(0, 1, 1, "k"));
     assert_eq!(rig.server.timeout_reason(), Some(ServerTimeoutReason::Locks));
-    // A frame has 5 s, this wait 1 s.
+    // The 1 s wait expires before the 5 s frame timeout.
     rig.send(holder, &[&acquire(1, 1, 2, "k")[..], b"A"].concat());
     assert_eq!(rig.server.timeout_reason(), Some(ServerTimeoutReason::Locks));
 }

@@ -1,4 +1,4 @@
-//! The handshake, and peers that do not get through it.
+//! Authentication and its failures.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A hub whose connections are owned by tasks: what happens between two calls on it.
+//! A hub whose connections are owned by separate tasks, so other calls can run between their updates.
 
 use ticketing_proto::limits::Limits;
 use ticketing_proto::server::{Connection, Hub, Refused};
@@ -32,7 +32,7 @@ impl Tasks {
         self.hub.receive(self.now, peer, bytes);
     }
 
-    /// Updates the connection because there is an answer for it, and gives what it sends then.
+    /// Asserts that the connection was woken, updates it and returns its output.
     #[track_caller]
     fn woken(&mut self, peer: &mut Connection) -> Vec<u8> {
         assert_eq!(self.hub.poll_wake(), Some(peer.id()));
@@ -42,7 +42,7 @@ impl Tasks {
         bytes
     }
 
-    /// Does what is due, and gives what the connection sends then.
+    /// Handles the connection's due timeout and returns its output.
     fn time_out(&mut self, peer: &mut Connection) -> Vec<u8> {
         assert!(peer.poll_timeout().is_some_and(|at| at <= self.now));
         self.hub.handle_connection_timeout(self.now, peer);
@@ -61,7 +61,7 @@ impl Tasks {
     }
 }
 
-/// Everything that is owed goes out.
+/// Transmits and returns all pending output.
 fn transmit(peer: &mut Connection, now: Instant) -> Vec<u8> {
     let mut all = Vec::new();
     let mut batch = Vec::new();
@@ -72,7 +72,7 @@ fn transmit(peer: &mut Connection, now: Instant) -> Vec<u8> {
     all
 }
 
-/// The holder of `k`, a waiter that has been granted `k` and has not heard of it, and the next in the queue.
+/// Returns the former holder of `k`, a waiter whose grant is still stored in the hub, and the next waiter.
 fn granted_while_away() -> (Tasks, Connection, Connection, Connection) {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter, mut next] = [(); 3].map(|()| tasks.login());
@@ -100,7 +100,7 @@ fn an_answer_wakes_its_connection_once_until_that_is_updated() {
     tasks.expect_nothing_left([holder, waiter, next]);
 }
 
-/// TR-8: its process was paused meanwhile.
+/// TR-8: the process was paused between the shutdown and the update.
 #[test]
 fn a_connection_that_hears_late_of_the_shutdown_gets_the_last_word() {
     let mut tasks = Tasks::new();
@@ -149,7 +149,7 @@ fn ad_1_a_timeout_that_waits_of_a_connection_that_ends_leaves_nothing_in_flight(
 fn op_7_a_grant_for_a_connection_that_the_hub_does_not_know_is_released() {
     let mut tasks = Tasks::new();
     let [mut holder, mut next] = [(); 2].map(|()| tasks.login());
-    // Its owner's fault; nobody else must pay for it.
+    // The adapter passes a connection of another hub. That bug must not affect other clients.
     let mut elsewhere = Tasks::new();
     let [_, _, mut stranger] = [(); 3].map(|()| elsewhere.login());
     tasks.receive(&mut holder, &acquire(0, 250, 1, "k"));
@@ -197,7 +197,7 @@ fn what_was_polled_and_not_reported_is_on_its_way_until_it_is_reported() {
             assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
         } else {
             assert_eq!(tasks.hub.poll_wake(), None);
-            // The rest of it goes out, and the grant is the peer's.
+            // The rest of the reply is sent, so the client keeps the lock.
             let rest = transmit(&mut waiter, tasks.now);
             assert_eq!(rest, acquired(2, 2, "k")[reported.unwrap_or(0)..]);
             assert_eq!(tasks.hub.usage().keys.used, 1);
@@ -213,13 +213,13 @@ fn what_was_polled_and_not_reported_was_not_taken_when_the_connection_ends() {
     tasks.hub.update(tasks.now, &mut waiter);
     let mut batch = Vec::new();
     assert!(waiter.poll_transmit(&mut batch));
-    // The stall of AD-6 ends it, but what is on its way can still be reported...
+    // The write stall (AD-6) closes the connection, but the outstanding write can still be reported.
     tasks.now = tasks.now + secs(10);
     tasks.hub.handle_connection_timeout(tasks.now, &mut waiter);
     assert!(waiter.is_closed());
     tasks.hub.update(tasks.now, &mut waiter);
     assert_eq!(tasks.hub.poll_wake(), None);
-    // ... until the transport is given up.
+    // The grant is revoked only on disconnect.
     tasks.hub.disconnect(tasks.now, waiter);
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
     tasks.expect_nothing_left([holder, next]);
@@ -324,7 +324,7 @@ fn a_clock_that_goes_back_is_clamped() {
     tasks.receive(&mut holder, &acquire(0, 5, 1, "k"));
     let later = tasks.now + secs(5);
     tasks.hub.handle_timeout(later);
-    // Of a thread that had looked at its clock before it waited for the hub's lock.
+    // A thread read the clock before it blocked on the hub's mutex, so its time is stale.
     tasks.receive(&mut waiter, &acquire(0, 5, 2, "k"));
     assert_eq!(transmit(&mut waiter, tasks.now), acquired(2, 2, "k"));
     assert!(
@@ -337,11 +337,11 @@ fn a_clock_that_goes_back_is_clamped() {
 
 #[test]
 fn connections_are_small_while_idle() {
-    // The struct itself; what it keeps on the heap is measured where allocations are counted.
+    // This covers only the struct. `tests/memory` measures heap usage.
     assert!(size_of::<Connection>() <= 528, "{}", size_of::<Connection>());
 }
 
-/// TR-8, TR-10: a peer that leaves while the server shuts down is not waited for, though its waiter had no answer.
+/// TR-8, TR-10: the unanswered waiter does not delay the close.
 #[test]
 fn a_peer_that_ends_its_stream_during_a_shutdown_is_done_with_at_once() {
     let mut tasks = Tasks::new();

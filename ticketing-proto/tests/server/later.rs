@@ -1,4 +1,4 @@
-//! Locks that answer later, or never, and a node whose role changes: what a cluster needs.
+//! Deferred replies and role changes, as in a cluster.
 
 use std::collections::VecDeque;
 
@@ -14,16 +14,16 @@ use ticketing_proto::wire::Reason;
 
 use crate::rig::*;
 
-/// Locks that decide nothing.
+/// A lock backend that defers every request. Tests supply the replies.
 #[derive(Debug, Default)]
 pub(crate) struct Later {
-    /// Who asked, by the id that was asked with.
+    /// The connection and ID of each request received.
     asked: Vec<(ConnectionId, u64)>,
     answers: VecDeque<Answer>,
     taken_back: Vec<u64>,
     /// Acquires in flight.
     in_flight: usize,
-    /// Who leaves with the connection, and with which request.
+    /// The connection and request ID of each waiter, which `disconnect` removes.
     waiters: Vec<(ConnectionId, u64)>,
     statistics: LockStatistics,
 }
@@ -107,7 +107,7 @@ impl Node {
         Self { hub: Hub::with_locks(START, config, Later::default()).expect("limits above 0"), nonces: 0 }
     }
 
-    /// A connection that was accepted, and has sent its challenge.
+    /// Accepts a connection and transmits its challenge.
     fn accept(&mut self) -> Connection {
         self.nonces += 1;
         let mut peer = self.hub.accept(START, [self.nonces; 32]).expect("room");
@@ -126,7 +126,7 @@ impl Node {
         self.hub.receive(START, peer, bytes);
     }
 
-    /// How many requests have reached the locks.
+    /// Returns the number of requests that reached the backend.
     fn asked(&self) -> usize {
         self.hub.locks().asked.len()
     }
@@ -139,7 +139,7 @@ impl Node {
         self.hub.update(START, peer);
     }
 
-    /// The connection's latest acquire waits for its turn, or one that is still to come.
+    /// Marks the connection's latest acquire as a waiter, or its next one if it has sent none.
     pub(crate) fn queue(&mut self, peer: &Connection) {
         self.hub.with(START, |locks| {
             let asked = locks.asked.iter().rfind(|asked| asked.0 == peer.id());
@@ -159,7 +159,7 @@ impl Node {
         }
     }
 
-    /// What was taken back, once all connections are gone: then nothing is in flight.
+    /// Disconnects all connections, asserts that nothing is in flight, and returns the revoked tokens.
     pub(crate) fn taken_back(mut self, peers: impl IntoIterator<Item = Connection>) -> Vec<u64> {
         for peer in peers {
             self.hub.disconnect(START, peer);
@@ -414,7 +414,7 @@ fn rd_3_only_the_newest_leader_is_owed() {
     for leader in ["b:1", "c:1", "d:1"] {
         node.set_role(moved(leader), &mut [&mut peer]);
     }
-    // Of the first a byte is out already.
+    // The first notification is partly transmitted, so it cannot be replaced.
     assert_eq!(transmit(&mut peer), b"a:1\nLd:1\n");
     assert_eq!(node.taken_back([peer]), []);
 }

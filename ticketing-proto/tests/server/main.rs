@@ -1,4 +1,4 @@
-//! A server as its peers see it: raw bytes in, raw bytes out, in virtual time.
+//! Black-box tests of the server, using raw bytes and virtual time.
 
 mod acts;
 mod back_pressure;

@@ -1,4 +1,5 @@
-//! Nobody is blamed for what the server itself did not do: read what had come, or ask what was acknowledged.
+//! Process pauses and silent clients. The server reads available input and checks acknowledgements before it
+//! times out a client.
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::{CloseReason, ServerEvent};
@@ -57,7 +58,7 @@ fn tr_7_a_response_that_was_complete_before_its_clock_is_judged_is_in_time() {
     assert_eq!(rig.socket(late).closed, Some(CloseReason::HandshakeTimedOut));
 }
 
-/// Whoever is heard first after a pause does not have others judged.
+/// After a pause, input on one connection must not time out the others.
 #[test]
 fn fr_6_what_another_connection_brings_judges_nobody() {
     let mut rig = Rig::new();
@@ -74,7 +75,7 @@ fn fr_6_what_another_connection_brings_judges_nobody() {
     assert_eq!(rig.take(waiter), not_held(9, "x"));
 }
 
-/// A pause between the look and the judgement is one as well.
+/// The process may also pause between the final read and `handle_overdue`.
 #[test]
 fn fr_6_what_became_due_behind_the_look_is_not_judged_by_it() {
     let mut rig = Rig::new();
@@ -110,7 +111,7 @@ fn tr_8_releases_that_had_come_before_the_shutdown_are_executed_and_acquires_are
     let peer = rig.login();
     rig.send(peer, &[acquire(0, 250, 1, "k"), acquire(0, 250, 2, "l")].concat());
     assert_eq!(rig.take(peer), [acquired(1, 1, "k"), acquired(2, 2, "l")].concat());
-    // More than one read takes.
+    // More input than fits in one read.
     let none = release(9, "x").repeat(1000);
     let requests = [release(1, "k"), acquire(0, 5, 3, "m"), none, release(2, "l"), b"R\0".to_vec()];
     rig.arrive(peer, &requests.concat());
@@ -123,7 +124,8 @@ fn tr_8_releases_that_had_come_before_the_shutdown_are_executed_and_acquires_are
     rig.expect_nothing_left();
 }
 
-/// What many have sent can keep a server busy for long. Of a peer that it comes to when the 5 s are over it reads once more.
+/// Input from many clients can keep the server busy. A connection that it reaches after the 5 s gets one more
+/// read.
 #[test]
 fn tr_8_a_shutdown_lasts_no_longer_than_6_s_however_much_has_come() {
     let mut rig = Rig::new();
@@ -132,7 +134,7 @@ fn tr_8_a_shutdown_lasts_no_longer_than_6_s_however_much_has_come() {
     rig.arrive(late, &request.repeat(3000));
     rig.set_room(deaf, 0);
     rig.server.shut_down(rig.now);
-    // It is busy with others.
+    // The server is busy with other connections.
     rig.now = rig.now + secs(5);
     rig.pump();
     rig.stop_for(secs(0));
@@ -143,7 +145,7 @@ fn tr_8_a_shutdown_lasts_no_longer_than_6_s_however_much_has_come() {
     assert!(rig.server.is_drained());
 }
 
-/// A peer that queues for 40 keys behind replies that it does not take.
+/// Creates a client that waits for 40 keys and has stopped acknowledging data.
 fn deaf_waiter() -> (Rig, Id, Id) {
     let mut rig = Rig::new();
     let (holder, deaf) = (rig.login(), rig.login());
@@ -152,7 +154,7 @@ fn deaf_waiter() -> (Rig, Id, Id) {
         rig.send(deaf, &acquire(250, 250, 100 + number, &format!("key-{number}")));
     }
     rig.take(holder);
-    // All was acknowledged up to here.
+    // Acknowledge everything sent so far, and nothing later.
     rig.acknowledge(deaf, rig.socket(deaf).taken);
     rig.send(deaf, &release(9, "x"));
     rig.take(deaf);
@@ -180,7 +182,7 @@ fn ad_6_what_is_granted_to_a_peer_that_is_silent_for_2_s_is_withdrawn_when_it_is
     rig.expect_nothing_left();
 }
 
-/// However the replies come: sparse ones must not hide how long it is silent already.
+/// The silence must be measured correctly at any interval between replies.
 #[test]
 fn ad_6_nothing_is_handed_over_to_a_peer_that_is_silent_for_2_s() {
     for pause in [10, 100, 400, 700, 1300, 1900, 5000] {
@@ -196,7 +198,7 @@ fn ad_6_nothing_is_handed_over_to_a_peer_that_is_silent_for_2_s() {
                     latest = rig.now;
                 }
                 if rig.now <= start {
-                    // All but a byte.
+                    // Acknowledge all but one byte.
                     rig.acknowledge(peer, rig.socket(peer).taken - 1);
                 }
                 rig.advance(millis(pause));
@@ -218,14 +220,14 @@ fn ad_6_a_peer_that_is_heard_again_gets_all_of_it() {
         rig.take(deaf).len(),
         (1..=40).map(|number| acquired(1, 1, &format!("key-{number}")).len()).sum()
     );
-    // It keeps up from now on.
+    // Acknowledge all further data.
     rig.acknowledge(deaf, usize::MAX);
     rig.advance(secs(60));
     rig.expect_quiet(deaf);
     assert_eq!(rig.server.hub().usage().keys.used, 40);
 }
 
-/// It is asked at each look, also where nothing but the time has made one necessary.
+/// The server also checks acknowledgements on its timer, without new output.
 #[test]
 fn ad_6_a_peer_that_acknowledges_little_by_little_is_not_silent() {
     let (mut rig, holder, slow) = deaf_waiter();
@@ -240,7 +242,8 @@ fn ad_6_a_peer_that_acknowledges_little_by_little_is_not_silent() {
     }
 }
 
-/// Where one look finds much acknowledged, when that was is not known: it may have been long ago, and need not.
+/// After a pause, the server cannot tell when the acknowledgement arrived, so it must not close the
+/// connection.
 #[test]
 fn ad_6_a_peer_that_has_acknowledged_something_during_a_pause_is_not_closed_for_it() {
     let (mut rig, holder, deaf) = deaf_waiter();

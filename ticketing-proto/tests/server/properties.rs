@@ -1,4 +1,4 @@
-//! What holds for any bytes, any splits, any order of calls and any times.
+//! Property tests over arbitrary bytes, splits, call orders and times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use ticketing_proto::wire::{Decoder, FromServer, Reply};
 use crate::acts::{self, Act};
 use crate::rig::*;
 
-/// A piece of a stream that means something, is nearly right, or is noise.
+/// Generates a valid frame, a nearly valid one, or noise.
 fn piece() -> impl Strategy<Value = Vec<u8>> {
     let key = || select(vec!["k", "l", "é", "\r", "a-key-that-does-not-fit-in-place"]);
     let number = || select(vec![1, 2, 3, 10, u64::MAX, 0x0a0a_0a0a_0a0a_0a0a]);
@@ -33,7 +33,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
     vec(piece(), 0..40).prop_map(|pieces| pieces.concat())
 }
 
-/// All replies to a stream and its end, and how the connection ended.
+/// Sends a stream followed by EOF, and returns all replies and the close reason.
 fn replies(stream: &[u8], cuts: &[usize], lets_go: impl Fn(usize) -> usize) -> (Vec<u8>, String) {
     let mut rig = Rig::new();
     let peer = rig.login();
@@ -52,7 +52,7 @@ fn replies(stream: &[u8], cuts: &[usize], lets_go: impl Fn(usize) -> usize) -> (
 }
 
 proptest! {
-    /// Queued waiters' grants are never withdrawn here: before the end of the stream all has room.
+    /// All output is flushed before the EOF, so no waiter's grant is withdrawn.
     #[test]
     fn any_split_of_any_stream_gives_the_same_replies(
         stream in stream(),
@@ -96,7 +96,7 @@ proptest! {
     }
 }
 
-/// What one of several peers does, at one instant.
+/// One step of a multi-client scenario.
 #[derive(Clone, Debug)]
 enum Step {
     Acquire { peer: usize, wait: u8, key: usize },
@@ -123,13 +123,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a peer has read so far.
+/// The requests and replies of one client.
 #[derive(Default)]
 struct Account {
     decoder: Decoder<FromServer>,
     answered: BTreeSet<u64>,
     asked: BTreeSet<u64>,
-    /// Grants whose `A` came whole, by token.
+    /// The keys of fully received grants, by token.
     held: BTreeMap<u64, String>,
 }
 
@@ -159,8 +159,8 @@ impl Account {
 }
 
 proptest! {
-    /// Every acquire has exactly one answer while its connection lives; a key is held exactly by the one whose
-    /// grant came whole, whatever the transports did; nobody shares.
+    /// Every acquire on a live connection gets exactly one reply. A key is held only by the client that
+    /// received the complete grant, regardless of partial writes.
     #[test]
     fn a_key_is_held_by_the_peer_that_got_the_whole_grant_and_by_nobody_else(steps in vec(step(), 0..120)) {
         let mut rig = Rig::new();
@@ -176,7 +176,8 @@ proptest! {
                     rig.write(peers[peer], &acquire(wait, 250, owner, KEYS[key]));
                 }
                 Step::ReleaseNewest { peer } if !ended[peer] => {
-                    // Not in the account before its `R` has come; asking twice would get an `N`.
+                    // The hold is tracked until its `R` arrives. Let that through, because a second release
+                    // would get an `N`.
                     let rooms = rig.socket(peers[peer]).room;
                     if let Some((token, key)) = accounts[peer].held.clone().pop_last() && rooms > 20 {
                         rig.write(peers[peer], &release(token, &key));
@@ -215,14 +216,14 @@ proptest! {
                 prop_assert!(rig.server.hub().usage().waiters.used >= waiting as u64);
             }
         }
-        // What peers got whole is held; what they did not is not.
+        // Exactly the fully received grants are held.
         let held: BTreeSet<_> = accounts.iter().flat_map(|account| account.held.values()).collect();
         prop_assert_eq!(rig.server.hub().usage().keys.used, held.len() as u64);
         rig.expect_nothing_left();
     }
 }
 
-/// Drives a server through a script, with needless calls in between, and events and timeouts handled whenever.
+/// Runs a script, with redundant polls, timeouts and write reports interleaved according to `noise`.
 fn run_shuffled(script: &[Step], noise: &[u8]) -> Vec<Vec<u8>> {
     let mut server = Server::new(START, config("", Limits::default())).expect("limits above 0");
     let mut now = START;

@@ -1,4 +1,4 @@
-//! A server with sockets made of buffers, in virtual time: what a single loop would do, exactly.
+//! A single-threaded event loop with in-memory sockets and virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
 
 pub(crate) use ticketing_proto::id::ConnectionId as Id;
 
-/// Far away from the origin, so that nothing works only there.
+/// Far from the origin, to catch code that only works near time zero.
 pub(crate) const START: Instant = Instant::from_origin(Duration::from_secs(1_000_000));
 
 pub(crate) const fn secs(secs: u64) -> Duration {
@@ -32,7 +32,7 @@ pub(crate) fn token(value: u64) -> Token {
     Token::new(value).expect("a token is not 0")
 }
 
-/// The bytes of an acquire.
+/// Encodes an acquire.
 pub(crate) fn acquire(wait: u8, lease: u8, owner: u64, key: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     Request::Acquire(Acquire {
@@ -45,7 +45,7 @@ pub(crate) fn acquire(wait: u8, lease: u8, owner: u64, key: &str) -> Vec<u8> {
     bytes
 }
 
-/// The bytes of a release.
+/// Encodes a release.
 pub(crate) fn release(token: u64, key: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let key = KeyRef::new(key.as_bytes()).expect("a key");
@@ -53,7 +53,7 @@ pub(crate) fn release(token: u64, key: &str) -> Vec<u8> {
     bytes
 }
 
-/// Any frame: op, header and body as they are.
+/// Encodes a frame without validation.
 pub(crate) fn frame(op: u8, header: &[u8], body: &[u8]) -> Vec<u8> {
     [&[op], header, body, b"\n"].concat()
 }
@@ -64,7 +64,7 @@ fn encoded(reply: &Reply<'_>) -> Vec<u8> {
     bytes
 }
 
-/// The bytes of an `A`.
+/// Encodes an `A` reply.
 pub(crate) fn acquired(number: u64, owner: u64, key: &str) -> Vec<u8> {
     let owner = Owner::new(owner).expect("an owner");
     encoded(&Reply::Acquired {
@@ -74,34 +74,34 @@ pub(crate) fn acquired(number: u64, owner: u64, key: &str) -> Vec<u8> {
     })
 }
 
-/// The bytes of a `T`.
+/// Encodes a `T` reply.
 pub(crate) fn timed_out(owner: u64, key: &str) -> Vec<u8> {
     let owner = Owner::new(owner).expect("an owner");
     encoded(&Reply::TimedOut { owner, key: KeyRef::new(key.as_bytes()).expect("a key") })
 }
 
-/// The bytes of a `B`.
+/// Encodes a `B` reply.
 pub(crate) fn busy(owner: u64, key: &str) -> Vec<u8> {
     let owner = Owner::new(owner).expect("an owner");
     encoded(&Reply::Busy { owner, key: KeyRef::new(key.as_bytes()).expect("a key") })
 }
 
-/// The bytes of an `R`.
+/// Encodes an `R` reply.
 pub(crate) fn released(token: u64, key: &str) -> Vec<u8> {
     encoded(&Reply::Released { token, key: KeyRef::new(key.as_bytes()).expect("a key") })
 }
 
-/// The bytes of an `N`.
+/// Encodes an `N` reply.
 pub(crate) fn not_held(token: u64, key: &str) -> Vec<u8> {
     encoded(&Reply::NotHeld { token, key: KeyRef::new(key.as_bytes()).expect("a key") })
 }
 
-/// The bytes of an `E`.
+/// Encodes an `E` reply.
 pub(crate) fn error(reason: Reason) -> Vec<u8> {
     encoded(&Reply::Error(reason))
 }
 
-/// A configuration with tokens from 1 on and this secret.
+/// Returns a configuration whose tokens start at 1.
 pub(crate) fn config(secret: &str, limits: Limits) -> ServerConfig {
     ServerConfig {
         secret: Secret::new(secret.as_bytes()),
@@ -112,33 +112,33 @@ pub(crate) fn config(secret: &str, limits: Limits) -> ServerConfig {
     }
 }
 
-/// The peer's end of a connection.
+/// The client's end of a connection.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    /// What has arrived.
+    /// Bytes received from the server.
     inbox: Vec<u8>,
-    /// What the server has not read yet.
+    /// Bytes that the server has not read yet.
     unread: Vec<u8>,
-    /// The peer's end of stream stands behind `unread`.
+    /// Whether EOF follows `unread`.
     is_ended: bool,
-    /// How many bytes the transport has taken.
+    /// The total number of bytes that the transport accepted.
     pub(crate) taken: usize,
-    /// How many of those the peer's side acknowledges; `None`: the transport does not tell.
+    /// The total number of bytes acknowledged, or `None` if the transport does not report it.
     acknowledged: Option<usize>,
-    /// How many bytes the transport still takes.
+    /// The number of bytes that the transport can still accept.
     pub(crate) room: usize,
-    /// The server has shut down writing.
+    /// Whether the server has shut down its write half.
     pub(crate) is_write_shut: bool,
-    /// The server has closed, and why.
+    /// The close reason, once the server has closed the connection.
     pub(crate) closed: Option<CloseReason>,
-    /// When that was.
+    /// When the server closed the connection.
     pub(crate) closed_at: Option<Instant>,
-    /// A lease that it has asked for and that is too long.
+    /// The lease reported by `ServerEvent::LongLease`.
     pub(crate) long_lease: Option<u16>,
     pub(crate) has_fast_keepalive: bool,
 }
 
-/// The server, its peers and the time.
+/// A server, its clients' sockets and the virtual clock.
 pub(crate) struct Rig<L = Table> {
     pub(crate) server: Server<L>,
     pub(crate) now: Instant,
@@ -149,7 +149,7 @@ pub(crate) struct Rig<L = Table> {
 }
 
 impl Rig {
-    /// A server without a secret, with the default limits.
+    /// Creates a server with no secret and default limits.
     pub(crate) fn new() -> Self {
         Self::with(config("", Limits::default()))
     }
@@ -171,7 +171,7 @@ impl<L: Locks> Rig<L> {
         Self { server, now: START, secret, nonces: 0, sockets: BTreeMap::new() }
     }
 
-    /// A connection before its handshake. The challenge is in its inbox.
+    /// Opens an unauthenticated connection. Its inbox holds the challenge.
     pub(crate) fn try_connect(&mut self) -> Result<ConnectionId, Refused> {
         self.try_connect_over(Wire::Text)
     }
@@ -203,7 +203,7 @@ impl<L: Locks> Rig<L> {
         self.try_connect().expect("room for a connection")
     }
 
-    /// The right response to the challenge that is in the inbox, with its LF.
+    /// Takes the challenge from the inbox and returns the correct response, with its LF.
     pub(crate) fn response(&mut self, id: ConnectionId) -> Vec<u8> {
         let challenge = self.take(id);
         let line = challenge.strip_suffix(b"\n").expect("a line");
@@ -213,7 +213,7 @@ impl<L: Locks> Rig<L> {
         response
     }
 
-    /// An authenticated connection with an empty inbox.
+    /// Opens an authenticated connection with an empty inbox.
     pub(crate) fn login(&mut self) -> ConnectionId {
         let id = self.connect();
         let response = self.response(id);
@@ -222,7 +222,7 @@ impl<L: Locks> Rig<L> {
         id
     }
 
-    /// The same for a peer that speaks another wire.
+    /// Like `login`, for any protocol variant.
     pub(crate) fn login_over(&mut self, wire: Wire) -> ConnectionId {
         let id = self.try_connect_over(wire).expect("room for a connection");
         if wire == Wire::V3 {
@@ -236,7 +236,7 @@ impl<L: Locks> Rig<L> {
         id
     }
 
-    /// The right proof for the greeting of a server alone that is in the inbox.
+    /// Takes a standalone server's V3 greeting from the inbox and returns the correct proof.
     pub(crate) fn proof(&mut self, id: ConnectionId) -> [u8; v3::PROOF_LEN] {
         let greeting = self.take(id);
         assert_eq!(greeting.len(), 28);
@@ -244,35 +244,35 @@ impl<L: Locks> Rig<L> {
         Greeting::new(Place::Single, nonce).proof(&self.secret)
     }
 
-    /// The peer sends, and the server does all that follows.
+    /// Passes `bytes` to the server, ignoring back-pressure, and handles the resulting events.
     pub(crate) fn send(&mut self, id: ConnectionId, bytes: &[u8]) {
         self.server.handle_data(self.now, id, bytes);
         self.pump();
     }
 
-    /// The peer has written all this; the server reads when it wants to, and as much at once as it should.
+    /// Writes `bytes` to the socket. The server reads them subject to back-pressure and the read size limit.
     pub(crate) fn write(&mut self, id: ConnectionId, bytes: &[u8]) {
         self.socket_mut(id).unread.extend_from_slice(bytes);
         self.read(id);
     }
 
-    /// All this has come, and the server has not heard of it.
+    /// Writes `bytes` to the socket without letting the server read yet.
     pub(crate) fn arrive(&mut self, id: ConnectionId, bytes: &[u8]) {
         self.socket_mut(id).unread.extend_from_slice(bytes);
     }
 
-    /// From now on the transport tells that this many of the bytes that it takes are acknowledged, and no more.
+    /// Makes the transport report at most `count` bytes in total as acknowledged.
     pub(crate) fn acknowledge(&mut self, id: ConnectionId, count: usize) {
         self.socket_mut(id).acknowledged = Some(count);
     }
 
-    /// The peer shuts down writing behind what it has written.
+    /// Queues EOF after the unread bytes.
     pub(crate) fn write_eof(&mut self, id: ConnectionId) {
         self.socket_mut(id).is_ended = true;
         self.read(id);
     }
 
-    /// How much the server has not read yet.
+    /// Returns the number of bytes that the server has not read yet.
     pub(crate) fn unread(&self, id: ConnectionId) -> usize {
         self.socket(id).unread.len()
     }
@@ -293,19 +293,19 @@ impl<L: Locks> Rig<L> {
         }
     }
 
-    /// The peer shuts down writing.
+    /// Passes EOF to the server immediately.
     pub(crate) fn eof(&mut self, id: ConnectionId) {
         self.server.handle_eof(self.now, id);
         self.pump();
     }
 
-    /// The transport breaks.
+    /// Resets the connection.
     pub(crate) fn reset(&mut self, id: ConnectionId) {
         self.server.handle_disconnected(self.now, id);
         self.pump();
     }
 
-    /// Time goes by, with every timeout at its instant.
+    /// Advances time, handling each timeout at its deadline.
     pub(crate) fn advance(&mut self, span: Duration) {
         let end = self.now + span;
         while let Some(next) = self.server.poll_timeout().filter(|&next| next <= end) {
@@ -316,7 +316,7 @@ impl<L: Locks> Rig<L> {
         self.now = end;
     }
 
-    /// Time goes by without a timeout handled, as when the process is stopped; then all is handled.
+    /// Simulates a process pause: advances time first, then handles all overdue timeouts.
     pub(crate) fn stop_for(&mut self, span: Duration) {
         self.now = self.now + span;
         self.handle_due_timeouts();
@@ -332,14 +332,14 @@ impl<L: Locks> Rig<L> {
         }
     }
 
-    /// The transport has room for so many bytes (from now on).
+    /// Lets the transport accept `capacity` more bytes, and transmits pending output.
     pub(crate) fn set_room(&mut self, id: ConnectionId, room: usize) {
         self.socket_mut(id).room = room;
         self.transmit(id);
         self.pump();
     }
 
-    /// What has arrived since the last call.
+    /// Returns the bytes received since the last call.
     pub(crate) fn take(&mut self, id: ConnectionId) -> Vec<u8> {
         std::mem::take(&mut self.socket_mut(id).inbox)
     }
@@ -352,7 +352,7 @@ impl<L: Locks> Rig<L> {
         self.sockets.get_mut(&id).expect("a connection of this rig")
     }
 
-    /// The timeout that comes next, if it is a connection's.
+    /// Returns the next timeout if it belongs to a connection.
     pub(crate) fn connection_timeout(&self) -> Option<(Id, TimeoutReason)> {
         match self.server.timeout_reason()? {
             ServerTimeoutReason::Connection { connection, reason } => Some((connection, reason)),
@@ -365,7 +365,7 @@ impl<L: Locks> Rig<L> {
         socket.closed.is_none() && !socket.is_write_shut
     }
 
-    /// The peer gets these bytes, then the end of the stream; and it closes, too.
+    /// Asserts that the client receives `bytes` and then EOF, and closes the client's side.
     #[track_caller]
     pub(crate) fn expect_end(&mut self, id: ConnectionId, bytes: &[u8]) {
         assert_eq!(self.take(id), bytes);
@@ -374,7 +374,7 @@ impl<L: Locks> Rig<L> {
         assert!(self.socket(id).closed.is_some());
     }
 
-    /// Whatever is said of a closed connection, nothing comes of it.
+    /// Asserts that the server ignores all calls for a closed connection.
     #[track_caller]
     pub(crate) fn expect_end_is_final(&mut self, id: ConnectionId) {
         assert!(self.socket(id).closed.is_some());
@@ -390,7 +390,7 @@ impl<L: Locks> Rig<L> {
         self.socket_mut(id).inbox = inbox;
     }
 
-    /// The connection is open and has nothing more to say: a sentinel is answered, and nothing else.
+    /// Asserts that the connection is open and idle: a sentinel's reply is its only output.
     #[track_caller]
     pub(crate) fn expect_quiet(&mut self, id: ConnectionId) {
         let sentinel = release(0, "sentinel");
@@ -398,7 +398,7 @@ impl<L: Locks> Rig<L> {
         assert_eq!(self.take(id), not_held(0, "sentinel"));
     }
 
-    /// Ends every connection and lets every lease end; nothing may be left then.
+    /// Closes all connections, expires all leases and asserts that nothing leaked.
     #[track_caller]
     pub(crate) fn expect_nothing_left(&mut self) {
         let ids: Vec<_> = self.sockets.keys().copied().collect();

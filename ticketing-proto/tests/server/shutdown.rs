@@ -1,4 +1,4 @@
-//! The end that comes from the server: shutdown, and the close that loses no reply.
+//! Shutdown, flushing and lingering.
 
 use ticketing_proto::limits::MAX_OWED;
 use ticketing_proto::server::{CloseReason, Refused};

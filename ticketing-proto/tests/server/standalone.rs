@@ -11,7 +11,7 @@ use ticketing_proto::wire::{Reason, Reply, Request};
 
 use crate::rig::*;
 
-/// An authenticated connection that has sent its challenge.
+/// Returns an authenticated connection whose challenge was transmitted.
 fn open() -> Connection {
     let mut peer = Connection::new(START, Id::new(1), Arc::default(), [0; 32]);
     receive(&mut peer, &[&[b'x'; 43][..], b"\n"].concat());
@@ -20,7 +20,7 @@ fn open() -> Connection {
     peer
 }
 
-/// Hands bytes in and answers nothing; how many requests came out.
+/// Passes in `bytes` without replying, and returns the number of requests decoded.
 fn receive(peer: &mut Connection, bytes: &[u8]) -> usize {
     let mut requests = 0;
     peer.handle_data(START, bytes, |_, _| requests += 1);
@@ -198,7 +198,7 @@ fn rd_3_only_the_newest_leader_is_owed() {
     for leader in ["b:1", "c:1", "d:1"] {
         peer.announce_leader(START, Some(leader));
     }
-    // Of the first a byte is out already.
+    // The first notification is partly transmitted, so it cannot be replaced.
     assert_eq!(transmit(&mut peer), [b"a:1\n", &not_held(1, "k")[..], b"Ld:1\n"].concat());
 }
 

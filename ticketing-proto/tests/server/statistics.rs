@@ -1,4 +1,4 @@
-//! What a server counts: a run in which each number is known.
+//! Statistics and readiness, checked against a scripted run.
 
 use ticketing_proto::histogram::Histogram;
 use ticketing_proto::limits::Limits;
@@ -12,13 +12,13 @@ use crate::rig::{
 
 const SECRET: &str = "sixteen bytes or more";
 
-/// The buckets that have any: where they end, in seconds, and how many.
+/// Returns the upper bound in seconds and the count of each non-empty bucket.
 fn filled(histogram: &Histogram) -> Vec<(f64, u64)> {
     let filled = histogram.buckets().filter(|&(_, count)| count > 0);
     filled.map(|(end, count)| (end.expect("nothing lasts that long"), count)).collect()
 }
 
-/// A peer that counts what it sends.
+/// A rig that counts the bytes that clients send.
 struct Counted {
     rig: Rig,
     bytes_in: u64,
@@ -62,13 +62,13 @@ fn a_run_is_counted_to_the_last_frame() {
     run.send(first, &acquire(0, 1, 7, "short"), &acquired(3, 7, "short"));
     run.rig.advance(secs(20));
 
-    // A grant that the transport does not take is taken back.
+    // An undelivered grant is revoked.
     let deaf = run.login();
     run.rig.set_room(deaf, 0);
     run.send(deaf, &acquire(0, 200, 1, "unheard"), b"");
     run.rig.advance(millis(250));
     run.rig.reset(deaf);
-    // Who leaves takes its waiter along.
+    // A disconnect removes the connection's waiter.
     let waiting = run.login();
     run.send(waiting, &acquire(200, 200, 1, "held"), b"");
     run.rig.reset(waiting);
@@ -83,7 +83,7 @@ fn a_run_is_counted_to_the_last_frame() {
     run.rig.eof(gone);
     run.rig.advance(secs(10));
 
-    // `second` has held since the 2nd second, for 3 + 20 + 0.25 + 10.
+    // `second` was granted the lock at 2 s, and has held it for 3 + 20 + 0.25 + 10 s.
     run.send(second, &release(2, "held"), &released(2, "held"));
     let unknown = [b'?', b'\n'];
     run.send(second, &unknown, &error(Reason::BadOp));

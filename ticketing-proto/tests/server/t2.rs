@@ -1,4 +1,4 @@
-//! Peers that speak T2 (`conformance/WIRES.md`).
+//! The T2 protocol (`conformance/WIRES.md`).
 
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::server::{CloseReason, NodeNames, Nodes, Role, Wire, Wires};
@@ -57,7 +57,7 @@ fn w2_4_the_same_owner_again_has_what_it_had_once_the_earlier_connection_is_gone
     rig.expect_nothing_left();
 }
 
-/// Processes that were forked behind the import of the Python package all have the same owners.
+/// Processes forked after importing the Python package all generate the same owner IDs.
 #[test]
 fn w2_4_who_has_lost_its_place_to_the_same_owner_is_told_and_may_ask_again() {
     let mut rig = Rig::new();
@@ -94,7 +94,7 @@ fn w2_5_what_cannot_be_served_is_answered() {
     rig.expect_end(id, &error(Reason::BadOp));
 }
 
-/// What would have clients come back at once is not said.
+/// The server omits errors that would make T2 clients reconnect immediately.
 #[test]
 fn w2_6_of_the_last_words_clients_hear_only_who_leads() {
     let mut rig = Rig::with(config("correct horse battery staple", Limits::default()));

@@ -1,4 +1,4 @@
-//! Peers that speak V3 (`conformance/WIRES.md`).
+//! The V3 protocol (`conformance/WIRES.md`).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn release(id: u64, token: u64, key: &str) -> Vec<u8> {
     frame(b'R', &[&id.to_be_bytes(), &token.to_be_bytes(), key.as_bytes()])
 }
 
-/// The keys of a set, each of one letter.
+/// Encodes a key set with one key per letter.
 fn letters(keys: &str) -> Vec<u8> {
     let records = keys.bytes().flat_map(|letter| [1, letter]);
     [keys.len() as u8].into_iter().chain(records).collect()
@@ -38,12 +38,12 @@ fn release_set(id: u64, token: u64, keys: &str) -> Vec<u8> {
     frame(b'G', &[&id.to_be_bytes(), &token.to_be_bytes(), &letters(keys)])
 }
 
-/// An answer with a token.
+/// Encodes a grant.
 fn acquired(op: u8, id: u64, token: u64) -> Vec<u8> {
     frame(op, &[&id.to_be_bytes(), &token.to_be_bytes()])
 }
 
-/// An answer of that op, and the byte behind the id if there is one.
+/// Encodes a reply without a token. `byte` is the optional field after the ID.
 fn told(op: u8, id: u64, byte: &[u8]) -> Vec<u8> {
     frame(op, &[&id.to_be_bytes(), byte])
 }
@@ -64,7 +64,7 @@ fn w3_3_only_a_wrong_proof_is_told_so() {
     rig.expect_end(wrong, &[0]);
     assert_eq!(rig.socket(wrong).closed, Some(CloseReason::AuthFailed));
 
-    // A client with TLS, one that is too slow, and one that meets a shutdown may all come back.
+    // A TLS client, a slow client and one interrupted by shutdown get no rejection, so they can reconnect.
     let [tls, slow, late] = [(); 3].map(|()| rig.try_connect_over(Wire::V3).unwrap());
     for id in [tls, slow, late] {
         rig.take(id);
@@ -78,7 +78,7 @@ fn w3_3_only_a_wrong_proof_is_told_so() {
     assert!(rig.socket(late).closed.is_some());
 }
 
-/// Its clients know of no secret, and prove just that.
+/// Clients without a secret compute their proof from the empty one.
 #[test]
 fn w3_2_a_server_without_a_secret_takes_the_empty_one_alone() {
     let mut rig = Rig::new();
@@ -161,7 +161,7 @@ fn w3_9_at_a_shutdown_waiters_hear_that_nothing_was_done_and_releases_are_answer
 
 const FINGERPRINT: [u8; 32] = [9; 32];
 
-/// The second of three nodes, with a client of V3.
+/// Returns the second of three nodes, with an authenticated V3 connection.
 fn second_of_three() -> (Node, Connection) {
     let name = |at: u8| NodeNames { client: format!("node-{at}:5225").into(), client_t2: None };
     let nodes = Nodes { fingerprint: FINGERPRINT, nodes: (1..=3).map(name).collect() };
@@ -178,7 +178,7 @@ fn second_of_three() -> (Node, Connection) {
     (node, peer)
 }
 
-/// It may be right for the nodes of before a change, and who is told that it is wrong never comes back.
+/// The proof may be valid for an older node list, and a rejected client never reconnects.
 #[test]
 fn w3_3_a_node_tells_nobody_that_a_proof_is_wrong() {
     let (mut node, _) = second_of_three();
@@ -202,7 +202,7 @@ fn w3_5_a_change_of_the_lead_ends_no_connection() {
     node.receive(&mut peer, &[acquire(3, 0, "k"), release(4, 1, "k")].concat());
     assert_eq!(transmit(&mut peer), [told(b'M', 3, &[2]), told(b'M', 4, &[2])].concat());
 
-    // One that came later than the clients' list can't be named.
+    // A leader that is missing from the clients' node list has no slot.
     node.set_role(Role::Moved { leader: "node-4:5225".into() }, &mut [&mut peer]);
     node.receive(&mut peer, &acquire(5, 0, "k"));
     assert_eq!(transmit(&mut peer), [frame(b'L', &[&[255]]), told(b'E', 5, &[4])].concat());

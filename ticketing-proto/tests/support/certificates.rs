@@ -1,4 +1,4 @@
-//! Certificates that are made when a test runs, and the time by which they are judged.
+//! Generates test certificates, and provides a fixed time for validating them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use ticketing_proto::tls::rustls::pki_types::UnixTime;
 use ticketing_proto::tls::rustls::time_provider::TimeProvider;
 use ticketing_proto::tls::{ClientTls, Roots, ServerTls};
 
-/// A time that stands still.
+/// A fixed wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Calendar(u64);
 
 impl Calendar {
-    /// At 1 January 2030.
+    /// Returns 1 January 2030.
     pub(crate) const fn new() -> Self {
         Self(1_893_456_000)
     }
 
-    /// At 1 January 1970, when nothing that is made here is valid yet.
+    /// Returns 1 January 1970, before any generated certificate is valid.
     pub(crate) const fn early() -> Self {
         Self(0)
     }
@@ -37,7 +37,7 @@ impl TimeProvider for Calendar {
     }
 }
 
-/// An authority that signs certificates.
+/// A test CA.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key, in PEM.
@@ -63,22 +63,22 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A client's TLS that trusts this authority alone.
+    /// Returns a client configuration that trusts only this CA.
     pub(crate) fn trust(&self, time: Arc<dyn TimeProvider>) -> ClientTls {
         ClientTls::with_roots(Roots::Pem(self.pem().as_bytes()), time).expect("an authority")
     }
 
-    /// A server's certificate for these names and addresses, valid from 1975 to 4096.
+    /// Issues a server certificate for these names or IP addresses, valid from 1975 to 4096.
     pub(crate) fn identity(&self, names: &[&str]) -> Identity {
         self.sign(names, |_| {})
     }
 
-    /// One that was valid until the year 2000.
+    /// Issues a certificate that expired in 2000.
     pub(crate) fn expired(&self, names: &[&str]) -> Identity {
         self.sign(names, |params| params.not_after = date_time_ymd(2000, 1, 1))
     }
 
-    /// One that is as a server's, but for what is changed.
+    /// Issues a server certificate after applying `edit` to its parameters.
     pub(crate) fn sign(&self, names: &[&str], but: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
         let mut params = CertificateParams::new(names).expect("good names");

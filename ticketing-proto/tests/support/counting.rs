@@ -1,4 +1,4 @@
-//! The system's allocator, with counts per thread: a test that allocates nothing elsewhere sees its own alone.
+//! Wraps the system allocator with per-thread counters, so that concurrent tests do not affect each other.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -10,18 +10,18 @@ thread_local! {
 
 struct Counting;
 
-// SAFETY: every call goes to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         LIVE.set(LIVE.get() + layout.size() as isize);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         LIVE.set(LIVE.get() - layout.size() as isize);
-        // SAFETY: the caller's promise; it came from the system's allocator.
+        // SAFETY: the caller guarantees that `memory` came from `alloc` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
@@ -29,22 +29,21 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// How often this thread has allocated.
+/// Returns the number of allocations by this thread.
 pub(crate) fn allocations() -> usize {
     ALLOCATIONS.get()
 }
 
-/// How many bytes more this thread has allocated than given back. It may give back what another one allocated, so
-/// that only differences tell something.
+/// Returns the bytes allocated minus the bytes freed by this thread. A thread can free another's memory, so
+/// only differences are meaningful.
 pub(crate) fn live_bytes() -> isize {
     LIVE.get()
 }
 
-/// Memory is to be had for what it was: a figure of bytes may be a tenth above the one that was recorded here. Whoever
-/// changes it on purpose records the new one.
+/// Checks memory usage against a recorded baseline. Update the baseline after an intended change.
 ///
 /// # Panics
-/// If it is more than that.
+/// If `bytes` exceeds `recorded` by more than 10%.
 pub(crate) fn assert_as_recorded(what: &str, bytes: f64, recorded: f64) {
     println!("{what}: {bytes:.1} bytes, {recorded} are recorded");
     assert!(bytes <= recorded * 1.1, "{what}: {bytes:.1} bytes, more than a tenth above {recorded}");

@@ -1,4 +1,4 @@
-//! Decodes streams of frames into text, so that tests compare what was understood and not how.
+//! Decodes frame streams to text, so that tests do not depend on the message types.
 
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::{
@@ -6,16 +6,16 @@ use ticketing_proto::wire::{
     Request,
 };
 
-/// One frame of a stream: the message's text, or `refused REASON`, and its bytes with the LF.
+/// A decoded frame: its description or `refused REASON`, and its raw bytes with the LF.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Decoded {
     pub(crate) text: String,
     pub(crate) raw: Vec<u8>,
-    /// What the message is encoded to; `None` for a refused frame.
+    /// The message encoded again, or `None` for a rejected frame.
     pub(crate) encoded: Option<Vec<u8>>,
 }
 
-/// In what state a decoder stands.
+/// The decoder's state at the end of the input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum End {
     Between,
@@ -23,17 +23,17 @@ pub(crate) enum End {
     Fatal(String),
 }
 
-/// A frame that was cut and not accepted.
+/// A correctly delimited but invalid frame.
 pub(crate) struct Refusal {
     reason: &'static str,
     is_fatal: bool,
 }
 
-/// One of the two directions.
+/// A stream direction: requests or replies.
 pub(crate) trait Side {
     type Frames: Direction;
 
-    /// The message's text and its encoding.
+    /// Parses a frame and returns its description and encoding.
     fn understand(frame: Frame<'_, Self::Frames>) -> Result<(String, Vec<u8>), Refusal>;
 
     fn reason(error: DecodeError) -> &'static str;
@@ -113,7 +113,7 @@ impl Side for Replies {
     }
 }
 
-/// Decodes a stream that comes in pieces, up to its end or to what makes it worthless.
+/// Decodes the pieces of a stream until its end or a fatal error.
 pub(crate) fn decode<'a, S: Side>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Decoded>, End) {
     let mut decoder = Decoder::<S::Frames>::new();
     let mut frames = Vec::new();

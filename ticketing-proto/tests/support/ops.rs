@@ -1,13 +1,13 @@
-//! The tests' own reading of where a frame ends (`FR-2`, `FR-8`): nothing of the crate's.
+//! An independent definition of the frame headers (`FR-2`, `FR-8`), which shares no code with the crate.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Direction {
-    /// From a client to its server.
+    /// From client to server.
     Up,
     Down,
 }
 
-/// How many bytes stand between an op and the key, or whatever text there is; `None` if there is no such op.
+/// Returns the fixed header length of `op`, or `None` if it is unknown.
 pub(crate) const fn header_len(direction: Direction, op: u8) -> Option<usize> {
     match (direction, op) {
         (Direction::Up, b'A') => Some(10),

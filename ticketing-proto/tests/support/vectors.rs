@@ -1,8 +1,8 @@
-//! Reads the text format of `conformance/vectors` (its README.md says what it is).
+//! Parses the test vector format described in `conformance/vectors/README.md`.
 
 use std::path::Path;
 
-/// A case: its fields in the order in which they stand.
+/// A test case, with its fields in file order.
 pub(crate) struct Case {
     fields: Vec<(String, String)>,
 }
@@ -12,7 +12,7 @@ impl Case {
         self.field("case").expect("each case has a name")
     }
 
-    /// The value of a field that stands there once at most.
+    /// Returns the value of a field that may occur at most once.
     pub(crate) fn field(&self, name: &str) -> Option<&str> {
         let mut values = self.fields(name);
         let value = values.next();
@@ -24,7 +24,7 @@ impl Case {
         self.fields.iter().filter(move |(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 
-    /// The stream of all `bytes` lines.
+    /// Returns the concatenation of all `bytes` lines.
     pub(crate) fn stream(&self) -> Vec<u8> {
         self.fields("bytes").flat_map(bytes).collect()
     }
@@ -45,7 +45,7 @@ impl Case {
     }
 }
 
-/// All cases of a file, which may have these fields besides `case`, `clauses` and `bytes`.
+/// Reads all cases of a file. `fields` lists those allowed besides `case`, `clauses` and `bytes`.
 pub(crate) fn cases(file: &str, fields: &[&str]) -> Vec<Case> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../conformance/vectors").join(file);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -69,7 +69,7 @@ pub(crate) fn cases(file: &str, fields: &[&str]) -> Vec<Case> {
     cases
 }
 
-/// Bytes in the notation of the files: pairs of digits, `xx*N` for one N times.
+/// Parses hexadecimal bytes. `xx*N` repeats a byte N times.
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     for word in text.split_whitespace() {

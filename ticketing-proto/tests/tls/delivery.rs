@@ -1,4 +1,4 @@
-//! What a server counts as handed out and as delivered, inside TLS.
+//! When a server counts a reply as offered and as delivered over TLS.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn keys_held(server: &Server) -> u64 {
     server.hub().usage().keys.used
 }
 
-/// A server, a connection, and a grant that is on its way: sealed and not taken.
+/// Returns a connection with a grant that is encrypted but not transmitted.
 fn with_grant(world: &World) -> (Server, ConnectionId, Peer, Vec<u8>) {
     let mut server = server(Some(world.server_tls()));
     let (id, mut peer) = connect(&mut server, START, &world.client_config());
@@ -26,7 +26,7 @@ fn with_grant(world: &World) -> (Server, ConnectionId, Peer, Vec<u8>) {
     (server, id, peer, record)
 }
 
-/// OP-7: less than a whole record is nothing to the peer, so its grant is free at once.
+/// OP-7: the client cannot decrypt a partial record, so the grant is revoked immediately.
 #[test]
 fn a_grant_whose_record_was_partly_taken_is_released_at_the_disconnect() {
     let world = World::new();
@@ -42,7 +42,7 @@ fn a_grant_whose_record_was_partly_taken_is_released_at_the_disconnect() {
     }
 }
 
-/// The same when this side ends the connection, here because nothing is taken for 10 s (AD-6).
+/// Here the server closes the connection, because output stalls for 10 s (AD-6).
 #[test]
 fn a_grant_whose_record_was_partly_taken_is_released_when_the_connection_stalls() {
     let world = World::new();
@@ -70,7 +70,7 @@ fn polling_again_gives_the_same_ciphertext_and_new_replies_wait_until_it_is_take
     assert_eq!(replies(&plain), [(b'A', Some(1)), (b'R', None)]);
 }
 
-/// TR-10: what is inside TLS is handed out, what is not can be withdrawn.
+/// TR-10: a grant can be withdrawn only until it is encrypted.
 #[test]
 fn at_the_end_of_stream_a_waiters_grant_is_withdrawn_unless_it_is_inside_tls() {
     let world = World::new();
@@ -102,7 +102,7 @@ fn at_the_end_of_stream_a_waiters_grant_is_withdrawn_unless_it_is_inside_tls() {
     }
 }
 
-/// A configuration from elsewhere may ask for small records: a grant is delivered with its own.
+/// A custom configuration may use small records. A grant is delivered by the record with its last byte.
 #[test]
 fn with_small_records_each_grant_is_delivered_with_its_own() {
     let world = World::new();
@@ -135,7 +135,7 @@ fn with_three_grants(tls: &ServerTls, world: &World) -> (Server, ConnectionId, P
     (server, id, peer)
 }
 
-/// TR-12: with close_notify or without, and close_notify is what the peer gets.
+/// TR-12: the client's `close_notify` is optional, and the server always sends its own.
 #[test]
 fn the_end_of_a_stream_is_one_with_and_without_close_notify() {
     let world = World::new();
@@ -160,7 +160,7 @@ fn the_end_of_a_stream_is_one_with_and_without_close_notify() {
     }
 }
 
-/// TR-9: writing is shut down behind close_notify, not before it.
+/// TR-9: the write half is shut down only after `close_notify` is transmitted.
 #[test]
 fn writing_is_shut_down_when_close_notify_is_taken() {
     let world = World::new();
@@ -187,7 +187,8 @@ fn writing_is_shut_down_when_close_notify_is_taken() {
     assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
 }
 
-/// What came whole before it is executed; what was decided goes out if it is inside already; the rest is released.
+/// Requests before the corrupt record are executed. Encrypted replies are still sent, and other grants are
+/// revoked.
 #[test]
 fn a_damaged_record_ends_the_connection_with_an_alert() {
     let world = World::new();

@@ -1,4 +1,5 @@
-//! Whatever the transports take of the ciphertext: what the other side can read, and what is believed of it, agree.
+//! Property tests: after any partial writes, the sender's view of delivery matches what the receiver can
+//! decrypt.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,9 @@ use crate::rig::{
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many acquires in one piece.
+    /// Issues this many acquires together.
     Ask(usize),
-    /// What is polled, and how much of it is taken.
+    /// Polls output and transmits up to this many bytes.
     Take(usize),
 }
 
@@ -30,12 +31,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..25)
 }
 
-/// Records of the usual size, or small ones.
+/// Generates the default record size or a small one.
 fn record_size() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![Just(None), (32..200_usize).prop_map(Some)]
 }
 
-/// The whole frames of a stream of which the end may be missing.
+/// Calls `next` for each complete frame of a possibly truncated stream.
 fn whole_frames(bytes: &[u8], mut next: impl FnMut(&mut &[u8]) -> bool) {
     let mut rest = bytes;
     while next(&mut rest) {}
@@ -44,7 +45,7 @@ fn whole_frames(bytes: &[u8], mut next: impl FnMut(&mut &[u8]) -> bool) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
-    /// Each grant that the peer could read is held, and no other.
+    /// The server holds exactly the grants that the client could decrypt.
     #[test]
     fn a_server_holds_what_its_peer_could_read(steps in steps(), size in record_size(), with_eof in any::<bool>()) {
         let world = World::new();
@@ -89,7 +90,7 @@ proptest! {
         prop_assert_eq!(server.hub().usage().acquires.used, 0);
     }
 
-    /// Each acquire that the server could read, and more, is possibly sent; an unsent one nobody could.
+    /// Every acquire that the server could decrypt counts as possibly sent.
     #[test]
     fn a_client_calls_nothing_unsent_that_its_server_could_read(steps in steps(), size in record_size()) {
         let world = World::new();

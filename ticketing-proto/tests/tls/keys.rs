@@ -1,4 +1,5 @@
-//! Traffic keys do not last forever: TLS 1.3 takes new ones, TLS 1.2 ends. Here they last for a few records.
+//! Traffic key exhaustion, with a limit of a few records. TLS 1.3 updates its keys, and TLS 1.2 closes the
+//! connection.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::rig::{
 
 const RECORDS: u64 = 6;
 
-/// A provider whose keys are used up after [`RECORDS`] records.
+/// Returns a provider whose keys are exhausted after [`RECORDS`] records.
 fn short_lived() -> CryptoProvider {
     let common = |common: &CipherSuiteCommon| CipherSuiteCommon {
         suite: common.suite,
@@ -68,7 +69,7 @@ fn with_tls_1_3_a_connection_outlives_its_keys() {
     assert_eq!(server.hub().usage().acquires.used, 0);
 }
 
-/// What was swallowed by rustls counts as not delivered.
+/// Replies that rustls drops count as undelivered.
 #[test]
 fn with_tls_1_2_a_connection_ends_with_its_keys_and_undelivered_grants_are_released() {
     let world = World::new();

@@ -1,5 +1,5 @@
-//! TLS on either side: what is said of faults, what counts as handed out and delivered, what changes while a server
-//! runs. The other side is rustls alone, or the other role.
+//! TLS in the client and the server: errors, delivery tracking and certificate rotation. The peer is plain
+//! rustls or this crate's other side.
 
 #[path = "../support/certificates.rs"]
 mod certificates;

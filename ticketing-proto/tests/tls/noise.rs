@@ -1,4 +1,4 @@
-//! Whatever comes, nobody panics, and a connection that is broken ends.
+//! Arbitrary and corrupted input causes no panic, and a broken connection closes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -13,7 +13,7 @@ use crate::rig::{
     polled, secs, server, wanted,
 };
 
-/// What is done to a stream that was good: at which of its bytes.
+/// A corruption applied at one offset of a valid stream.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
     Flip(u8),
@@ -43,7 +43,7 @@ fn damaged(mut bytes: Vec<u8>, (at, damage): (prop::sample::Index, Damage)) -> V
     bytes
 }
 
-/// Takes whatever it has for its peer; then the peer goes away, and nothing is left.
+/// Drains the output, closes the client's side, and returns whether the server leaked nothing.
 fn is_left_clean(server: &mut Server, id: ConnectionId) -> bool {
     for _ in 0..3 {
         let bytes = polled(server, id);
@@ -137,7 +137,7 @@ proptest! {
     }
 }
 
-/// The peer asks for new keys, which are answered with the next reply.
+/// The server answers a key update request together with its next reply.
 #[test]
 fn key_updates_are_answered() {
     let world = World::new();

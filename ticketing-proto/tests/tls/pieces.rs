@@ -1,4 +1,4 @@
-//! F01: the same frames, however they are cut into records, and records into reads.
+//! F01: frames decode identically however they are split into records and reads.
 
 use std::io::Write as _;
 
@@ -7,7 +7,7 @@ use ticketing_proto::server::Server;
 
 use crate::rig::{Peer, START, World, connect, exchange, polled, replies, response_to, server};
 
-/// An acquire and a release of each key; the release has the token that is granted first.
+/// Returns an acquire and a release for each key. The release uses token 1.
 fn frames() -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     for key in [&b"k"[..], &[0xc3, 0xa9]] {
@@ -30,7 +30,7 @@ fn served(
     replies(&exchange(server, START, id, peer))
 }
 
-/// One record per piece, for every one and every two places to cut at.
+/// Sends each piece as a separate record, for every pair of split points.
 #[test]
 fn frames_cut_into_records_mean_what_they_mean_in_one() {
     let world = World::new();
@@ -38,7 +38,7 @@ fn frames_cut_into_records_mean_what_they_mean_in_one() {
     for bytes in frames() {
         let expected = [(b'A', Some(1)), (b'R', None)];
         for first in 0..bytes.len() {
-            // One connection per `first`: a key that is granted anew has another token.
+            // Use a new server for each `first`, so that the token is always 1.
             let mut server = server(Some(tls.clone()));
             let (id, mut peer) = connect(&mut server, START, &config);
             let second = first + (bytes.len() - first) / 2;
@@ -65,7 +65,7 @@ fn frames_cut_into_records_mean_what_they_mean_in_one() {
     }
 }
 
-/// The handshakes, too: the ciphertext comes and goes byte by byte.
+/// All ciphertext, including the handshakes, is passed one byte at a time.
 #[test]
 fn a_connection_byte_by_byte_means_what_it_means_in_one_piece() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! A certificate that is not accepted: each with its reason, on both sides.
+//! The errors that client and server report for rejected certificates.
 
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, PKCS_ECDSA_P256_SHA256, PKCS_ED25519};
 use ticketing_proto::client::{AcquireError, Broker, Failure, ProtocolError};
@@ -11,7 +11,7 @@ use crate::rig::{
     START, World, broker, broker_of, close_reason, failure, offered, options, polled, secs, server, wanted,
 };
 
-/// Carries everything between a client's connection and a server's, until neither has any.
+/// Exchanges bytes between a client and a server until both are idle.
 fn carry(client: &mut Broker, here: ConnectionId, server: &mut Server, there: ConnectionId) {
     loop {
         let up = offered(client, START, here);
@@ -30,7 +30,8 @@ fn carry(client: &mut Broker, here: ConnectionId, server: &mut Server, there: Co
     }
 }
 
-/// What the client and the server say of a connection. The client's acquire ends for the client's reason.
+/// Connects and returns the client's and the server's close reasons. Asserts that a TLS error also fails the
+/// client's acquire.
 fn met(server_tls: ServerTls, client_tls: ClientTls) -> (Option<Failure>, Option<CloseReason>) {
     let mut server = server(Some(server_tls));
     let mut client = broker(Some(client_tls));
@@ -89,7 +90,7 @@ fn each_fault_of_a_certificate_has_its_reason_on_both_sides() {
     let ends = met(signer.server(time()), client());
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::AuthorityCertificate)));
 
-    // By other keys, under the name of the one that is trusted.
+    // A CA with the trusted name but a different key signs the certificate.
     for algorithm in [&PKCS_ECDSA_P256_SHA256, &PKCS_ED25519] {
         let impostor = Authority::with_key("authority", algorithm).identity(&["server"]);
         let ends = met(impostor.server(time()), client());
@@ -119,7 +120,7 @@ fn a_name_that_is_given_is_the_one_that_counts() {
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::WrongName)));
 }
 
-/// IPv6 literals, with and without a scope, and IPv4.
+/// Covers IPv4, and IPv6 with and without a zone.
 #[test]
 fn a_certificate_can_hold_for_addresses() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! Certificate and secret change while a server runs, and those who come back resume their sessions.
+//! Session resumption, and rotation of the certificate and secret on a running server.
 
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::Server;

@@ -1,4 +1,4 @@
-//! A peer that is rustls alone, and a server and a client for it.
+//! Helpers for connecting this crate's client or server to a plain rustls peer.
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// One end of a TLS connection, without the core.
+/// A plain rustls connection.
 pub(crate) struct Peer(pub(crate) Connection);
 
 impl Peer {
@@ -48,7 +48,7 @@ impl Peer {
         Self(ServerConnection::new(Arc::clone(config)).expect("a server").into())
     }
 
-    /// All that it has to send.
+    /// Returns all pending ciphertext.
     pub(crate) fn output(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         while self.0.wants_write() {
@@ -57,7 +57,7 @@ impl Peer {
         out
     }
 
-    /// Takes ciphertext; gives the plaintext in it.
+    /// Decrypts `bytes`.
     pub(crate) fn input(&mut self, mut bytes: &[u8]) -> Result<Vec<u8>, rustls::Error> {
         let mut plain = Vec::new();
         while !bytes.is_empty() {
@@ -73,14 +73,14 @@ impl Peer {
         Ok(plain)
     }
 
-    /// Plaintext as one record.
+    /// Encrypts `plain` as one record.
     pub(crate) fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
         self.0.writer().write_all(plain).expect("room");
         self.output()
     }
 }
 
-/// What a peer trusts and offers.
+/// A CA, a server certificate and the time for validating it.
 pub(crate) struct World {
     pub(crate) calendar: Calendar,
     pub(crate) authority: Authority,
@@ -102,7 +102,7 @@ impl World {
         self.authority.trust(self.calendar.provider())
     }
 
-    /// A client of rustls alone.
+    /// Returns a plain rustls client configuration.
     pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         self.client_config_with(default_provider(), rustls::ALL_VERSIONS)
     }
@@ -124,7 +124,7 @@ impl World {
         Arc::new(config)
     }
 
-    /// A server's configuration of rustls alone.
+    /// Returns a plain rustls server configuration.
     pub(crate) fn server_config_with(&self, provider: CryptoProvider) -> rustls::ServerConfig {
         let certificate = CertificateDer::from_pem_slice(self.identity.certificate.as_bytes()).expect("PEM");
         let key = PrivateKeyDer::from_pem_slice(self.identity.key.as_bytes()).expect("PEM");
@@ -182,7 +182,7 @@ pub(crate) fn release(token: u64, key: &str) -> Vec<u8> {
     bytes
 }
 
-/// The op of each reply, with its token if it is a grant.
+/// Returns the op of each reply, with the token of each grant.
 pub(crate) fn replies(mut bytes: &[u8]) -> Vec<(u8, Option<u64>)> {
     let mut decoder = Decoder::<FromServer>::new();
     let mut replies = Vec::new();
@@ -196,7 +196,7 @@ pub(crate) fn replies(mut bytes: &[u8]) -> Vec<(u8, Option<u64>)> {
     replies
 }
 
-/// Everything that the server has for a connection.
+/// Polls the server's output without reporting a write.
 pub(crate) fn polled(server: &mut Server, id: ConnectionId) -> Vec<u8> {
     let mut out = Vec::new();
     let any = server.poll_transmit(id, &mut out);
@@ -216,7 +216,7 @@ pub(crate) fn close_reason(server: &mut Server, id: ConnectionId) -> Option<Clos
     found
 }
 
-/// Both carry everything until neither has any. Gives the plaintext that the peer got.
+/// Exchanges bytes until both sides are idle, and returns the plaintext that the peer received.
 pub(crate) fn exchange(server: &mut Server, now: Instant, id: ConnectionId, peer: &mut Peer) -> Vec<u8> {
     let mut plain = Vec::new();
     loop {
@@ -235,7 +235,7 @@ pub(crate) fn exchange(server: &mut Server, now: Instant, id: ConnectionId, peer
     }
 }
 
-/// The response to a challenge, with its LF.
+/// Returns the response to a challenge, with its LF.
 pub(crate) fn response_to(challenge: &[u8]) -> Vec<u8> {
     let nonce =
         challenge.strip_prefix(b"sha256 ").and_then(|rest| rest.strip_suffix(b"\n")).expect("a challenge");
@@ -244,7 +244,7 @@ pub(crate) fn response_to(challenge: &[u8]) -> Vec<u8> {
     response
 }
 
-/// A connection that got through both handshakes.
+/// Opens a connection and completes the TLS and authentication handshakes.
 pub(crate) fn connect(server: &mut Server, now: Instant, config: &Arc<ClientConfig>) -> (ConnectionId, Peer) {
     let id = server.accept(now, [7; 32]).expect("room");
     let mut peer = Peer::client(config);
@@ -255,7 +255,7 @@ pub(crate) fn connect(server: &mut Server, now: Instant, config: &Arc<ClientConf
     (id, peer)
 }
 
-/// The connections that a client wants to have made, in order.
+/// Returns the connections that the client asks to open, in order.
 pub(crate) fn wanted(client: &mut Broker) -> Vec<ConnectionId> {
     let events = core::iter::from_fn(|| client.poll_event());
     events
@@ -266,7 +266,7 @@ pub(crate) fn wanted(client: &mut Broker) -> Vec<ConnectionId> {
         .collect()
 }
 
-/// How a connection of the client's ended.
+/// Returns the reason the client closed a connection, if it did.
 pub(crate) fn failure(client: &mut Broker, id: ConnectionId) -> Option<Failure> {
     let mut found = None;
     while let Some(event) = client.poll_event() {
@@ -279,7 +279,7 @@ pub(crate) fn failure(client: &mut Broker, id: ConnectionId) -> Option<Failure> 
     found
 }
 
-/// What a client has to send over a connection.
+/// Polls the client's output without reporting a write.
 pub(crate) fn offered(client: &mut Broker, now: Instant, id: ConnectionId) -> Vec<u8> {
     let mut out = Vec::new();
     let any = client.poll_transmit(now, id, &mut out);
@@ -287,7 +287,7 @@ pub(crate) fn offered(client: &mut Broker, now: Instant, id: ConnectionId) -> Ve
     out
 }
 
-/// Both carry everything until neither has any. Gives the plaintext that the peer, a server, got.
+/// Exchanges bytes until both sides are idle, and returns the plaintext that the server peer received.
 pub(crate) fn carry(client: &mut Broker, now: Instant, id: ConnectionId, peer: &mut Peer) -> Vec<u8> {
     let mut plain = Vec::new();
     loop {
@@ -308,7 +308,7 @@ pub(crate) fn carry(client: &mut Broker, now: Instant, id: ConnectionId, peer: &
 
 pub(crate) const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
 
-/// A client's connection that is ready, and its peer.
+/// Completes both handshakes on a client's connection and returns the server peer.
 pub(crate) fn ready(client: &mut Broker, now: Instant, id: ConnectionId, world: &World) -> Peer {
     let mut peer = Peer::server(&world.server_config());
     client.handle_connected(now, id);

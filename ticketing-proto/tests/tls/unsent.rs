@@ -1,4 +1,4 @@
-//! What a client counts as unsent and as possibly sent, inside TLS (CA-3).
+//! When a client counts a request as unsent or possibly sent over TLS (CA-3).
 
 use ticketing_proto::client::{AcquireError, Broker, Event};
 use ticketing_proto::id::ConnectionId;
@@ -9,7 +9,7 @@ use crate::rig::{
     secs, wanted,
 };
 
-/// A client with its two connections: the first one is ready, the second one is not made yet.
+/// Returns a client whose first connection is ready and whose second is still connecting.
 fn client(world: &World) -> (Broker, ConnectionId, Peer, ConnectionId) {
     let mut client = broker(Some(world.client_tls()));
     let connections = wanted(&mut client);
@@ -17,7 +17,7 @@ fn client(world: &World) -> (Broker, ConnectionId, Peer, ConnectionId) {
     (client, connections[0], peer, connections[1])
 }
 
-/// The wait and the owner of each acquire.
+/// Returns the wait and the owner of each acquire.
 fn acquires(mut bytes: &[u8]) -> Vec<(u8, u64)> {
     let mut decoder = Decoder::<FromClient>::new();
     let mut found = Vec::new();
@@ -46,7 +46,7 @@ fn frames_enter_tls_only_after_the_challenge_was_answered() {
     assert_eq!(acquires(frames), [(8, asked.owner().value())], "the wait is what remains (CA-2)");
 }
 
-/// Whether nothing of its record was taken, a part, or all of it: it entered.
+/// Encryption counts as sending, however much of the record is transmitted.
 #[test]
 fn an_acquire_that_entered_tls_is_possibly_sent() {
     let world = World::new();
@@ -113,7 +113,7 @@ fn the_stamp_is_taken_when_the_frame_enters_tls() {
     assert_eq!(grant.valid_until, START + secs(5) + millis(29_970), "from when it entered (CD-3)");
 }
 
-/// CA-5: writing is shut down at once, and what the server had under way is still read.
+/// CA-5: the client shuts down its write half immediately, but still reads in-flight replies.
 #[test]
 fn a_connection_with_an_overdue_request_is_read_on() {
     let world = World::new();
@@ -132,7 +132,7 @@ fn a_connection_with_an_overdue_request_is_read_on() {
     let grant = peer.seal(&grant);
     client.handle_data(now, id, &grant);
     assert_eq!(client.claim(now, held).expect("an answer").expect("a grant").token.value(), 7);
-    // Not even TLS that is broken brings anything out again.
+    // Even a TLS error produces no further output.
     client.handle_data(now, id, b"broken");
     assert!(!client.wants_transmit(id));
 }
@@ -150,7 +150,7 @@ fn close_notify_is_an_end_of_stream() {
     assert!(failure(&mut client, id).is_some());
 }
 
-/// CC-6: the client is closed when its last word inside TLS is taken.
+/// CC-6: the client finishes closing once its `close_notify` is transmitted.
 #[test]
 fn a_closed_client_says_close_notify() {
     let world = World::new();
@@ -184,7 +184,7 @@ fn a_closed_client_does_not_wait_long_for_its_close_notify_to_be_taken() {
     assert_eq!(client.poll_timeout(), None);
 }
 
-/// CA-9: a write that fails is no proof that nothing more can be read.
+/// CA-9: replies may still be readable after a write fails.
 #[test]
 fn after_a_failed_write_inside_tls_the_answers_are_read() {
     let world = World::new();

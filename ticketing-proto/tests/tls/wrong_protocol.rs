@@ -1,4 +1,4 @@
-//! N06: TLS on a port without it, and the other way round. Nobody waits for the other without an end.
+//! N06: TLS on a plaintext port and plaintext on a TLS port. Neither side waits indefinitely.
 
 use ticketing_proto::client::{AcquireError, Failure, ProtocolError};
 use ticketing_proto::server::{CloseReason, ServerEvent, ServerTimeoutReason, TimeoutReason};
@@ -30,7 +30,7 @@ fn plain_text_to_a_tls_port_ends_at_once_with_an_alert() {
     }
 }
 
-/// TR-7: neither silence nor a peer that does not go away keeps a place for longer.
+/// TR-7: neither silence nor lingering lets an unauthenticated peer keep its slot longer.
 #[test]
 fn a_place_is_kept_for_10_s_whatever_the_peer_does() {
     let world = World::new();
@@ -130,7 +130,7 @@ fn an_alert_that_is_not_taken_holds_nothing_up() {
     assert_eq!(failure(&mut client, here), Some(Failure::Tls(TlsError::NotTls)));
 }
 
-/// A server with TLS says nothing to a client without: CC-4 ends it.
+/// A TLS server sends nothing to a plaintext client, so the handshake timeout applies (CC-4).
 #[test]
 fn our_client_without_tls_gives_a_silent_server_10_s() {
     let mut client = broker(None);
@@ -146,7 +146,7 @@ fn our_client_without_tls_gives_a_silent_server_10_s() {
     assert_eq!(error.unreached().and_then(|it| it.failure), Some(Failure::HandshakeTimeout));
 }
 
-/// CC-4: TLS is part of the 10 s.
+/// CC-4: the TLS handshake counts towards the 10 s.
 #[test]
 fn our_client_with_tls_gives_a_silent_server_10_s() {
     let mut client = broker(Some(World::new().client_tls()));
@@ -158,7 +158,7 @@ fn our_client_with_tls_gives_a_silent_server_10_s() {
     assert_eq!(failure(&mut client, here), Some(Failure::HandshakeTimeout));
 }
 
-/// N04: who says nothing keeps nobody waiting.
+/// N04: silent peers do not delay other clients.
 #[test]
 fn fifty_silent_peers_do_not_keep_a_good_one_waiting() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! The decoder's own state: what it keeps, what it refuses, and how it behaves after an error.
+//! The frame decoder's buffering, limits and error state.
 
 use ticketing_proto::limits::MAX_FRAME_LEN;
 use ticketing_proto::wire::{DecodeError, Decoder, Direction, FromClient, FromServer, Request};
@@ -6,7 +6,7 @@ use ticketing_proto::wire::{DecodeError, Decoder, Direction, FromClient, FromSer
 const ACQUIRE: &[u8] = b"A\x05\x0a\0\0\0\0\0\0\0\x01k\n";
 const RELEASE: &[u8] = b"R\0\0\0\0\0\0\0\x01k\n";
 
-/// Feeds one piece; how many frames it completes.
+/// Feeds one piece and returns the number of frames that it completes.
 fn feed<D: Direction>(decoder: &mut Decoder<D>, mut piece: &[u8]) -> Result<usize, DecodeError> {
     let mut frames = 0;
     while decoder.next(&mut piece)?.is_some() {
@@ -16,7 +16,7 @@ fn feed<D: Direction>(decoder: &mut Decoder<D>, mut piece: &[u8]) -> Result<usiz
     Ok(frames)
 }
 
-/// An acquire of this many bytes before its LF, which is not part of it.
+/// Returns an acquire of `len` bytes, without its LF.
 fn acquire_of(len: usize) -> Vec<u8> {
     let mut frame = ACQUIRE[..11].to_vec();
     frame.resize(len, b'x');

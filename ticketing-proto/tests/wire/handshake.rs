@@ -1,4 +1,4 @@
-//! The handshake's lines, the secret, and which challenges are answered.
+//! Handshake lines, secrets and challenge validation.
 
 use ticketing_proto::wire::auth::{
     BadChallenge, LineDecoder, LineTooLong, NONCE_LEN, Secret, TEXT_LEN, Verdict, encode_challenge, judge,

@@ -1,4 +1,4 @@
-//! The wire: bytes to messages and back.
+//! Protocol encoding and decoding.
 
 mod decoder;
 mod extended;

@@ -1,4 +1,4 @@
-//! The wires V3 and T2: their vectors, and that pieces change nothing.
+//! The V3 and T2 codecs against their vectors, with arbitrary splits.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ use ticketing_proto::wire::{Decoder, Release, t2};
 use super::frames::{End, hex};
 use super::text::{Case, bytes, cases};
 
-/// What a stream is understood as.
+/// The descriptions of a stream's frames, and the decoder's final state.
 type Read = (Vec<String>, End);
 
 fn keys_text(keys: &[KeyRef<'_>]) -> String {
@@ -150,7 +150,7 @@ fn check_greeting(case: &Case) {
     assert!(!greeting.accepts(&secret, &proof));
 }
 
-/// A reply from its text.
+/// Parses a reply from the vector notation.
 fn reply(text: &str) -> v3::Reply {
     let (name, fields) = text.split_once(' ').expect("a name and fields");
     let field = |name: &str| {
@@ -200,7 +200,7 @@ fn the_vectors_clauses_are_in_the_documents() {
     }
 }
 
-/// Frames of all kinds and lengths, some of them wrong, and noise.
+/// Generates valid and invalid frames of all kinds and lengths.
 fn v3_stream() -> impl Strategy<Value = Vec<u8>> {
     let body = prop_oneof![
         vec(any::<u8>(), 0..40),

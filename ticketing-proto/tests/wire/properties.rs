@@ -1,4 +1,4 @@
-//! Properties of the wire that hold for all bytes: round trips, any split, no panic.
+//! Property tests of the codec: round trips, arbitrary splits and absence of panics.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use ticketing_proto::wire::{Acquire, Decoder, FromClient, FromServer, Reason, Re
 
 use super::frames::{End, Replies, Requests, Side, decode};
 
-/// Numbers, with those whose bytes look like something else more often than chance would have it.
+/// Generates numbers biased towards boundaries and bytes that resemble ops or LFs.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         2 => any::<u64>(),
@@ -65,7 +65,7 @@ fn request_bytes() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![acquire, release]
 }
 
-/// The request's bytes, which give the same request again.
+/// Encodes a request and asserts that it round-trips.
 fn checked_request(request: Request<'_>) -> Vec<u8> {
     let mut encoded = Vec::new();
     request.encode(&mut encoded);
@@ -96,7 +96,7 @@ fn reply_bytes() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-/// The reply's bytes, which give the same reply again.
+/// Encodes a reply and asserts that it round-trips.
 fn checked_reply(reply: Reply<'_>) -> Vec<u8> {
     let mut encoded = Vec::new();
     reply.encode(&mut encoded);
@@ -108,7 +108,7 @@ fn checked_reply(reply: Reply<'_>) -> Vec<u8> {
     encoded
 }
 
-/// Frames with keep-alives around them; at times one byte of it all is another one, or the end is missing.
+/// Generates frames with keep-alives between them, sometimes with a corrupt byte or truncated.
 fn stream(frame: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let frames = vec((frame, 0..3_usize), 0..8);
     let damage = prop::option::weighted(0.5, (any::<Index>(), any::<u8>()));
@@ -130,7 +130,7 @@ fn stream(frame: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8
     })
 }
 
-/// Bytes that are mostly ops, line feeds and letters, so that many of them look like frames.
+/// Generates mostly ops, LFs and letters, so that the noise often resembles frames.
 fn noise() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![
         1 => any::<u8>(),
@@ -146,7 +146,7 @@ fn pieces<'a>(stream: &'a [u8], cuts: &[Index]) -> Vec<&'a [u8]> {
     at.windows(2).map(|pair| &stream[pair[0]..pair[1]]).collect()
 }
 
-/// However the stream is split, the frames and the end are the same; and what was accepted is encoded as it came.
+/// Checks that splitting does not affect decoding, and that accepted frames encode to their original bytes.
 fn check_any_split<S: Side>(stream: &[u8], cuts: &[Index]) -> Result<(), TestCaseError> {
     let whole = decode::<S>([stream]);
     prop_assert_eq!(&decode::<S>(pieces(stream, cuts)), &whole);

@@ -1,4 +1,4 @@
-//! What a client refuses of a server, beside the vectors: addresses, and errors that it cannot read.
+//! Validation of leader addresses and error reasons, beyond the vectors.
 
 use ticketing_proto::wire::{Reason, is_address};
 

@@ -1,4 +1,4 @@
-//! The vectors of `conformance/vectors`: golden bytes both ways, and what has to be refused.
+//! The text protocol against `conformance/vectors`, for both valid and invalid input.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::text::{Case, bytes, cases};
 const FRAME_FIELDS: &[&str] = &["frame", "end", "at"];
 const LINE_FIELDS: &[&str] = &["side", "secret", "nonce", "answer", "verdict"];
 
-/// Above this, splitting a stream at every place takes too long; single bytes have to do.
+/// Longer streams are only tested whole and byte by byte, because trying every split is too slow.
 const SPLIT_UP_TO: usize = 1000;
 
 fn expected_frames(case: &Case) -> Vec<String> {
@@ -77,7 +77,7 @@ fn replies_are_what_the_vectors_say() {
     check_frames::<Replies>("replies.txt");
 }
 
-/// What a line decoder makes of pieces: the first line, `None` while there is none.
+/// Returns the first line in `pieces`, or `None` if it is incomplete.
 fn line<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<Vec<u8>>, ()> {
     let mut decoder = LineDecoder::new();
     for mut piece in pieces {

@@ -1,4 +1,4 @@
-//! How a connection ends, from this side, and what follows from how much is owed.
+//! Server-initiated close, and the state that depends on pending output.
 
 use alloc::boxed::Box;
 
@@ -12,12 +12,14 @@ use crate::time::Instant;
 use crate::tls::TlsError;
 use crate::wire::Reason;
 
-/// How many releases may be under way before a peer is not read any more (`AD-5`): their answers are not owed yet.
+/// The number of pending releases at which reading pauses (`AD-5`). Their replies do not yet count as pending
+/// output.
 const MOST_RELEASES: u32 = 1024;
 
 impl Connection {
-    /// Ends the connection, as the node does not serve: nothing more is executed, what is under way is answered, and the
-    /// last frame says who serves (`RD-1`). One that is not open ends silently (`TR-8`), or goes on with its end.
+    /// Closes the connection because the node is not active. Pending requests get their replies, followed by
+    /// a redirect or error (`RD-1`). An unauthenticated connection closes silently (`TR-8`), and a closing
+    /// one continues to close.
     pub(in crate::server) fn turn_away(&mut self, now: Instant, standing: Standing<'_>) {
         let now = self.advance_clock(now);
         let cause = match standing {
@@ -34,7 +36,7 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// No more requests; what is under way is answered, and then the last frame says what the node is.
+    /// Stops reading requests. Pending replies are sent, followed by a final frame with the node's role.
     pub(super) fn leave(&mut self, now: Instant, cause: CloseReason, standing: Standing<'_>) {
         self.flush(now, cause, true);
         if let Phase::Flushing { last_word, .. } = &mut self.phase {
@@ -42,11 +44,12 @@ impl Connection {
         }
     }
 
-    /// Ends the connection without an answer: what it has asked for may still be done (`CL-10`).
+    /// Closes the connection without a final frame, because a pending request may still be executed
+    /// (`CL-10`).
     pub(super) fn end_unanswered(&mut self, now: Instant) {
         let is_turned_away = matches!(self.phase, Phase::Flushing { last_word: Some(LastWord::Role(_)), .. });
         if self.is_open() || is_turned_away {
-            // The first cause would claim that nothing is done.
+            // Overwrite the first cause, which would imply that nothing was executed.
             self.close_reason = Some(CloseReason::Unanswered);
             self.flush(now, CloseReason::Unanswered, false);
         } else {
@@ -54,7 +57,8 @@ impl Connection {
         }
     }
 
-    /// The end of one that is not open. Nothing that it has asked for is waited for any more, unless it is to hear of it.
+    /// Closes a connection that is not open. It stops waiting for pending replies unless a final frame must
+    /// follow them.
     pub(super) fn end_without_words(&mut self, cause: CloseReason) {
         match &mut self.phase {
             Phase::Handshake(_) => self.end(cause),
@@ -63,9 +67,9 @@ impl Connection {
         }
     }
 
-    /// The node shuts down since then (`TR-8`): as [`turn_away`](Self::turn_away), but if it is open, requests that have
-    /// come already are still served. What ends it is its next timeout, which is due at once. The 5 s in which it is
-    /// flushed are counted from `since`, however long it takes until then.
+    /// Starts a shutdown (`TR-8`). Unlike with [`turn_away`](Self::turn_away), an open connection still
+    /// executes the requests already received, and closes on its next timeout, which is due immediately. The
+    /// 5 s flush timeout counts from `since`.
     pub(in crate::server) fn shut_down(&mut self, since: Instant) {
         let now = self.advance_clock(since);
         if let Phase::Open(open) = &mut self.phase {
@@ -75,8 +79,8 @@ impl Connection {
         }
     }
 
-    /// Ends it for a reason that has an `E`: that is the last frame, behind the answers to all that was executed before
-    /// (`FR-9`, `RD-1`).
+    /// Closes the connection on an error. The `E` frame follows the replies to all executed requests (`FR-9`,
+    /// `RD-1`).
     pub(super) fn fail(&mut self, now: Instant, cause: CloseReason) {
         self.flush(now, cause, true);
         if let Phase::Flushing { last_word, .. } = &mut self.phase {
@@ -84,7 +88,8 @@ impl Connection {
         }
     }
 
-    /// These requests waited, and are not served after all. They still count as [waiters](Self::waiters_left).
+    /// Sends a rejection for each removed waiter. The caller must still call
+    /// [`waiters_left`](Self::waiters_left).
     pub(in crate::server) fn refuse_waiters(&mut self, now: Instant, ids: &[u64], standing: Standing<'_>) {
         let (now, protocol) = (self.advance_clock(now), self.protocol);
         if !self.is_open() {
@@ -96,7 +101,7 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// What the peer is told of its end for that reason.
+    /// Returns the error that the client is sent when the connection closes for `cause`.
     pub(in crate::server) fn told(&self, cause: CloseReason) -> Option<Reason> {
         cause.error().filter(|&reason| self.ends_with(Notice::Error(reason)))
     }
@@ -106,7 +111,7 @@ impl Connection {
         self.protocol.ends_with(notice) && !self.is_forwarded()
     }
 
-    /// Tells the peer why its connection ends, if its wire says so.
+    /// Queues `notice` as the final frame, if the protocol sends it.
     pub(super) fn say_last(&mut self, notice: Notice<'_>) {
         let protocol = self.protocol;
         if self.ends_with(notice) {
@@ -114,7 +119,7 @@ impl Connection {
         }
     }
 
-    /// TLS has failed: what is inside of it goes out, its alert behind that, and nothing else ever will.
+    /// Handles a TLS failure. Only output that is already encrypted is sent, followed by the alert.
     pub(super) fn fail_tls(&mut self, now: Instant, error: TlsError) {
         if matches!(self.phase, Phase::Handshake(_) | Phase::Open(_)) {
             self.delivery.withdraw_unfinished();
@@ -122,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// No more requests; what is owed goes out.
+    /// Stops reading requests and starts flushing pending output.
     pub(super) fn flush(&mut self, now: Instant, cause: CloseReason, answering: bool) {
         self.close_reason.get_or_insert(cause);
         self.has_left = self.is_authenticated;
@@ -130,12 +135,12 @@ impl Connection {
         self.phase = Phase::Flushing { deadline, answering, last_word: None };
     }
 
-    /// No deadline gives a peer that is not authenticated more than its 10 s (`TR-7`).
+    /// Caps `deadline` at the handshake deadline if the client is unauthenticated (`TR-7`).
     pub(super) fn bounded(&self, deadline: Instant) -> Instant {
         if self.is_authenticated { deadline } else { deadline.min(self.handshake_deadline) }
     }
 
-    /// Ends it without another byte.
+    /// Closes the connection without further output.
     pub(super) fn end(&mut self, cause: CloseReason) {
         self.close_reason.get_or_insert(cause);
         self.has_left |= self.is_open();
@@ -144,7 +149,7 @@ impl Connection {
         self.phase = Phase::Closed;
     }
 
-    /// Withdraws what the transport has not wholly taken, but for what may be on its way to it.
+    /// Withdraws frames that are not fully transmitted, except those in an outstanding write.
     pub(super) fn withdraw_unfinished(&mut self) {
         if self.channel.abandon_unshown() {
             self.delivery.hold(0);
@@ -152,7 +157,7 @@ impl Connection {
         self.delivery.withdraw_unfinished();
     }
 
-    /// What follows from how much is owed now.
+    /// Updates back-pressure, timers and the phase after pending output has changed.
     pub(super) fn refresh(&mut self, now: Instant) {
         if let Phase::Flushing { answering, last_word, .. } = &mut self.phase
             && !self.delivery.has_unanswered()

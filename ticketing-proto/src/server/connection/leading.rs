@@ -1,17 +1,18 @@
-//! What a peer hears of the node's role (`RD-3`).
+//! Notifies clients of role changes (`RD-3`).
 
 use super::super::exchange::{Leader, Notice, Standing};
 use super::Connection;
 use crate::time::Instant;
 
 impl Connection {
-    /// Whether the peer knows of this role of the node, which counts as the `version`th, or is not to hear of it.
+    /// Returns whether the connection has seen role `version` or needs no notification.
     pub(in crate::server) const fn knows_role(&self, version: u16) -> bool {
         self.known_role == version || !self.is_open() || self.is_forwarded()
     }
 
-    /// The peer hears of the node's role, unless it [knows](Self::knows_role) of it. `this` is the node itself, if it is one
-    /// of several. A peer that waits for something is [turned away](Self::turn_away), others are told who leads (`RD-3`).
+    /// Applies a role change unless it is [already known](Self::knows_role). `this` identifies this node in a
+    /// cluster. A client with pending requests is [redirected](Self::turn_away), and other clients are
+    /// notified of the leader (`RD-3`).
     pub(in crate::server) fn handle_role(
         &mut self,
         now: Instant,

@@ -1,4 +1,4 @@
-//! Where a connection stands, and what each stand is made of.
+//! The phases of a connection and their state.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -18,14 +18,16 @@ use crate::wire::Reason;
 pub(super) enum Phase {
     Handshake(Box<Handshake>),
     Open(Open),
-    /// No more requests; what is owed goes out. `answering` says that answers still come in.
+    /// Writing pending output, without reading requests. Deferred replies are still sent while `answering` is
+    /// true.
     Flushing {
         deadline: Instant,
         answering: bool,
-        /// What the peer is told behind all of that.
+        /// The frame to send after all replies.
         last_word: Option<LastWord>,
     },
-    /// All is delivered; unread input is discarded, so that it does not destroy the last replies (`TR-9`).
+    /// All output is written. Input is discarded, so that closing does not cause a reset that loses the last
+    /// replies (`TR-9`).
     Lingering {
         deadline: Instant,
     },
@@ -33,9 +35,9 @@ pub(super) enum Phase {
 }
 
 pub(super) enum LastWord {
-    /// What the node is (`RD-1`).
+    /// The node's role (`RD-1`).
     Role(Box<Role>),
-    /// What was wrong (`FR-9`).
+    /// A fatal error (`FR-9`).
     Error(Reason),
 }
 
@@ -43,19 +45,20 @@ pub(super) struct Open {
     pub(super) requests: Requests,
     pub(super) credential: Credential,
     pub(super) clock: FrameClock,
-    /// `TR-8`: since when it is to end with `Enot_active`, as soon as what has come before is read.
+    /// When the shutdown began. The connection reads the input already received, then closes with
+    /// `Enot_active` (`TR-8`).
     pub(super) shut_down_at: Option<Instant>,
 }
 
-/// The time that the frame at hand has left (`FR-6`).
+/// The timer for completing a partial frame (`FR-6`).
 #[derive(Clone, Copy)]
 pub(super) enum FrameClock {
-    /// No frame has begun.
+    /// There is no partial frame.
     Off,
     Running {
         deadline: Instant,
     },
-    /// The server does not read, so the peer can't be blamed.
+    /// Reading is paused, so the time does not count against the client.
     Paused {
         left: Duration,
     },
@@ -78,7 +81,7 @@ impl FrameClock {
 impl Open {
     pub(super) fn timeout(&self, is_paused: bool) -> Option<(Instant, TimeoutReason)> {
         if let Some(since) = self.shut_down_at {
-            // Due at once, whatever time it is; but what has come can't be read before the peer has taken its replies.
+            // Due immediately, unless back-pressure keeps the server from reading the remaining input.
             let deadline = if is_paused { since + FLUSH_TIMEOUT } else { Instant::ORIGIN };
             return Some((deadline, TimeoutReason::Shutdown));
         }
@@ -88,12 +91,12 @@ impl Open {
         }
     }
 
-    /// Whether the time is over in which what has come before is still read.
+    /// Returns whether the time for reading input after a shutdown has passed.
     pub(super) const fn has_shut_down(&self, now: Instant) -> bool {
         matches!(self.shut_down_at, Some(since) if now.nanos_since(since) >= saturating_nanos(FLUSH_TIMEOUT))
     }
 
-    /// Reads and serves requests, until the input ends or can't be trusted any further (`FR-9`).
+    /// Decodes and executes requests until the end of `input` or a fatal error (`FR-9`).
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -119,7 +122,7 @@ impl Open {
     }
 }
 
-/// Has all requests served that are whole with this input. Whether there was one.
+/// Executes all complete requests in `input`, and returns whether there were any.
 fn serve<C: Codec>(
     requests: &mut C,
     mut input: &[u8],

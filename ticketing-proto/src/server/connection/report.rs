@@ -4,23 +4,24 @@ use super::Connection;
 use crate::lock::Grant;
 use crate::time::Instant;
 
-/// What a hub has to hear of a connection.
+/// An event that a connection reports to its hub.
 #[derive(Debug)]
 pub(in crate::server) enum Report {
-    /// Its waiters must leave their queues (`OP-7`). How many there were is to be told by
+    /// The connection's waiters must leave their queues (`OP-7`). Pass their number to
     /// [`waiters_left`](Connection::waiters_left).
     Left,
     /// The client is silent, so its waiters must leave their queues (`XF-5`). Pass them to
     /// [`return_waiters`](Connection::return_waiters).
     Silent,
-    /// These grants did not reach the peer, and are to be taken back at once (`OP-7`, `TR-10`).
+    /// These grants were not delivered and must be revoked immediately (`OP-7`, `TR-10`).
     Undelivered(Vec<Grant>),
-    /// So many acquires have left flight: their answers are wholly handed over, or never will be (`AD-1`).
+    /// This many acquires are no longer in flight, because their replies were transmitted or dropped
+    /// (`AD-1`).
     Finished(u32),
 }
 
 impl Connection {
-    /// What the hub has to hear next.
+    /// Returns the next event for the hub.
     pub(in crate::server) fn poll_report(&mut self) -> Option<Report> {
         if core::mem::take(&mut self.has_left) {
             return Some(Report::Left);
@@ -49,7 +50,7 @@ impl Connection {
         self.has_left || self.liveness.is_expired || self.delivery.has_reports()
     }
 
-    /// What the transport has taken since the last call, in frames and bytes.
+    /// Returns the number of frames and bytes transmitted since the last call.
     pub(in crate::server) fn take_sent(&mut self) -> (u32, u32) {
         (self.delivery.take_sent(), self.silence.take_uncounted())
     }

@@ -1,4 +1,4 @@
-//! What a hub shows of itself.
+//! Read-only queries on a hub.
 
 use super::Hub;
 use crate::id::ConnectionId;

@@ -1,4 +1,4 @@
-//! What a hub does with each request of a batch, whatever its wire.
+//! Executes the requests of the base protocols.
 
 use super::keep;
 use crate::id::ConnectionId;
@@ -31,7 +31,7 @@ pub(super) struct Extension<L> {
     pub(super) serve: Option<ServeExtended<L>>,
 }
 
-/// Serves the requests that one connection has sent.
+/// The context for executing one batch of a connection's requests.
 pub(super) struct Serving<'a, L> {
     pub(super) now: Instant,
     pub(super) connection: ConnectionId,
@@ -42,7 +42,7 @@ pub(super) struct Serving<'a, L> {
     pub(super) statistics: &'a mut Statistics,
     pub(super) standing: Standing<'a>,
     pub(super) is_shutting_down: bool,
-    /// Whether something was not served as the node is not active.
+    /// Whether the connection must be redirected because the node is not active.
     pub(super) is_turned_away: bool,
 }
 
@@ -134,7 +134,7 @@ impl<L: Locks> Serving<'_, L> {
         answers.refuse(asked, id, key.as_bytes(), Refusal::Forbidden);
     }
 
-    /// Brings the answers that have come of a request to those who waited for them.
+    /// Routes the deferred replies that a request has produced.
     #[inline(never)]
     fn pass_on<C: Codec>(&mut self, first: Answer, answers: &mut Answers<'_, C>) {
         let mut next = Some(first);
@@ -149,7 +149,7 @@ impl<L: Locks> Serving<'_, L> {
         }
     }
 
-    /// What an acquire gets that is one too many for its connection. The one at hand is in flight already.
+    /// Returns `busy` if the current acquire, already counted as in flight, exceeds the connection's limit.
     #[inline(always)]
     fn admit<C: Codec>(&mut self, answers: &Answers<'_, C>) -> Option<Option<Outcome>> {
         (answers.in_flight() > self.limits.acquires_per_connection).then(|| {
@@ -158,7 +158,7 @@ impl<L: Locks> Serving<'_, L> {
         })
     }
 
-    /// Answers a request, if that is possible at once.
+    /// Queues the reply, or defers it if there is no outcome yet.
     #[inline(always)]
     fn answer<C: Codec>(
         &mut self,
@@ -172,7 +172,7 @@ impl<L: Locks> Serving<'_, L> {
         let answered = |outcome| Answered { asked, id, key, is_set, outcome };
         match (asked, outcome) {
             (_, None) => answers.defer(asked),
-            // What is answered mostly has a way of its own, on which nothing asks for the outcome again.
+            // The common outcomes get their own arms, so that inlining removes later matches on them.
             (Asked::Acquire, Some(Outcome::Granted(grant))) => {
                 self.tell(answers, &answered(Outcome::Granted(grant)));
             }
@@ -192,8 +192,8 @@ impl<L: Locks> Serving<'_, L> {
         self.tell(answers, answered);
     }
 
-    /// A request that is not served, as the node does not serve. Either it is told so, or the last frame speaks of it, and
-    /// then it must not have been executed (`RD-1`).
+    /// Rejects a request because the node is not active or is shutting down. The client gets an individual
+    /// rejection or a final frame, which promises that the request was not executed (`RD-1`).
     #[cold]
     fn turn_away<C: Codec>(&mut self, asked: Asked, id: u64, answers: &mut Answers<'_, C>) {
         let why = self.standing.refusal();

@@ -1,4 +1,4 @@
-//! What is said before the first frame.
+//! The V3 handshake.
 
 use alloc::vec::Vec;
 
@@ -52,7 +52,7 @@ impl Greeting {
         Self { place, nonce }
     }
 
-    /// Whether proofs are made of the cluster's nodes, too.
+    /// Returns whether proofs also depend on the cluster's node list.
     pub(crate) const fn is_of_node(&self) -> bool {
         matches!(self.place, Place::Node { .. })
     }
@@ -80,7 +80,7 @@ impl Greeting {
         self.proof(secret).ct_eq(proof).into()
     }
 
-    /// Mode, slot and fingerprint.
+    /// Returns the mode, slot and fingerprint.
     const fn parts(&self) -> (u8, u8, [u8; 32]) {
         match self.place {
             Place::Single => (0, NO_SLOT, SINGLE_FINGERPRINT),
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(Sha256::digest(b"ticketing/single/v3")[..], SINGLE_FINGERPRINT);
     }
 
-    /// The second and the sixth case of RFC 4231.
+    /// Test cases 2 and 6 of RFC 4231.
     #[test]
     fn the_code_is_that_of_the_standard() {
         let hex = |bytes: [u8; 32]| {

@@ -80,7 +80,7 @@ impl Decoder {
     }
 }
 
-/// The length of the frame that begins there, once it is known.
+/// Returns the total length of the frame at the start of `bytes`, once it is known.
 #[inline]
 fn frame_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     let Some(&op) = bytes.first() else { return Ok(None) };

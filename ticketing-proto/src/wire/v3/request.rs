@@ -90,7 +90,7 @@ fn release<'a, K>(id: u64, fields: &'a [u8], keys: Read<'a, K>) -> Result<Releas
     Ok(Release { id, token, keys: keys(rest)? })
 }
 
-/// The first eight bytes as a number, and what follows. A decoder gives no frame that has fewer.
+/// Splits off a big-endian `u64`. The decoder guarantees that eight bytes are present.
 #[inline]
 fn word(bytes: &[u8]) -> (u64, &[u8]) {
     let (word, rest) = bytes.split_first_chunk().unwrap_or((&[0; 8], &[]));
@@ -101,7 +101,7 @@ fn key(bytes: &[u8]) -> Result<KeyRef<'_>, ErrorCode> {
     KeyRef::new(bytes).map_err(|_| ErrorCode::BadKey)
 }
 
-/// A count, and so many keys with their lengths.
+/// Parses a count followed by that many length-prefixed keys.
 fn key_set(bytes: &[u8]) -> Result<Vec<KeyRef<'_>>, ErrorCode> {
     let (&count, mut rest) = bytes.split_first().ok_or(ErrorCode::BadKeySet)?;
     let count = usize::from(count);
