@@ -12,7 +12,7 @@ const DOCUMENTS: [&str; 3] =
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
 /// Clauses that no case covers, each with the reason.
-const UNSEEN: &[(&str, &str)] = &[
+const EXEMPTIONS: &[(&str, &str)] = &[
     ("TR-1", "the peer's socket options and default port are not observable"),
     ("TR-11", "these socket options take effect only during a network failure"),
     ("AU-9", "specifies command-line behavior, not the protocol"),
@@ -53,10 +53,10 @@ fn ids_in(document: &str) -> Vec<&str> {
 }
 
 fn is_id(text: &str) -> bool {
-    text.split_once('-').is_some_and(|(room, number)| {
-        room.len() == 2
-            && room.starts_with(|first: char| first.is_ascii_uppercase())
-            && room.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+    text.split_once('-').is_some_and(|(group, number)| {
+        group.len() == 2
+            && group.starts_with(|first: char| first.is_ascii_uppercase())
+            && group.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
             && !number.is_empty()
             && number.bytes().all(|byte| byte.is_ascii_digit())
     })
@@ -84,7 +84,7 @@ fn table_of(ids: &[&str]) -> String {
             .map(|case| format!("`{}`", case.id))
             .collect();
         let reason =
-            UNSEEN.iter().find(|(unseen, _)| unseen == id).map(|(_, reason)| format!("none: {reason}"));
+            EXEMPTIONS.iter().find(|(exempt, _)| exempt == id).map(|(_, reason)| format!("none: {reason}"));
         let entry = if cases.is_empty() { reason.unwrap_or_default() } else { cases.join(", ") };
         // Writing to a `String` never fails.
         _ = writeln!(table, "| {id} | {entry} |");
@@ -97,8 +97,8 @@ fn table_of(ids: &[&str]) -> String {
 pub fn updated(document: &str) -> Option<String> {
     let [begin, end] = MARKERS;
     let (before, rest) = document.split_once(begin)?;
-    let (_, behind) = rest.split_once(end)?;
-    Some(format!("{before}{begin}\n{}\n{end}{behind}", table_of(&ids_in(document))))
+    let (_, after) = rest.split_once(end)?;
+    Some(format!("{before}{begin}\n{}\n{end}{after}", table_of(&ids_in(document))))
 }
 
 /// Returns the inconsistencies between cases and clauses, such as duplicate ids and uncovered clauses.
@@ -118,14 +118,14 @@ pub fn problems() -> Vec<String> {
         }
     }
     for id in &ids {
-        let is_seen = cases.iter().any(|case| case.clauses.contains(id));
-        match (is_seen, UNSEEN.iter().any(|(unseen, _)| unseen == id)) {
+        let is_covered = cases.iter().any(|case| case.clauses.contains(id));
+        match (is_covered, EXEMPTIONS.iter().any(|(exempt, _)| exempt == id)) {
             (false, false) => problems.push(format!("{id} has neither a case nor an exemption")),
             (true, true) => problems.push(format!("{id} has both a case and an exemption")),
             _ => {}
         }
     }
-    for (id, _) in UNSEEN.iter().filter(|(id, _)| !ids.contains(id)) {
+    for (id, _) in EXEMPTIONS.iter().filter(|(id, _)| !ids.contains(id)) {
         problems.push(format!("exemption for unknown clause {id}"));
     }
     problems
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clauses_are_those_of_the_document() {
+    fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
         assert_eq!((ids[0], ids.len()), ("TR-1", 146));
         assert!(

@@ -23,7 +23,7 @@ struct Gap {
 
 impl Gap {
     fn matches(&self, id: &str) -> bool {
-        aliases::names(id).any(|name| fits(&self.glob, name))
+        aliases::names(id).any(|name| glob_matches(&self.glob, name))
     }
 }
 
@@ -103,11 +103,14 @@ impl fmt::Display for GapsError {
 
 impl std::error::Error for GapsError {}
 
-fn fits(glob: &str, id: &str) -> bool {
+fn glob_matches(glob: &str, id: &str) -> bool {
     match glob.split_once('*') {
         None => glob == id,
-        Some((before, behind)) => id.strip_prefix(before).is_some_and(|rest| {
-            rest.char_indices().map(|(at, _)| at).chain([rest.len()]).any(|at| fits(behind, &rest[at..]))
+        Some((before, after)) => id.strip_prefix(before).is_some_and(|rest| {
+            rest.char_indices()
+                .map(|(at, _)| at)
+                .chain([rest.len()])
+                .any(|at| glob_matches(after, &rest[at..]))
         }),
     }
 }
@@ -124,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expected_failure_is_a_known_gap_and_an_entry_without_one_is_stale() {
+    fn listed_failures_become_gaps_and_passing_entries_are_stale() {
         let text = "# what is missing\nlocks/* = soon\n\nframing/a = never\nqueue/*-z = x = y\n";
         let gaps = Gaps::parse(text).unwrap();
         let mut cases =
@@ -139,16 +142,16 @@ mod tests {
     }
 
     #[test]
-    fn globs_fit_whole_ids() {
-        assert!(fits("a/*-b", "a/x-y-b"));
-        assert!(fits("*", "a/b"));
-        assert!(fits("a/b", "a/b"));
-        assert!(!fits("a/b", "a/bc"));
-        assert!(!fits("a/*-b", "a/x-b-c"));
+    fn globs_match_whole_ids() {
+        assert!(glob_matches("a/*-b", "a/x-y-b"));
+        assert!(glob_matches("*", "a/b"));
+        assert!(glob_matches("a/b", "a/b"));
+        assert!(!glob_matches("a/b", "a/bc"));
+        assert!(!glob_matches("a/*-b", "a/x-b-c"));
     }
 
     #[test]
-    fn a_line_without_a_reason_is_refused() {
+    fn line_without_reason_is_rejected() {
         assert_eq!(Gaps::parse("# ok\nlocks/a\n"), Err(GapsError { line: 2 }));
         assert_eq!(Gaps::parse("locks/a = "), Err(GapsError { line: 1 }));
     }

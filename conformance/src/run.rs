@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 
 use crate::case::{Case, CaseInfo, Failure, Outcome, Pace, Stop, Verdict};
 use crate::gaps::Gaps;
+use crate::lag::LagMonitor;
 use crate::report::{CaseReport, Report};
 use crate::select::Selection;
 use crate::transcript::Transcript;
-use crate::watch::Watch;
 
 /// The maximum number of retries of a case that was late or disturbed.
-const MORE_TRIES: u64 = 4;
+const MAX_RETRIES: u64 = 4;
 
 /// How many late attempts are tolerated when the test machine shows no delay that explains them.
-const HICCUPS: u64 = 1;
+const MAX_UNEXPLAINED_DELAYS: u64 = 1;
 
 /// The interval between the starts of two slow cases.
 const STAGGER: Duration = Duration::from_millis(10);
 
 /// The extra time allowed for a long case.
-const LONG: Duration = Duration::from_secs(60);
+const LONG_CASE_EXTRA: Duration = Duration::from_secs(60);
 
 /// The body of a case. The second argument is the attempt number, starting at 0, which lets a retry avoid the
 /// locks that earlier attempts left on the server.
@@ -39,9 +39,9 @@ struct Job {
 
 /// Scheduling parameters.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct Schedule {
     /// The number of quick cases that run concurrently.
-    pub(crate) quick_at_once: usize,
+    pub(crate) quick_concurrency: usize,
     /// The time after which an attempt is abandoned.
     pub(crate) limit: Duration,
     /// The allowed lateness of a timed event.
@@ -50,19 +50,19 @@ pub(crate) struct Plan {
 
 /// The subject, case selection and known gaps of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Course {
+pub(crate) struct RunConfig {
     pub(crate) subject: String,
     pub(crate) selection: Selection,
     pub(crate) gaps: Gaps,
 }
 
-impl Course {
+impl RunConfig {
     /// Calls `set_up` and, if it succeeds, runs each selected case through `body`.
     pub(crate) fn run<C: 'static>(
         self,
         seed: u64,
         cases: impl Iterator<Item = Case<C>>,
-        plan: Plan,
+        schedule: Schedule,
         set_up: impl FnOnce() -> Result<(), String>,
         body: impl Fn(Case<C>, &Transcript, u64) -> Verdict + Send + Sync + 'static,
     ) -> Report {
@@ -77,17 +77,20 @@ impl Course {
         let body = Arc::new(body);
         let jobs = cases.into_iter().map(|case| {
             let body = Arc::clone(&body);
-            Job { info: case.info(), body: Box::new(move |transcript, tries| body(case, transcript, tries)) }
+            Job {
+                info: case.info(),
+                body: Box::new(move |transcript, attempt| body(case, transcript, attempt)),
+            }
         });
-        report.cases = run(jobs.collect(), plan);
+        report.cases = run(jobs.collect(), schedule);
         report.stale_gaps = gaps.apply(&mut report.cases);
         report
     }
 }
 
 /// Runs all jobs and returns their reports in the same order.
-fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
-    let watch = Watch::start();
+fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
+    let monitor = LagMonitor::start();
     let mut jobs: Vec<_> = jobs.into_iter().enumerate().collect();
     let mut of = |pace| jobs.extract_if(.., |(_, job)| job.info.pace == pace).collect::<Vec<_>>();
     let [alone, quick, slow, long, last] =
@@ -95,7 +98,7 @@ fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
     let quick = Mutex::new(quick.into_iter());
     let reports = Mutex::new(Vec::new());
     let run_one = |(index, job): (usize, Job)| {
-        let report = run_job(job, plan, &watch);
+        let report = run_job(job, schedule, &monitor);
         reports.lock().unwrap_or_else(PoisonError::into_inner).push((index, report));
     };
     alone.into_iter().for_each(run_one);
@@ -105,7 +108,7 @@ fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
             // Starting all cases together would overflow a short listen backlog.
             thread::sleep(STAGGER);
         }
-        for _ in 0..plan.quick_at_once {
+        for _ in 0..schedule.quick_concurrency {
             scope.spawn(|| {
                 loop {
                     let next = quick.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -121,23 +124,24 @@ fn run(jobs: Vec<Job>, plan: Plan) -> Vec<CaseReport> {
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
-fn run_job(job: Job, plan: Plan, watch: &Watch) -> CaseReport {
+fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
     let job = Arc::new(job);
-    let (mut tries, mut unexplained) = (0, 0);
+    let (mut attempt, mut unexplained) = (0, 0);
     loop {
         let start = Instant::now();
-        let limit = plan.limit + if job.info.pace == Pace::Long { LONG } else { Duration::ZERO };
-        let (verdict, transcript) = run_once(&job, tries, limit);
-        if matches!(verdict, Err(Stop::Late(_))) && watch.lateness_since(start) < plan.tolerance / 4 {
+        let limit =
+            schedule.limit + if job.info.pace == Pace::Long { LONG_CASE_EXTRA } else { Duration::ZERO };
+        let (verdict, transcript) = run_once(&job, attempt, limit);
+        if matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4 {
             unexplained += 1;
         }
         let outcome = match verdict {
             Ok(()) => Outcome::Passed,
             Err(Stop::Failed(failure)) => Outcome::Failed(failure),
             Err(Stop::NotRun(reason)) => Outcome::NotRun(reason),
-            Err(Stop::Late(failure)) if unexplained > HICCUPS => Outcome::Failed(failure),
-            Err(Stop::Late(_) | Stop::Disturbed(_)) if tries < MORE_TRIES => {
-                tries += 1;
+            Err(Stop::Late(failure)) if unexplained > MAX_UNEXPLAINED_DELAYS => Outcome::Failed(failure),
+            Err(Stop::Late(_) | Stop::Disturbed(_)) if attempt < MAX_RETRIES => {
+                attempt += 1;
                 continue;
             }
             Err(Stop::Late(failure) | Stop::Disturbed(failure)) => Outcome::Inconclusive(failure),
@@ -151,12 +155,12 @@ fn run_job(job: Job, plan: Plan, watch: &Watch) -> CaseReport {
 }
 
 /// Runs one attempt on its own thread, so that a case that hangs can be abandoned.
-fn run_once(job: &Arc<Job>, tries: u64, limit: Duration) -> (Verdict, Transcript) {
+fn run_once(job: &Arc<Job>, attempt: u64, limit: Duration) -> (Verdict, Transcript) {
     let transcript = Transcript::new();
     let (sender, receiver) = mpsc::channel();
-    let (job, written) = (Arc::clone(job), transcript.clone());
+    let (job, recorder) = (Arc::clone(job), transcript.clone());
     thread::spawn(move || {
-        let result = catch_unwind(AssertUnwindSafe(|| (job.body)(&written, tries)));
+        let result = catch_unwind(AssertUnwindSafe(|| (job.body)(&recorder, attempt)));
         let verdict = result.unwrap_or_else(|panic| {
             Err(Stop::failed(format!("the case panicked: {}", panic_text(&*panic)), "no panic"))
         });
@@ -184,15 +188,15 @@ mod tests {
     use super::*;
     use crate::case::Case;
 
-    const PLAN: Plan =
-        Plan { quick_at_once: 2, limit: Duration::from_secs(60), tolerance: Duration::from_secs(1) };
+    const SCHEDULE: Schedule =
+        Schedule { quick_concurrency: 2, limit: Duration::from_secs(60), tolerance: Duration::from_secs(1) };
 
     fn job(id: &'static str, body: impl Fn(&Transcript, u64) -> Verdict + Send + Sync + 'static) -> Job {
         Job { info: Case::<()>::new(id, &["FR-1"], "", |()| Ok(())).info(), body: Box::new(body) }
     }
 
     #[test]
-    fn each_outcome_is_reported_in_the_order_of_the_cases() {
+    fn outcomes_are_reported_in_case_order() {
         let jobs = vec![
             job("a/passes", |transcript, _| {
                 transcript.event("C1", "seen");
@@ -202,7 +206,7 @@ mod tests {
             job("a/not-run", |_, _| Err(Stop::not_run("no limits"))),
             job("a/panics", |_, _| panic!("oh {}", "no")),
         ];
-        let reports = run(jobs, PLAN);
+        let reports = run(jobs, SCHEDULE);
         let ids: Vec<_> = reports.iter().map(|report| report.info.id).collect();
         assert_eq!(ids, ["a/passes", "a/fails", "a/not-run", "a/panics"]);
         assert_eq!(reports[0].outcome, Outcome::Passed);
@@ -214,39 +218,39 @@ mod tests {
 
     /// U03
     #[test]
-    fn a_case_that_hangs_is_given_up_and_fails() {
+    fn hanging_case_times_out_and_fails() {
         let jobs = vec![job("a/hangs", |_, _| {
             loop {
                 thread::park();
             }
         })];
-        let reports = run(jobs, Plan { limit: Duration::from_millis(50), ..PLAN });
+        let reports = run(jobs, Schedule { limit: Duration::from_millis(50), ..SCHEDULE });
         assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out")));
     }
 
     /// U06
     #[test]
-    fn a_late_answer_on_a_late_machine_is_inconclusive() {
+    fn late_reply_on_overloaded_machine_is_inconclusive() {
         let late = || vec![job("a/late", |_, _| Err(Stop::late("after 9 s", "after 5 s")))];
         // With zero tolerance, the machine always counts as overloaded.
-        let reports = run(late(), Plan { tolerance: Duration::ZERO, ..PLAN });
+        let reports = run(late(), Schedule { tolerance: Duration::ZERO, ..SCHEDULE });
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
         // With a huge tolerance, the machine never counts as overloaded.
-        let reports = run(late(), Plan { tolerance: Duration::from_secs(100_000), ..PLAN });
+        let reports = run(late(), Schedule { tolerance: Duration::from_secs(100_000), ..SCHEDULE });
         assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
     }
 
     /// U06
     #[test]
-    fn a_case_that_was_disturbed_runs_again_and_is_never_a_failure() {
-        let tries = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&tries);
-        let disturbed = move |_: &Transcript, tries| {
-            assert_eq!(counted.fetch_add(1, Ordering::Relaxed), tries);
+    fn disturbed_case_is_retried_then_inconclusive() {
+        let attempt = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&attempt);
+        let disturbed = move |_: &Transcript, attempt| {
+            assert_eq!(counted.fetch_add(1, Ordering::Relaxed), attempt);
             Err(Stop::disturbed("3 s", "1 s"))
         };
-        let reports = run(vec![job("a/disturbed", disturbed)], PLAN);
+        let reports = run(vec![job("a/disturbed", disturbed)], SCHEDULE);
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
-        assert_eq!(tries.load(Ordering::Relaxed), 1 + MORE_TRIES);
+        assert_eq!(attempt.load(Ordering::Relaxed), 1 + MAX_RETRIES);
     }
 }

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn all_cases_but_the_long_ones_run_unless_something_else_is_said() {
+    fn selection_filters_by_prefix_and_pace() {
         assert_eq!(ids(&[], &[], false), Ok(vec!["a/one", "a/two", "b/one"]));
         assert_eq!(ids(&[], &[], true), Ok(vec!["a/one", "b/one"]));
         assert_eq!(ids(&["a/"], &[], false), Ok(vec!["a/one", "a/two"]));
@@ -92,7 +92,7 @@ mod tests {
 
     /// Otherwise a misspelled filter would silently select the wrong cases.
     #[test]
-    fn a_prefix_that_fits_nothing_is_an_error() {
+    fn unmatched_prefix_is_an_error() {
         assert_eq!(ids(&["a/", "c/"], &[], false), Err(NoMatch { prefix: "c/".to_owned() }));
         assert_eq!(ids(&[], &["c/"], false), Err(NoMatch { prefix: "c/".to_owned() }));
     }

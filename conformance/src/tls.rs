@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls::Connection;
 
-use crate::tcp::TcpEnd;
+use crate::tcp::SharedTcpStream;
 
 /// The size of one ciphertext read.
 const READ_LEN: usize = 4 * 1024;
@@ -15,15 +15,15 @@ const READ_LEN: usize = 4 * 1024;
 /// cannot stall the reader.
 #[derive(Clone)]
 pub(crate) struct TlsStream {
-    incoming: TcpEnd,
+    incoming: SharedTcpStream,
     tls: Arc<Mutex<Connection>>,
     /// Locked before `tls`, so that records go out in order.
-    outgoing: Arc<Mutex<TcpEnd>>,
+    outgoing: Arc<Mutex<SharedTcpStream>>,
 }
 
 impl TlsStream {
     /// Wraps a connection whose TLS handshake has not started.
-    pub(crate) fn new(tcp: TcpEnd, connection: Connection) -> Self {
+    pub(crate) fn new(tcp: SharedTcpStream, connection: Connection) -> Self {
         Self {
             incoming: tcp.clone(),
             tls: Arc::new(Mutex::new(connection)),
@@ -46,7 +46,7 @@ impl TlsStream {
         self.incoming.shutdown(how)
     }
 
-    fn send(&self, outgoing: &mut TcpEnd) -> io::Result<()> {
+    fn send(&self, outgoing: &mut SharedTcpStream) -> io::Result<()> {
         let mut records = Vec::new();
         let mut tls = lock(&self.tls);
         while tls.wants_write() {

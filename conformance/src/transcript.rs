@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn long_bytes_are_cut_and_their_length_is_said() {
+    fn long_data_is_truncated_and_shows_its_length() {
         let transcript = Transcript::new();
         transcript.sent("C1", &[b'x'; 1000], "a flood");
         assert!(transcript.lines()[0].to_string().ends_with("78 78 ... (1000 bytes)"));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_chose_is_escaped() {
+    fn untrusted_bytes_are_escaped() {
         assert_eq!(readable(b"a\x1b\"\n\xc3"), r#""a\x1b\"\n\xc3""#);
     }
 }

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_runs_of_fields_and_bytes_may_repeat() {
+    fn parses_fields_and_repeated_bytes() {
         let text = "# a file\n\ncase: one # the first\nbytes: 41 05\nbytes: 0a*3 6b6c\nend: between\n\n# more\ncase: two\n";
         let vectors = Vector::parse(text);
         assert_eq!(vectors.len(), 2);

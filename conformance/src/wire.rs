@@ -290,7 +290,7 @@ impl Decoder {
 }
 
 /// Describes bytes sent by the suite for the transcript, decoding them as requests where possible.
-pub(crate) fn meaning(bytes: &[u8]) -> String {
+pub(crate) fn describe(bytes: &[u8]) -> String {
     const MAX_FRAMES: usize = 4;
     let mut decoder = Decoder::default();
     decoder.push(bytes);
@@ -353,9 +353,9 @@ mod tests {
         decoder.push(bytes);
         let mut found = Vec::new();
         while let Some(next) = decoder.message() {
-            let is_over = next.is_err();
+            let is_error = next.is_err();
             found.push(next.map(|(message, _)| message));
-            if is_over {
+            if is_error {
                 break;
             }
         }
@@ -364,7 +364,7 @@ mod tests {
 
     /// `AU-2`
     #[test]
-    fn the_response_is_the_one_of_the_specification() {
+    fn response_matches_the_specification() {
         assert_eq!(response(b"secret", b"aB3dEf_g"), "WvDLEd0VIA9cVatiwxXYXRGMDSXw0ibHllLgAMBffdg");
     }
 
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reply_is_what_it_was_encoded_from() {
+    fn replies_round_trip() {
         let key = b"k".to_vec();
         let replies = [
             Reply::Acquired { token: 7, owner: 1, key: key.clone() },
@@ -399,7 +399,7 @@ mod tests {
 
     /// `FR-5`, `FR-8`
     #[test]
-    fn what_is_no_frame_is_said_at_its_byte() {
+    fn framing_errors_are_reported_at_the_offending_byte() {
         assert_eq!(all::<Reply>(b"Z"), [Err(Malformed::UnknownOp(b'Z'))]);
         assert_eq!(all::<Reply>(&[b'E'; 192]), []);
         assert_eq!(all::<Reply>(&[b'E'; 193]), [Err(Malformed::TooLong)]);

@@ -1,7 +1,7 @@
 //! Tests of the binary's output and exit codes.
 
 #[path = "broken_servers/fault.rs"]
-#[expect(dead_code, reason = "other tests need more of it")]
+#[expect(dead_code, reason = "shared with the broken_servers tests")]
 mod fault;
 #[path = "broken_servers/model/mod.rs"]
 mod model;
@@ -45,7 +45,7 @@ fn program(arguments: &[&str]) -> Output {
 }
 
 /// Returns an address that refuses connections, and the socket that reserves its port.
-fn nobody() -> (Socket, String) {
+fn closed_port() -> (Socket, String) {
     let port = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     port.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let address = port.local_addr().unwrap().as_socket().unwrap();
@@ -54,8 +54,8 @@ fn nobody() -> (Socket, String) {
 
 /// A run whose report cannot be written must not succeed.
 #[test]
-fn what_cannot_be_written_is_an_error() {
-    let (_port, address) = nobody();
+fn write_failure_is_an_error() {
+    let (_port, address) = closed_port();
     for arguments in [
         &["table"][..],
         &["server", "--list"],
@@ -67,14 +67,14 @@ fn what_cannot_be_written_is_an_error() {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing-conformance"));
         let output = command.args(arguments).stdout(full).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains("cannot write to standard output"), "{arguments:?}: {said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {stderr}");
+        assert!(stderr.contains("cannot write to standard output"), "{arguments:?}: {stderr}");
     }
 }
 
 #[test]
-fn a_closed_pipe_is_no_error() {
+fn closed_pipe_is_not_an_error() {
     for arguments in [&["table"][..], &["server", "--list"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
@@ -89,12 +89,12 @@ fn stdout(output: &Output) -> String {
 }
 
 /// Runs the binary against `server` with the given secret file.
-fn judge(server: &Running, secret: &File, arguments: &[&str]) -> Output {
+fn run_against(server: &Running, secret: &File, arguments: &[&str]) -> Output {
     let address = server.address.to_string();
     program(&[&["server", &address, "--secret-file", secret.path()], arguments].concat())
 }
 
-fn expect_no_judgement(output: &Output, reason: &str) {
+fn expect_setup_error(output: &Output, reason: &str) {
     let text = stdout(output);
     assert_eq!(output.status.code(), Some(3), "{text}");
     assert!(text.contains("cannot test") && text.contains(reason), "no `{reason}` in: {text}");
@@ -115,16 +115,16 @@ fn serve(act: fn(TcpStream, &mut Vec<TcpStream>)) -> SocketAddr {
 
 /// U02
 #[test]
-fn a_port_where_nobody_listens_is_one_error() {
-    let (_port, address) = nobody();
-    expect_no_judgement(&program(&["server", &address]), "cannot connect");
+fn closed_port_is_a_setup_error() {
+    let (_port, address) = closed_port();
+    expect_setup_error(&program(&["server", &address]), "cannot connect");
 }
 
 /// U02
 #[test]
 fn a_server_that_closes_every_connection_does_not_pass() {
     let address = serve(|stream, _| drop(stream));
-    expect_no_judgement(&program(&["server", &address.to_string()]), "challenge");
+    expect_setup_error(&program(&["server", &address.to_string()]), "challenge");
 }
 
 /// U02, U03
@@ -132,12 +132,12 @@ fn a_server_that_closes_every_connection_does_not_pass() {
 fn a_server_that_is_silent_does_not_pass() {
     let address = serve(|stream, kept| kept.push(stream));
     let output = program(&["server", &address.to_string(), "--timeout", "1"]);
-    expect_no_judgement(&output, "does --tls match");
+    expect_setup_error(&output, "does --tls match");
 }
 
 /// U03
 #[test]
-fn a_server_whose_bytes_trickle_in_does_not_keep_it_waiting() {
+fn trickling_challenge_times_out() {
     let address = serve(|mut stream, _| {
         thread::spawn(move || {
             while stream.write_all(b"s").is_ok() {
@@ -146,37 +146,40 @@ fn a_server_whose_bytes_trickle_in_does_not_keep_it_waiting() {
         });
     });
     let output = program(&["server", &address.to_string(), "--timeout", "3"]);
-    expect_no_judgement(&output, "nothing more than \"s");
+    expect_setup_error(&output, "nothing more than \"s");
 }
 
 /// U02
 #[test]
-fn another_protocol_is_no_server() {
+fn wrong_protocol_is_a_setup_error() {
     let address = serve(|mut stream, kept| {
         // The client may be gone already.
         _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
         kept.push(stream);
     });
-    expect_no_judgement(&program(&["server", &address.to_string()]), "unknown op 43");
+    expect_setup_error(&program(&["server", &address.to_string()]), "unknown op 43");
 }
 
 /// U02
 #[test]
-fn a_wrong_secret_is_one_error() {
+fn wrong_secret_is_a_setup_error() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("wrong", b"another secret of 16 bytes\n");
-    expect_no_judgement(&judge(&server, &secret, &[]), "wrong secret");
+    expect_setup_error(&run_against(&server, &secret, &[]), "wrong secret");
 }
 
 /// U01, U05
 #[test]
-fn a_server_that_is_right_is_a_success_in_every_report() {
+fn correct_server_succeeds_in_every_report() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("secret", &[SECRET, b"\n"].concat());
     let (json, junit) = (File::new("right.json", b""), File::new("right.xml", b""));
     let reports = ["--json", json.path(), "--junit", junit.path()];
-    let output =
-        judge(&server, &secret, &[&["--only", "locks/", "--skip", "locks/wait"], &reports[..]].concat());
+    let output = run_against(
+        &server,
+        &secret,
+        &[&["--only", "locks/", "--skip", "locks/wait"], &reports[..]].concat(),
+    );
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     assert!(stdout(&output).contains(": 10 passed, 0 failed (seed "), "{}", stdout(&output));
     let json = std::fs::read_to_string(&json.0).unwrap();
@@ -186,11 +189,11 @@ fn a_server_that_is_right_is_a_success_in_every_report() {
 }
 
 #[test]
-fn a_cluster_is_judged_by_its_addresses_whichever_node_leads() {
+fn cluster_is_tested_regardless_of_which_node_leads() {
     let cluster = Cluster::start(None, 3);
     cluster.stop(&cluster.addresses[0]).unwrap();
     let secret = File::new("secret-of-cluster", SECRET);
-    let [_, addresses @ ..] = &cluster.addresses[..] else { unreachable!("there are three") };
+    let [_, addresses @ ..] = &cluster.addresses[..] else { unreachable!("the cluster has three nodes") };
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
     arguments.extend(["--secret-file", secret.path(), "--only", "cluster/"]);
     let output = program(&[&["server"][..], &arguments].concat());
@@ -199,13 +202,13 @@ fn a_cluster_is_judged_by_its_addresses_whichever_node_leads() {
 
 /// U01, U05
 #[test]
-fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
+fn mutant_fails_in_every_report_unless_it_is_a_known_gap() {
     const SELECTION: [&str; 4] = ["--only", "queue/one", "--only", "queue/closed"];
     let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
     let secret = File::new("secret-of-broken", SECRET);
     let junit = File::new("broken.xml", b"");
     let reports = ["--json", "-", "--junit", junit.path()];
-    let output = judge(&server, &secret, &[&SELECTION[..], &reports].concat());
+    let output = run_against(&server, &secret, &[&SELECTION[..], &reports].concat());
     assert_eq!(output.status.code(), Some(1));
     let json = stdout(&output);
     assert!(json.contains(r#""success": false"#) && json.contains(r#""outcome": "failed""#), "{json}");
@@ -213,21 +216,21 @@ fn a_fault_is_a_failure_in_every_report_unless_it_is_a_known_gap() {
     assert!(junit.contains(r#"tests="2" failures="1""#), "{junit}");
 
     let gaps = File::new("gaps", b"queue/one-* = we serve the last one first\n");
-    let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
+    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("known gap: queue/one-connection-in-order: we serve the last one first"), "{text}");
 
     let stale =
-        File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = long mended\n");
-    let output = judge(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
+        File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = already fixed\n");
+    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
     assert_eq!(output.status.code(), Some(1));
     assert!(stdout(&output).contains("STALE known gap `queue/closed-*`"), "{}", stdout(&output));
 }
 
 /// U05
 #[test]
-fn cases_are_listed_without_a_server_and_a_prefix_that_fits_none_is_an_error() {
+fn list_needs_no_server_and_unmatched_prefix_is_an_error() {
     let output = program(&["server", "--list", "--quick", "--only", "leases/"]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0));
@@ -290,7 +293,7 @@ fn shims_receive_the_secret_under_both_names() {
 #[test]
 #[cfg(unix)]
 fn an_endless_input_file_is_refused() {
-    let (_port, address) = nobody();
+    let (_port, address) = closed_port();
     for option in ["--secret-file", "--known-gaps", "--ca"] {
         let output = program(&["server", &address, "--tls", option, "/dev/zero"]);
         assert!(String::from_utf8_lossy(&output.stderr).contains("exceeds 4 MiB"), "{output:?}");
@@ -299,7 +302,7 @@ fn an_endless_input_file_is_refused() {
 
 #[test]
 fn a_known_gaps_file_may_start_with_a_bom() {
-    let ((_port, address), gaps) = (nobody(), File::new("bom", "\u{feff}# none\r\n".as_bytes()));
+    let ((_port, address), gaps) = (closed_port(), File::new("bom", "\u{feff}# none\r\n".as_bytes()));
     let output = program(&["server", &address, "--known-gaps", gaps.path()]);
     assert_eq!(output.status.code(), Some(3), "only the connection fails: {output:?}");
 }

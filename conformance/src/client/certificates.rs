@@ -29,13 +29,13 @@ impl Authority {
     }
 
     /// Returns a server configuration with a certificate for `name`, optionally one that expired in 2000.
-    pub(super) fn server(&self, name: &str, is_over: bool) -> Result<Arc<ServerConfig>> {
+    pub(super) fn server(&self, name: &str, is_expired: bool) -> Result<Arc<ServerConfig>> {
         let mut params = CertificateParams::new([name.to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, "Ticketing conformance server");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        if is_over {
+        if is_expired {
             params.not_after = date_time_ymd(2000, 1, 1);
         }
         let key = KeyPair::generate()?;

@@ -1,26 +1,26 @@
 //! The context of a client case: the scripted servers, the client under test and its observed events.
 
-mod ask;
+mod args;
 mod times;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(super) use ask::Ask;
+pub(super) use args::AcquireArgs;
 
 use super::Settings;
-use super::protocol::{Acquire, Answer, Command, Setting};
+use super::protocol::{Acquire, ClientOptions, Command, ShimResponse};
 use super::servers::{Greeting, Servers};
-use super::shim::{Launch, NOT_IMPLEMENTED, Running};
+use super::shim::{Launch, NOT_IMPLEMENTED, RunningShim};
 use super::socket::Security;
-use super::timeline::{Asked, Event, GivenBack, Missing, Peer, Timeline};
+use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline, WaitError};
 use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
 
 /// The longest protocol timeout that a case waits for (`CC-4`).
-const LONGEST: Duration = Duration::from_secs(10);
+const LONGEST_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shared secret of the scripted servers.
 pub(super) const SECRET: &str = "the secret of this installation";
 
@@ -30,7 +30,7 @@ pub(super) struct Harness {
     transcript: Transcript,
     timeline: Arc<Timeline>,
     pub(super) servers: Servers,
-    shim: Option<Running>,
+    shim: Option<RunningShim>,
     settings: Settings,
     next_id: u64,
     next_token: u64,
@@ -47,9 +47,9 @@ pub(super) struct Call {
 
 /// The result of a call and its arrival time.
 #[derive(Clone, Debug)]
-pub(super) struct Ending {
+pub(super) struct CallResult {
     pub(super) at: Instant,
-    pub(super) answer: Answer,
+    pub(super) answer: ShimResponse,
 }
 
 pub(super) const fn secs(secs: u64) -> Duration {
@@ -61,8 +61,8 @@ pub(super) const fn millis(millis: u64) -> Duration {
 }
 
 /// Returns client options with these addresses and the correct secret.
-pub(super) fn to(addresses: Vec<String>) -> Setting {
-    Setting { addresses, secret: Some(SECRET.to_owned()), ..Setting::default() }
+pub(super) fn options_for(addresses: Vec<String>) -> ClientOptions {
+    ClientOptions { addresses, secret: Some(SECRET.to_owned()), ..ClientOptions::default() }
 }
 
 impl Harness {
@@ -92,7 +92,7 @@ impl Harness {
         for greeting in greetings {
             addresses.push(self.add_node(greeting.clone())?);
         }
-        self.open_as(Setting { max_in_flight, ..to(addresses) })
+        self.open_as(ClientOptions { max_in_flight, ..options_for(addresses) })
     }
 
     /// Starts a node and returns its address, without telling the client.
@@ -113,12 +113,12 @@ impl Harness {
     }
 
     /// Starts the shim and creates the client.
-    pub(super) fn open_as(&mut self, setting: Setting) -> Verdict {
+    pub(super) fn open_as(&mut self, options: ClientOptions) -> Verdict {
         let shim = self.launcher.launch().map_err(|error| {
             Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
         })?;
-        self.shim = Some(Running::new(shim, &self.timeline, &self.transcript));
-        let call = self.call("open", |id| Command::Open { id, token: setting.secret.clone(), setting })?;
+        self.shim = Some(RunningShim::new(shim, &self.timeline, &self.transcript));
+        let call = self.call("open", |id| Command::Open { id, token: options.secret.clone(), options })?;
         self.expect(&call, "opened").map(drop)
     }
 
@@ -130,7 +130,7 @@ impl Harness {
 
     /// Opens a client with one node that challenges only the first connection, so all requests use that
     /// connection.
-    pub(super) fn open_narrow(&mut self) -> Result<Peer, Stop> {
+    pub(super) fn open_single_connection(&mut self) -> Result<Peer, Stop> {
         self.open(&[Greeting::Silence])?;
         let peer = self.connected()?;
         self.servers.greet(peer);
@@ -167,8 +167,8 @@ impl Harness {
         }
     }
 
-    pub(super) fn acquire(&mut self, ask: &Ask) -> Result<Call, Stop> {
-        let Ask { key, budget, wait, lease, grace, is_try } = ask.clone();
+    pub(super) fn acquire(&mut self, args: &AcquireArgs) -> Result<Call, Stop> {
+        let AcquireArgs { key, budget, wait, lease, grace, is_try } = args.clone();
         let in_ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let what = format!("the acquire of {}", readable(key.as_bytes()));
         self.call(&what, |id| {
@@ -212,22 +212,22 @@ impl Harness {
         what: &str,
         pick: impl FnMut(&Event) -> Option<T>,
     ) -> Result<(Instant, T), Stop> {
-        let patience = self.settings.timeout + LONGEST;
-        self.timeline.take(Instant::now() + patience, pick).map_err(|missing| match missing {
-            Missing::TimedOut => Stop::failed(format!("timed out after {} s", patience.as_secs()), what),
+        let timeout = self.settings.timeout + LONGEST_PROTOCOL_TIMEOUT;
+        self.timeline.take(Instant::now() + timeout, pick).map_err(|missing| match missing {
+            WaitError::TimedOut => Stop::failed(format!("timed out after {} s", timeout.as_secs()), what),
             missing => Self::stop(&missing, what),
         })
     }
 
-    fn stop(missing: &Missing, what: &str) -> Stop {
+    fn stop(missing: &WaitError, what: &str) -> Stop {
         match missing {
-            Missing::TimedOut => Stop::failed("the shim is not reading commands", what),
-            Missing::Noise(noise) => Stop::failed(format!("a malformed frame {noise}"), what),
-            Missing::Exited(Some(NOT_IMPLEMENTED)) => {
+            WaitError::TimedOut => Stop::failed("the shim is not reading commands", what),
+            WaitError::Malformed(error) => Stop::failed(format!("a malformed frame {error}"), what),
+            WaitError::Exited(Some(NOT_IMPLEMENTED)) => {
                 Stop::not_run(format!("the shim exited with code {NOT_IMPLEMENTED}: not implemented"))
             }
-            Missing::Exited(Some(code)) => Stop::failed(format!("the shim exited with code {code}"), what),
-            Missing::Exited(None) => Stop::failed("the shim exited", what),
+            WaitError::Exited(Some(code)) => Stop::failed(format!("the shim exited with code {code}"), what),
+            WaitError::Exited(None) => Stop::failed("the shim exited", what),
         }
     }
 
@@ -267,87 +267,91 @@ impl Harness {
     }
 
     /// Waits for the next acquire at any node.
-    pub(super) fn asked(&self) -> Result<Asked, Stop> {
-        self.asked_where("an acquire", |_| true)
+    pub(super) fn next_acquire(&self) -> Result<AcquireFrame, Stop> {
+        self.next_acquire_where("an acquire", |_| true)
     }
 
     /// Waits for the next acquire of `key`.
-    pub(super) fn asked_for(&self, key: &str) -> Result<Asked, Stop> {
+    pub(super) fn next_acquire_of(&self, key: &str) -> Result<AcquireFrame, Stop> {
         let what = format!("an acquire of {}", readable(key.as_bytes()));
-        self.asked_where(&what, |asked| asked.key == key.as_bytes())
+        self.next_acquire_where(&what, |request| request.key == key.as_bytes())
     }
 
-    fn asked_where(&self, what: &str, is_wanted: impl Fn(&Asked) -> bool) -> Result<Asked, Stop> {
-        let asked = self.take(what, |event| match event {
-            Event::Asked(asked) if is_wanted(asked) => Some(asked.clone()),
+    fn next_acquire_where(
+        &self,
+        what: &str,
+        is_wanted: impl Fn(&AcquireFrame) -> bool,
+    ) -> Result<AcquireFrame, Stop> {
+        let request = self.take(what, |event| match event {
+            Event::Acquire(request) if is_wanted(request) => Some(request.clone()),
             _ => None,
         });
-        asked.map(|(_, asked)| asked)
+        request.map(|(_, request)| request)
     }
 
     /// Waits for the next release with this token and key.
-    pub(super) fn given_back(&self, token: u64, key: &str) -> Result<GivenBack, Stop> {
+    pub(super) fn next_release(&self, token: u64, key: &str) -> Result<ReleaseFrame, Stop> {
         let what = format!("a release of {} with token {token}", readable(key.as_bytes()));
-        let given_back = self.take(&what, |event| match event {
-            Event::GivenBack(it) if it.token == token && it.key == key.as_bytes() => Some(it.clone()),
+        let release_frame = self.take(&what, |event| match event {
+            Event::Release(it) if it.token == token && it.key == key.as_bytes() => Some(it.clone()),
             _ => None,
         });
-        given_back.map(|(_, given_back)| given_back)
+        release_frame.map(|(_, release_frame)| release_frame)
     }
 
     /// Waits for the client to close this connection, and returns the time of the EOF.
-    pub(super) fn ended(&self, peer: Peer) -> Result<Instant, Stop> {
+    pub(super) fn wait_for_eof(&self, peer: Peer) -> Result<Instant, Stop> {
         let what = format!("the client closes connection {} of node {}", peer.number, peer.node);
-        let ended =
-            self.take(&what, |event| matches!(event, Event::Ended(other) if *other == peer).then_some(()));
-        ended.map(|(at, ())| at)
+        let eof =
+            self.take(&what, |event| matches!(event, Event::Eof(other) if *other == peer).then_some(()));
+        eof.map(|(at, ())| at)
     }
 
     /// Waits for the result of a call.
-    pub(super) fn ending(&self, call: &Call) -> Result<Ending, Stop> {
+    pub(super) fn result_of(&self, call: &Call) -> Result<CallResult, Stop> {
         let (at, answer) = self.take(&format!("a result for {}", call.what), |event| match event {
-            Event::Answered(answer) if answer.id == call.id => Some(answer.clone()),
+            Event::Completed(answer) if answer.id == call.id => Some(answer.clone()),
             _ => None,
         })?;
-        Ok(Ending { at, answer })
+        Ok(CallResult { at, answer })
     }
 
     /// Waits for the result of a release or for a resend of that release, whichever comes first.
-    pub(super) fn ending_or_again(
+    pub(super) fn result_or_resend(
         &self,
         release: &Call,
         token: u64,
-    ) -> Result<Result<Ending, GivenBack>, Stop> {
+    ) -> Result<Result<CallResult, ReleaseFrame>, Stop> {
         let (at, next) = self.take(&format!("a result for {}", release.what), |event| match event {
-            Event::Answered(answer) if answer.id == release.id => Some(Ok(answer.clone())),
-            Event::GivenBack(it) if it.token == token => Some(Err(it.clone())),
+            Event::Completed(answer) if answer.id == release.id => Some(Ok(answer.clone())),
+            Event::Release(it) if it.token == token => Some(Err(it.clone())),
             _ => None,
         })?;
-        Ok(next.map(|answer| Ending { at, answer }))
+        Ok(next.map(|answer| CallResult { at, answer }))
     }
 
     /// Checks that a call returns `result`.
-    pub(super) fn expect(&self, call: &Call, result: &str) -> Result<Ending, Stop> {
+    pub(super) fn expect(&self, call: &Call, result: &str) -> Result<CallResult, Stop> {
         self.expect_one_of(call, &[result])
     }
 
     /// Checks that a call returns one of `results`.
-    pub(super) fn expect_one_of(&self, call: &Call, results: &[&str]) -> Result<Ending, Stop> {
-        let ending = self.ending(call)?;
-        match results.contains(&ending.answer.result.as_str()) {
-            true => Ok(ending),
+    pub(super) fn expect_one_of(&self, call: &Call, results: &[&str]) -> Result<CallResult, Stop> {
+        let outcome = self.result_of(call)?;
+        match results.contains(&outcome.answer.result.as_str()) {
+            true => Ok(outcome),
             false => Err(Stop::failed(
-                format!("{} returned {}", call.what, ending.answer.result),
+                format!("{} returned {}", call.what, outcome.answer.result),
                 results.join(" or "),
             )),
         }
     }
 
     /// Checks that an acquire returns a ticket with this token.
-    pub(super) fn expect_ticket(&self, call: &Call, token: u64) -> Result<Ending, Stop> {
-        let ending = self.expect(call, "ticket")?;
-        match ending.answer.token {
-            Some(given) if given == token => Ok(ending),
+    pub(super) fn expect_ticket(&self, call: &Call, token: u64) -> Result<CallResult, Stop> {
+        let outcome = self.expect(call, "ticket")?;
+        match outcome.answer.token {
+            Some(given) if given == token => Ok(outcome),
             given => Err(Stop::failed(format!("a ticket with token {given:?}"), format!("token {token}"))),
         }
     }
@@ -359,35 +363,35 @@ impl Harness {
     }
 
     /// Grants an acquire and returns the token.
-    pub(super) fn grant(&mut self, asked: &Asked) -> u64 {
+    pub(super) fn grant(&mut self, request: &AcquireFrame) -> u64 {
         let token = self.token();
-        self.grant_with(asked, token);
+        self.grant_with(request, token);
         token
     }
 
-    pub(super) fn grant_with(&self, asked: &Asked, token: u64) {
-        let Asked { owner, ref key, .. } = *asked;
-        self.servers.reply(asked.peer, &Reply::Acquired { token, owner, key: key.clone() });
+    pub(super) fn grant_with(&self, request: &AcquireFrame, token: u64) {
+        let AcquireFrame { owner, ref key, .. } = *request;
+        self.servers.reply(request.peer, &Reply::Acquired { token, owner, key: key.clone() });
     }
 
-    pub(super) fn time_out(&self, asked: &Asked) {
-        self.servers.reply(asked.peer, &Reply::TimedOut { owner: asked.owner, key: asked.key.clone() });
+    pub(super) fn reply_timed_out(&self, request: &AcquireFrame) {
+        self.servers.reply(request.peer, &Reply::TimedOut { owner: request.owner, key: request.key.clone() });
     }
 
-    pub(super) fn refuse(&self, asked: &Asked) {
-        self.servers.reply(asked.peer, &Reply::Busy { owner: asked.owner, key: asked.key.clone() });
+    pub(super) fn reply_busy(&self, request: &AcquireFrame) {
+        self.servers.reply(request.peer, &Reply::Busy { owner: request.owner, key: request.key.clone() });
     }
 
-    pub(super) fn confirm(&self, given_back: &GivenBack) {
-        let GivenBack { token, ref key, .. } = *given_back;
-        self.servers.reply(given_back.peer, &Reply::Released { token, key: key.clone() });
+    pub(super) fn reply_released(&self, release_frame: &ReleaseFrame) {
+        let ReleaseFrame { token, ref key, .. } = *release_frame;
+        self.servers.reply(release_frame.peer, &Reply::Released { token, key: key.clone() });
     }
 
     /// Makes the client acquire `key`, and grants it. Returns the call and the token.
     pub(super) fn hold(&mut self, key: &str) -> Result<(Call, u64), Stop> {
-        let call = self.acquire(&Ask::new(key).wait(secs(30)).lease(secs(60)))?;
-        let asked = self.asked_for(key)?;
-        let token = self.grant(&asked);
+        let call = self.acquire(&AcquireArgs::new(key).wait(secs(30)).lease(secs(60)))?;
+        let request = self.next_acquire_of(key)?;
+        let token = self.grant(&request);
         self.expect_ticket(&call, token)?;
         Ok((call, token))
     }
@@ -395,12 +399,12 @@ impl Harness {
     /// Makes the client acquire `count` keys concurrently, and grants them. Returns each call, token and key.
     pub(super) fn hold_all(&mut self, prefix: &str, count: usize) -> Result<Vec<(Call, u64, String)>, Stop> {
         let keys: Vec<_> = (0..count).map(|number| format!("{prefix}{number}")).collect();
-        let ask = |key: &String| Ask::new(key).wait(secs(60)).lease(secs(120));
-        let calls = keys.iter().map(|key| self.acquire(&ask(key))).collect::<Result<Vec<_>, _>>()?;
+        let args = |key: &String| AcquireArgs::new(key).wait(secs(60)).lease(secs(120));
+        let calls = keys.iter().map(|key| self.acquire(&args(key))).collect::<Result<Vec<_>, _>>()?;
         let mut tokens = BTreeMap::new();
         for _ in 0..count {
-            let asked = self.asked()?;
-            tokens.insert(asked.key.clone(), self.grant(&asked));
+            let request = self.next_acquire()?;
+            tokens.insert(request.key.clone(), self.grant(&request));
         }
         let token_of = |key: &String| tokens.get(key.as_bytes()).copied().unwrap_or_default();
         let tickets: Vec<_> =
@@ -423,16 +427,16 @@ impl Harness {
     /// arrived, on whichever connection.
     pub(super) fn sentinel(&mut self) -> Verdict {
         for key in ["sentinel-1", "sentinel-2"] {
-            let call = self.acquire(&Ask::new(key).wait(secs(30)))?;
-            let asked = self.asked_for(key)?;
-            self.refuse(&asked);
-            self.ending(&call)?;
+            let call = self.acquire(&AcquireArgs::new(key).wait(secs(30)))?;
+            let request = self.next_acquire_of(key)?;
+            self.reply_busy(&request);
+            self.result_of(&call)?;
         }
         Ok(())
     }
 
     /// Makes the first node behave normally, and checks that the client reconnects and sends requests.
-    pub(super) fn is_at_work_again(&mut self) -> Verdict {
+    pub(super) fn expect_recovery(&mut self) -> Verdict {
         self.servers.set_greeting(0, Greeting::Challenge);
         let known = self.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
         self.responded_where(|peer| peer.number > known)?;
@@ -440,35 +444,34 @@ impl Harness {
     }
 
     /// Checks that no unconsumed acquire of `key` has arrived. Call [`sentinel`](Self::sentinel) first.
-    pub(super) fn never_asked(&self, key: &str) -> Verdict {
-        let rogue = self.timeline.untaken(|event| match event {
-            Event::Asked(asked) if asked.key == key.as_bytes() => Some(asked.peer),
+    pub(super) fn expect_no_acquire(&self, key: &str) -> Verdict {
+        let unexpected = self.timeline.untaken(|event| match event {
+            Event::Acquire(request) if request.key == key.as_bytes() => Some(request.peer),
             _ => None,
         });
         let key = readable(key.as_bytes());
-        rogue.map_or(Ok(()), |peer| {
+        unexpected.map_or(Ok(()), |peer| {
             let where_to = format!("over connection {} of node {}", peer.number, peer.node);
             Err(Stop::failed(format!("an acquire of {key} {where_to}"), format!("no such acquire of {key}")))
         })
     }
 
     /// Checks that no unconsumed release with this token has arrived.
-    pub(super) fn never_given_back(&self, token: u64) -> Verdict {
-        let rogue = self.timeline.untaken(|event| match event {
-            Event::GivenBack(given_back) if given_back.token == token => Some(()),
+    pub(super) fn expect_no_release(&self, token: u64) -> Verdict {
+        let unexpected = self.timeline.untaken(|event| match event {
+            Event::Release(release_frame) if release_frame.token == token => Some(()),
             _ => None,
         });
-        rogue.map_or(Ok(()), |()| {
+        unexpected.map_or(Ok(()), |()| {
             Err(Stop::failed(format!("a release with token {token}"), "no such release"))
         })
     }
 
     /// Checks that the client has not closed this connection.
-    pub(super) fn still_open(&self, peer: Peer) -> Verdict {
-        let ended = self
-            .timeline
-            .untaken(|event| matches!(event, Event::Ended(other) if *other == peer).then_some(()));
-        ended.map_or(Ok(()), |()| {
+    pub(super) fn expect_open(&self, peer: Peer) -> Verdict {
+        let eof =
+            self.timeline.untaken(|event| matches!(event, Event::Eof(other) if *other == peer).then_some(()));
+        eof.map_or(Ok(()), |()| {
             Err(Stop::failed("the client closed the connection", "the connection stays open"))
         })
     }

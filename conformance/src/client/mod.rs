@@ -24,7 +24,7 @@ use std::time::Duration;
 use crate::case::{CaseInfo, Stop, Verdict};
 use crate::gaps::Gaps;
 use crate::report::Report;
-use crate::run::{Course, Plan};
+use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
 
@@ -33,7 +33,7 @@ use servers::Greeting;
 pub use shim::{Launch, Program, Shim};
 
 /// The default number of quick cases that run concurrently. They spend most of their time waiting.
-const QUICK_AT_ONCE: usize = 24;
+const QUICK_CONCURRENCY: usize = 24;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -56,7 +56,7 @@ pub struct Suite {
     launcher: Arc<dyn Launch>,
     settings: Settings,
     at_once: usize,
-    course: Course,
+    config: RunConfig,
 }
 
 impl Suite {
@@ -69,15 +69,15 @@ impl Suite {
                 tolerance: Duration::from_secs(2),
                 seed: fastrand::u64(..),
             },
-            at_once: QUICK_AT_ONCE,
-            course: Course { subject: "the client".to_owned(), ..Course::default() },
+            at_once: QUICK_CONCURRENCY,
+            config: RunConfig { subject: "the client".to_owned(), ..RunConfig::default() },
         }
     }
 
     /// Sets the client's name in the report.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
-        self.course.subject = subject.into();
+        self.config.subject = subject.into();
         self
     }
 
@@ -115,14 +115,14 @@ impl Suite {
     /// Selects the cases to run.
     #[must_use]
     pub fn select(mut self, selection: Selection) -> Self {
-        self.course.selection = selection;
+        self.config.selection = selection;
         self
     }
 
     /// Sets the expected failures.
     #[must_use]
     pub fn known_gaps(mut self, gaps: Gaps) -> Self {
-        self.course.gaps = gaps;
+        self.config.gaps = gaps;
         self
     }
 
@@ -130,19 +130,19 @@ impl Suite {
     /// with a conforming client.
     #[must_use]
     pub fn run(self) -> Report {
-        let Self { launcher, settings, at_once, course } = self;
-        let plan = Plan {
-            quick_at_once: at_once,
+        let Self { launcher, settings, at_once, config } = self;
+        let schedule = Schedule {
+            quick_concurrency: at_once,
             limit: CASE_LIMIT + settings.timeout,
             tolerance: settings.tolerance,
         };
         let harness =
             move |transcript: &Transcript| Harness::new(Arc::clone(&launcher), transcript, settings);
         let for_cases = harness.clone();
-        course.run(
+        config.run(
             settings.seed,
             cases::all(),
-            plan,
+            schedule,
             || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
             // Any failure may be caused by load: the client shares this machine, and most cases depend on
             // timing.
@@ -153,7 +153,7 @@ impl Suite {
 
 impl std::fmt::Debug for Suite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Suite").field("subject", &self.course.subject).finish_non_exhaustive()
+        f.debug_struct("Suite").field("subject", &self.config.subject).finish_non_exhaustive()
     }
 }
 

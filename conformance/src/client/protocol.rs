@@ -10,7 +10,7 @@ pub(super) enum Command {
     Open {
         id: u64,
         #[serde(flatten)]
-        setting: Setting,
+        options: ClientOptions,
         /// A copy of the secret under its deprecated name, which older shims read.
         #[serde(skip_serializing_if = "Option::is_none")]
         token: Option<String>,
@@ -29,7 +29,7 @@ pub(super) enum Command {
 
 /// The options of a client. `None` selects the client's default.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
-pub(super) struct Setting {
+pub(super) struct ClientOptions {
     /// `host:port` of every node.
     pub(super) addresses: Vec<String>,
     /// The shared secret (`AU-2`).
@@ -66,7 +66,7 @@ pub(super) struct Acquire {
 
 /// A response from the shim.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct ShimResponse {
     /// The id of the command.
     pub(super) id: u64,
     /// A result name from SPEC.md, in `snake_case`.
@@ -133,13 +133,13 @@ mod tests {
             text(&Command::Acquire(acquire)),
             r#"{"do":"acquire","id":1,"key":"k","min_work_budget_ms":0,"wait_ms":2000}"#,
         );
-        let setting = Setting {
+        let options = ClientOptions {
             addresses: vec!["a:1".into()],
             first_owner: Some(u64::MAX.to_string()),
-            ..Setting::default()
+            ..ClientOptions::default()
         };
         assert_eq!(
-            text(&Command::Open { id: 1, setting, token: None }),
+            text(&Command::Open { id: 1, options, token: None }),
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);
@@ -147,13 +147,13 @@ mod tests {
 
     #[test]
     fn unavailable_is_a_timeout() {
-        let answer: Answer = serde_json::from_str(r#"{"id":1,"result":"unavailable"}"#).unwrap();
+        let answer: ShimResponse = serde_json::from_str(r#"{"id":1,"result":"unavailable"}"#).unwrap();
         assert_eq!(answer.result, "timeout");
     }
 
     #[test]
     fn a_token_is_a_number_or_text() {
-        let token = |text: &str| serde_json::from_str::<Answer>(text).map(|answer| answer.token).ok();
+        let token = |text: &str| serde_json::from_str::<ShimResponse>(text).map(|answer| answer.token).ok();
         assert_eq!(token(r#"{"id":1,"result":"ticket","token":7}"#), Some(Some(7)));
         assert_eq!(
             token(r#"{"id":1,"result":"ticket","token":"18446744073709551615"}"#),

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::socket::{Security, Socket};
-use super::timeline::{Asked, Event, GivenBack, Peer, Timeline};
+use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline};
 use crate::transcript::{Transcript, readable};
 use crate::wire::{self, Decoder, Message as _, Reply, Request};
 
@@ -38,7 +38,7 @@ struct Shared {
     transcript: Transcript,
     secret: Vec<u8>,
     state: Mutex<State>,
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ impl Servers {
             transcript: transcript.clone(),
             secret: secret.to_vec(),
             state: Mutex::default(),
-            is_over: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), nodes: Vec::new() }
     }
@@ -103,24 +103,24 @@ impl Servers {
 
     /// Sends a reply.
     pub(super) fn reply(&self, peer: Peer, reply: &Reply) {
-        self.say(peer, &reply.encode(), reply.to_string());
+        self.send(peer, &reply.encode(), reply.to_string());
     }
 
     /// Sends arbitrary bytes.
-    pub(super) fn say(&self, peer: Peer, bytes: &[u8], meaning: impl Into<String>) {
-        say(&self.shared, peer, bytes, meaning.into());
+    pub(super) fn send(&self, peer: Peer, bytes: &[u8], meaning: impl Into<String>) {
+        send(&self.shared, peer, bytes, meaning.into());
     }
 
     /// Closes a connection gracefully: shuts down writing and keeps reading (`TR-9`).
     pub(super) fn close(&self, peer: Peer) {
         self.shared.transcript.event(&name(peer), "closed by the server");
-        self.with(peer, Socket::end_writing);
+        self.with(peer, Socket::half_close);
     }
 
     /// Half-closes the transport without a TLS `close_notify` (`TR-12`).
-    pub(super) fn cut(&self, peer: Peer) {
+    pub(super) fn close_without_notify(&self, peer: Peer) {
         self.shared.transcript.event(&name(peer), "closed by the server without close_notify");
-        self.with(peer, Socket::cut);
+        self.with(peer, Socket::close_without_notify);
     }
 
     /// Resets a connection.
@@ -139,7 +139,7 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Release);
+        self.shared.is_stopped.store(true, Ordering::Release);
         for node in &self.nodes {
             // Wake the node's thread, which is blocked in `accept`.
             _ = TcpStream::connect(node);
@@ -157,7 +157,7 @@ fn name(peer: Peer) -> String {
 fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &Security) {
     for number in 1.. {
         let Ok((stream, _)) = listener.accept() else { return };
-        if shared.is_over.load(Ordering::Acquire) {
+        if shared.is_stopped.load(Ordering::Acquire) {
             return;
         }
         let at = Instant::now();
@@ -180,7 +180,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
             }
             Greeting::Silence => None,
             Greeting::Bytes(bytes) => {
-                say(shared, peer, &bytes, "a greeting".to_owned());
+                send(shared, peer, &bytes, "a greeting".to_owned());
                 None
             }
             Greeting::Close => {
@@ -209,10 +209,10 @@ fn challenge(shared: &Shared, peer: Peer) {
         }
         nonce
     };
-    say(shared, peer, &[b"sha256 ", &nonce[..], b"\n"].concat(), "the challenge".to_owned());
+    send(shared, peer, &[b"sha256 ", &nonce[..], b"\n"].concat(), "the challenge".to_owned());
 }
 
-fn say(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
+fn send(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
     let stream = {
         let state = shared.lock();
         let connection = state.connections.iter().find(|it| it.peer == peer);
@@ -221,7 +221,7 @@ fn say(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
     shared.transcript.sent(&name(peer), bytes, meaning);
     // The reader thread detects a disconnected client.
     if let Some(stream) = stream {
-        stream.say(bytes);
+        stream.send(bytes);
     }
 }
 
@@ -239,7 +239,7 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
         let at = Instant::now();
         if len == 0 {
             shared.transcript.event(&who, "EOF from the client");
-            return shared.timeline.add(at, Event::Ended(peer));
+            return shared.timeline.add(at, Event::Eof(peer));
         }
         if !has_responded && decoder.rest().is_empty() && buffer[0] == TLS_HANDSHAKE {
             shared.transcript.event(&who, "TLS handshake on a plaintext port");
@@ -256,11 +256,11 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
                     has_responded = true;
                     receive_response(shared, peer, at, line);
                     if let Some(last_bytes) = last_bytes {
-                        say(shared, peer, last_bytes, readable(last_bytes));
-                        stream.end_writing();
+                        send(shared, peer, last_bytes, readable(last_bytes));
+                        stream.half_close();
                     }
                 }
-                Some(Err(error)) => return receive_noise(shared, peer, at, decoder.rest(), &error),
+                Some(Err(error)) => return receive_malformed(shared, peer, at, decoder.rest(), &error),
             }
         }
         while let Some(next) = decoder.message::<Request>() {
@@ -271,12 +271,12 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
                         // A client may probe at any time (`CC-7`), so cases never see probes.
                         Request::Release { token: 0, key } if key == b"probe" => {
                             let reply = Reply::NotHeld { token: 0, key };
-                            say(shared, peer, &reply.encode(), reply.to_string());
+                            send(shared, peer, &reply.encode(), reply.to_string());
                         }
                         request => shared.timeline.add(at, receive(peer, at, request)),
                     }
                 }
-                Err(error) => return receive_noise(shared, peer, at, decoder.rest(), &error),
+                Err(error) => return receive_malformed(shared, peer, at, decoder.rest(), &error),
             }
         }
     }
@@ -288,25 +288,25 @@ fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) {
         let connection = state.connections.iter().find(|it| it.peer == peer);
         connection.map(|connection| connection.nonce.clone()).unwrap_or_default()
     };
-    let is_right = !nonce.is_empty() && line == wire::response(&shared.secret, &nonce).as_bytes();
-    let meaning = if is_right { "the correct response" } else { "an incorrect response" };
+    let is_correct = !nonce.is_empty() && line == wire::response(&shared.secret, &nonce).as_bytes();
+    let meaning = if is_correct { "the correct response" } else { "an incorrect response" };
     shared.transcript.received(at, &name(peer), &line, meaning);
-    if is_right {
+    if is_correct {
         shared.transcript.authenticated(&name(peer));
     }
-    shared.timeline.add(at, Event::Responded { peer, line, is_right });
+    shared.timeline.add(at, Event::Responded { peer, line, is_correct });
 }
 
-fn receive_noise(shared: &Shared, peer: Peer, at: Instant, bytes: &[u8], error: &wire::Malformed) {
+fn receive_malformed(shared: &Shared, peer: Peer, at: Instant, bytes: &[u8], error: &wire::Malformed) {
     shared.transcript.received(at, &name(peer), bytes, error.to_string());
-    shared.timeline.add(at, Event::Noise { peer, what: error.to_string() });
+    shared.timeline.add(at, Event::Malformed { peer, what: error.to_string() });
 }
 
 fn receive(peer: Peer, at: Instant, request: Request) -> Event {
     match request {
         Request::Acquire { wait, lease, owner, key } => {
-            Event::Asked(Asked { peer, at, wait, lease, owner, key })
+            Event::Acquire(AcquireFrame { peer, at, wait, lease, owner, key })
         }
-        Request::Release { token, key } => Event::GivenBack(GivenBack { peer, at, token, key }),
+        Request::Release { token, key } => Event::Release(ReleaseFrame { peer, at, token, key }),
     }
 }

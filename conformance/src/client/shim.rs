@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use super::protocol::Answer;
+use super::protocol::ShimResponse;
 use super::timeline::{Event, Timeline};
 use crate::transcript::Transcript;
 
@@ -33,7 +33,7 @@ impl<F: Fn() -> io::Result<Shim> + Send + Sync> Launch for F {
 pub struct Shim {
     commands: Box<dyn Write + Send>,
     answers: Box<dyn Read + Send>,
-    complaints: Option<Box<dyn Read + Send>>,
+    stderr_pipe: Option<Box<dyn Read + Send>>,
     child: Option<Child>,
 }
 
@@ -57,7 +57,7 @@ impl Shim {
     /// Wraps a shim that is already running. The suite writes to `commands` and reads from `answers`. The
     /// shim must exit at EOF.
     pub fn new(commands: impl Write + Send + 'static, answers: impl Read + Send + 'static) -> Self {
-        Self { commands: Box::new(commands), answers: Box::new(answers), complaints: None, child: None }
+        Self { commands: Box::new(commands), answers: Box::new(answers), stderr_pipe: None, child: None }
     }
 }
 
@@ -91,25 +91,25 @@ impl Launch for Program {
         Ok(Shim {
             commands: Box::new(child.stdin.take().ok_or_else(missing)?),
             answers: Box::new(child.stdout.take().ok_or_else(missing)?),
-            complaints: child.stderr.take().map(|stderr| Box::new(stderr) as Box<dyn Read + Send>),
+            stderr_pipe: child.stderr.take().map(|stderr| Box::new(stderr) as Box<dyn Read + Send>),
             child: Some(child),
         })
     }
 }
 
 /// A shim whose responses are added to the timeline. Dropping this value kills the shim's process.
-pub(super) struct Running {
+pub(super) struct RunningShim {
     commands: Option<Box<dyn Write + Send>>,
     child: Arc<Mutex<Option<Child>>>,
 }
 
-impl Running {
+impl RunningShim {
     pub(super) fn new(shim: Shim, timeline: &Arc<Timeline>, transcript: &Transcript) -> Self {
-        let Shim { commands, answers, complaints, child } = shim;
-        if let Some(complaints) = complaints {
+        let Shim { commands, answers, stderr_pipe, child } = shim;
+        if let Some(stderr_pipe) = stderr_pipe {
             let transcript = transcript.clone();
             thread::spawn(move || {
-                for line in BufReader::new(complaints).lines().map_while(Result::ok) {
+                for line in BufReader::new(stderr_pipe).lines().map_while(Result::ok) {
                     transcript.event("stderr", line);
                 }
             });
@@ -120,10 +120,10 @@ impl Running {
         thread::spawn(move || {
             for line in BufReader::new(answers).lines().map_while(Result::ok) {
                 let at = Instant::now();
-                match serde_json::from_str::<Answer>(&line) {
+                match serde_json::from_str::<ShimResponse>(&line) {
                     Ok(answer) => {
                         transcript.event("shim", format!("response {line}"));
-                        timeline.add(at, Event::Answered(answer));
+                        timeline.add(at, Event::Completed(answer));
                     }
                     Err(error) => {
                         transcript.event("shim", format!("invalid response ({error}): {line}"));
@@ -146,7 +146,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningShim {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(child) = self.child.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {

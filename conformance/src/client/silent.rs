@@ -13,11 +13,11 @@ use socket2::{Domain, Socket, Type};
 use crate::case::Stop;
 
 /// The interval between reads of `/proc/net/tcp`.
-const GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a connection attempt must hang before the backlog counts as full.
-const HANGS: Duration = Duration::from_millis(300);
+const HANG_THRESHOLD: Duration = Duration::from_millis(300);
 /// An upper bound on the connections that a backlog of 0 admits.
-const MOST: usize = 16;
+const MAX_BACKLOG: usize = 16;
 
 /// A listener with a full backlog, so that the kernel drops further SYNs.
 pub(super) struct SilentAddress {
@@ -28,7 +28,7 @@ pub(super) struct SilentAddress {
 
 /// The times at which a connection attempt appeared and disappeared.
 #[derive(Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct Attempt {
     pub(super) first: Instant,
     pub(super) gone: Option<Instant>,
 }
@@ -49,8 +49,8 @@ impl SilentAddress {
         listener.listen(0)?;
         let address = listener.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
         let mut backlog = Vec::new();
-        while backlog.len() < MOST {
-            match TcpStream::connect_timeout(&address, HANGS) {
+        while backlog.len() < MAX_BACKLOG {
+            match TcpStream::connect_timeout(&address, HANG_THRESHOLD) {
                 Ok(stream) => backlog.push(stream),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                     return Ok(Self { address, _listener: listener, _backlog: backlog });
@@ -63,8 +63,8 @@ impl SilentAddress {
 
     /// Records connection attempts by local port for up to `time`. Returns early once an attempt has ended
     /// and a later one has started.
-    pub(super) fn watch(&self, time: Duration) -> Result<BTreeMap<u16, Seen>, Stop> {
-        let mut seen: BTreeMap<u16, Seen> = BTreeMap::new();
+    pub(super) fn watch(&self, time: Duration) -> Result<BTreeMap<u16, Attempt>, Stop> {
+        let mut seen: BTreeMap<u16, Attempt> = BTreeMap::new();
         let until = Instant::now() + time;
         while Instant::now() < until {
             let ports = connecting(self.address.port()).map_err(|error| {
@@ -72,7 +72,7 @@ impl SilentAddress {
             })?;
             let now = Instant::now();
             for &port in &ports {
-                seen.entry(port).or_insert(Seen { first: now, gone: None });
+                seen.entry(port).or_insert(Attempt { first: now, gone: None });
             }
             for (port, seen) in &mut seen {
                 if !ports.contains(port) {
@@ -83,7 +83,7 @@ impl SilentAddress {
             if gone.is_some_and(|gone| seen.values().any(|seen| seen.first >= gone)) {
                 break;
             }
-            thread::sleep(GLANCE);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(seen)
     }

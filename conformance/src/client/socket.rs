@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
 
-use crate::tcp::TcpEnd;
+use crate::tcp::SharedTcpStream;
 #[cfg(feature = "tls")]
 use crate::tls::TlsStream;
 
@@ -17,7 +17,7 @@ pub(super) struct Security {
 impl Security {
     /// Wraps an accepted connection, in TLS if configured.
     pub(super) fn secure(&self, stream: TcpStream) -> io::Result<Socket> {
-        let tcp = TcpEnd::new(stream);
+        let tcp = SharedTcpStream::new(stream);
         #[cfg(feature = "tls")]
         if let Some(config) = &self.tls {
             let connection = rustls::ServerConnection::new(config.clone()).map_err(io::Error::other)?;
@@ -36,14 +36,14 @@ impl Security {
 /// already closed.
 #[derive(Clone)]
 pub(super) struct Socket {
-    tcp: TcpEnd,
+    tcp: SharedTcpStream,
     #[cfg(feature = "tls")]
     tls: Option<TlsStream>,
 }
 
 impl Socket {
     /// Writes bytes and ignores errors. The reader thread detects a disconnected peer.
-    pub(super) fn say(mut self, bytes: &[u8]) {
+    pub(super) fn send(mut self, bytes: &[u8]) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &mut self.tls {
             _ = tls.write_all(bytes);
@@ -53,17 +53,17 @@ impl Socket {
     }
 
     /// Shuts down writing, with `close_notify` if the connection uses TLS.
-    pub(super) fn end_writing(&self) {
+    pub(super) fn half_close(&self) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             _ = tls.shutdown(Shutdown::Write);
             return;
         }
-        self.cut();
+        self.close_without_notify();
     }
 
     /// Shuts down writing without a TLS `close_notify`.
-    pub(super) fn cut(&self) {
+    pub(super) fn close_without_notify(&self) {
         _ = self.tcp.shutdown(Shutdown::Write);
     }
 

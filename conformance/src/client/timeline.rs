@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
-use super::protocol::Answer;
+use super::protocol::ShimResponse;
 
 /// A client connection, identified by its node and its accept order at that node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -14,7 +14,7 @@ pub(super) struct Peer {
 
 /// An acquire frame received from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Asked {
+pub(super) struct AcquireFrame {
     pub(super) peer: Peer,
     pub(super) at: Instant,
     pub(super) wait: u8,
@@ -25,7 +25,7 @@ pub(super) struct Asked {
 
 /// A release frame received from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct GivenBack {
+pub(super) struct ReleaseFrame {
     pub(super) peer: Peer,
     pub(super) at: Instant,
     pub(super) token: u64,
@@ -40,18 +40,18 @@ pub(super) enum Event {
     Responded {
         peer: Peer,
         line: Vec<u8>,
-        is_right: bool,
+        is_correct: bool,
     },
-    Asked(Asked),
-    GivenBack(GivenBack),
+    Acquire(AcquireFrame),
+    Release(ReleaseFrame),
     /// A malformed frame and a description of the error.
-    Noise {
+    Malformed {
         peer: Peer,
         what: String,
     },
     /// EOF from the client.
-    Ended(Peer),
-    Answered(Answer),
+    Eof(Peer),
+    Completed(ShimResponse),
     /// The shim exited, with its exit code if known.
     Exited(Option<i32>),
 }
@@ -65,11 +65,11 @@ struct Entry {
 
 /// The reason an expected event did not arrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Missing {
+pub(super) enum WaitError {
     /// The timeout expired.
     TimedOut,
     /// The client sent a malformed frame.
-    Noise(String),
+    Malformed(String),
     /// The shim exited.
     Exited(Option<i32>),
 }
@@ -78,14 +78,14 @@ pub(super) enum Missing {
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     entries: Mutex<Vec<Entry>>,
-    grown: Condvar,
+    changed: Condvar,
 }
 
 impl Timeline {
     pub(super) fn add(&self, at: Instant, event: Event) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.push(Entry { at, event, is_taken: false });
-        self.grown.notify_all();
+        self.changed.notify_all();
     }
 
     /// Consumes the first unconsumed event that `pick` accepts, waiting for one until `until`.
@@ -93,25 +93,25 @@ impl Timeline {
         &self,
         until: Instant,
         mut pick: impl FnMut(&Event) -> Option<T>,
-    ) -> Result<(Instant, T), Missing> {
+    ) -> Result<(Instant, T), WaitError> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut looked_at = 0;
+        let mut scanned = 0;
         loop {
-            for entry in entries.iter_mut().skip(looked_at).filter(|entry| !entry.is_taken) {
+            for entry in entries.iter_mut().skip(scanned).filter(|entry| !entry.is_taken) {
                 if let Some(picked) = pick(&entry.event) {
                     entry.is_taken = true;
                     return Ok((entry.at, picked));
                 }
             }
-            looked_at = entries.len();
-            if let Some(missing) = entries.iter().find_map(Entry::ends_all) {
+            scanned = entries.len();
+            if let Some(missing) = entries.iter().find_map(Entry::fatal_error) {
                 return Err(missing);
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Missing::TimedOut);
+                return Err(WaitError::TimedOut);
             }
-            entries = self.grown.wait_timeout(entries, left).unwrap_or_else(PoisonError::into_inner).0;
+            entries = self.changed.wait_timeout(entries, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
@@ -130,12 +130,13 @@ impl Timeline {
 
 impl Entry {
     /// Returns the error if this event makes further waiting pointless.
-    fn ends_all(&self) -> Option<Missing> {
+    fn fatal_error(&self) -> Option<WaitError> {
         match &self.event {
-            Event::Noise { peer, what } => {
-                Some(Missing::Noise(format!("over connection {} of node {}: {what}", peer.number, peer.node)))
-            }
-            Event::Exited(code) => Some(Missing::Exited(*code)),
+            Event::Malformed { peer, what } => Some(WaitError::Malformed(format!(
+                "over connection {} of node {}: {what}",
+                peer.number, peer.node
+            ))),
+            Event::Exited(code) => Some(WaitError::Exited(*code)),
             _ => None,
         }
     }
@@ -147,13 +148,13 @@ mod tests {
 
     use super::*;
 
-    fn ended(number: usize) -> Event {
-        Event::Ended(Peer { node: 0, number })
+    fn eof(number: usize) -> Event {
+        Event::Eof(Peer { node: 0, number })
     }
 
-    fn any_end(event: &Event) -> Option<usize> {
+    fn any_eof(event: &Event) -> Option<usize> {
         match event {
-            Event::Ended(peer) => Some(peer.number),
+            Event::Eof(peer) => Some(peer.number),
             _ => None,
         }
     }
@@ -162,34 +163,34 @@ mod tests {
     fn each_event_is_taken_once_and_in_order() {
         let timeline = Timeline::default();
         let now = Instant::now();
-        [1, 2].into_iter().for_each(|number| timeline.add(now, ended(number)));
-        let second = |event: &Event| any_end(event).filter(|&number| number == 2);
+        [1, 2].into_iter().for_each(|number| timeline.add(now, eof(number)));
+        let second = |event: &Event| any_eof(event).filter(|&number| number == 2);
         assert_eq!(timeline.take(now, second), Ok((now, 2)));
-        assert_eq!(timeline.take(now, any_end), Ok((now, 1)));
-        assert_eq!(timeline.take(now, any_end), Err(Missing::TimedOut));
-        assert_eq!(timeline.seen(any_end), [(now, 1), (now, 2)]);
+        assert_eq!(timeline.take(now, any_eof), Ok((now, 1)));
+        assert_eq!(timeline.take(now, any_eof), Err(WaitError::TimedOut));
+        assert_eq!(timeline.seen(any_eof), [(now, 1), (now, 2)]);
     }
 
     #[test]
-    fn what_comes_later_is_waited_for() {
+    fn take_waits_for_a_later_event() {
         let timeline = Timeline::default();
         std::thread::scope(|scope| {
             let taker = scope.spawn(|| {
                 let until = Instant::now() + Duration::from_secs(60);
-                timeline.take(until, any_end).map(|(_, number)| number)
+                timeline.take(until, any_eof).map(|(_, number)| number)
             });
-            timeline.add(Instant::now(), ended(3));
+            timeline.add(Instant::now(), eof(3));
             assert_eq!(taker.join().expect("no panic"), Ok(3));
         });
     }
 
     #[test]
-    fn nobody_waits_for_a_shim_that_is_gone() {
+    fn take_fails_immediately_after_the_shim_exits() {
         let timeline = Timeline::default();
         timeline.add(Instant::now(), Event::Exited(Some(89)));
-        timeline.add(Instant::now(), ended(1));
+        timeline.add(Instant::now(), eof(1));
         let until = Instant::now() + Duration::from_secs(60);
-        assert!(timeline.take(until, any_end).is_ok(), "what came is there all the same");
-        assert_eq!(timeline.take(until, any_end), Err(Missing::Exited(Some(89))));
+        assert!(timeline.take(until, any_eof).is_ok(), "recorded events remain available");
+        assert_eq!(timeline.take(until, any_eof), Err(WaitError::Exited(Some(89))));
     }
 }

@@ -10,9 +10,9 @@ use crate::case::Stop;
 pub(super) enum Certificate {
     /// The server does not use TLS.
     None,
-    Right,
-    OfAnotherAuthority,
-    ForAnotherName,
+    Valid,
+    UntrustedCa,
+    WrongName,
     Expired,
 }
 
@@ -39,9 +39,9 @@ impl Trust {
     pub(super) fn security(&self, certificate: Certificate) -> Result<Security, Stop> {
         let server = match certificate {
             Certificate::None => return Ok(Security::default()),
-            Certificate::Right => self.trusted.server("localhost", false),
-            Certificate::OfAnotherAuthority => self.other.server("localhost", false),
-            Certificate::ForAnotherName => self.trusted.server("elsewhere.example", false),
+            Certificate::Valid => self.trusted.server("localhost", false),
+            Certificate::UntrustedCa => self.other.server("localhost", false),
+            Certificate::WrongName => self.trusted.server("elsewhere.example", false),
             Certificate::Expired => self.trusted.server("localhost", true),
         };
         Ok(Security { tls: Some(server.map_err(|error| not_run(&*error))?) })

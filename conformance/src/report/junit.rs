@@ -50,9 +50,9 @@ fn write_error(out: &mut String, name: &str, message: &str) -> fmt::Result {
 
 fn write_case(out: &mut String, case: &CaseReport) -> fmt::Result {
     let id = case.info.id;
-    let room = id.split('/').next().unwrap_or(id);
+    let group = id.split('/').next().unwrap_or(id);
     let time = case.duration.as_secs_f64();
-    write!(out, r#"<testcase classname="{room}" name="{id}" time="{time:.3}">"#)?;
+    write!(out, r#"<testcase classname="{group}" name="{id}" time="{time:.3}">"#)?;
     match &case.outcome {
         Outcome::Passed => {}
         Outcome::NotRun(reason) => write_skipped(out, &format!("not run: {reason}"))?,

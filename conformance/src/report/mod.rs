@@ -88,7 +88,7 @@ impl Report {
     }
 }
 
-/// Formats the report with [`text`].
+/// Formats the report with [`text()`].
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&text(self))

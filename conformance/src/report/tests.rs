@@ -28,7 +28,7 @@ fn failure() -> Failure {
 
 /// U01
 #[test]
-fn success_is_that_something_passed_and_no_must_failed() {
+fn success_requires_a_pass_and_no_must_failure() {
     use Level::{Must, Should};
     let passed = (Must, Outcome::Passed);
     let not_run = (Must, Outcome::NotRun("no limits".to_owned()));
@@ -57,7 +57,7 @@ fn three() -> Report {
 
 /// U05
 #[test]
-fn the_json_has_every_case_and_agrees_with_the_exit_code() {
+fn json_lists_every_case_and_matches_the_exit_code() {
     let value: serde_json::Value = serde_json::from_str(&json(&three())).unwrap();
     assert_eq!(value["success"], false);
     assert_eq!(value["cases"][0]["outcome"], "passed");
@@ -69,7 +69,7 @@ fn the_json_has_every_case_and_agrees_with_the_exit_code() {
 
 /// U01, U05
 #[test]
-fn the_junit_has_a_failure_only_for_what_fails_the_run() {
+fn junit_reports_only_must_failures_as_failures() {
     let xml = junit(&three());
     assert!(
         xml.contains(
@@ -92,7 +92,7 @@ fn two_failures() -> Report {
 }
 
 #[test]
-fn the_first_lines_of_the_text_name_each_fault_and_the_rest_says_why() {
+fn text_lists_summaries_before_details() {
     let text = text(&two_failures());
     let first =
         "FAILED a/second: this & that; expected: one, or: two\nFAILED b/third: nothing; expected: R\n\n";
@@ -105,7 +105,7 @@ fn the_first_lines_of_the_text_name_each_fault_and_the_rest_says_why() {
 }
 
 #[test]
-fn failures_that_are_the_same_are_told_once() {
+fn identical_failures_are_grouped() {
     let text = text(&three());
     assert!(text.starts_with("FAILED a/second and 1 more: this & that"), "{text}");
     assert!(text.contains("    Same failure in: b/third\n"), "{text}");
@@ -135,7 +135,7 @@ fn the_handshake_is_shown_once() {
 }
 
 #[test]
-fn the_text_has_the_end_of_a_long_transcript() {
+fn text_shows_the_tail_of_a_long_transcript() {
     let mut report = three();
     let transcript = Transcript::new();
     (0..100).for_each(|number| transcript.event("C1", format!("event {number}")));
@@ -147,7 +147,7 @@ fn the_text_has_the_end_of_a_long_transcript() {
 }
 
 #[test]
-fn a_server_that_is_down_is_one_error_everywhere() {
+fn setup_error_appears_in_every_format() {
     let report = Report { setup_error: Some("connection refused".to_owned()), ..report(&[]) };
     assert_eq!(text(&report), "cannot test a \"server\": connection refused\n");
     assert!(

@@ -27,7 +27,7 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
     }
     let groups = groups(report);
     if groups.len() > 1 {
-        groups.iter().try_for_each(|group| write_name(out, group))?;
+        groups.iter().try_for_each(|group| write_headline(out, group))?;
         writeln!(out)?;
     }
     let mut is_handshake_shown = false;
@@ -45,7 +45,7 @@ fn groups(report: &Report) -> Vec<Group<'_>> {
     let mut groups: Vec<Group<'_>> = Vec::new();
     for case in report.failed() {
         let (Outcome::Failed(failure) | Outcome::Inconclusive(failure)) = &case.outcome else { continue };
-        match groups.iter_mut().find(|group| are_alike(group[0], (case, failure))) {
+        match groups.iter_mut().find(|group| is_same_failure(group[0], (case, failure))) {
             Some(group) => group.push((case, failure)),
             None => groups.push(vec![(case, failure)]),
         }
@@ -54,17 +54,17 @@ fn groups(report: &Report) -> Vec<Group<'_>> {
 }
 
 /// Returns whether two failures are identical apart from their case ids, timestamps and handshakes.
-fn are_alike(one: (&CaseReport, &Failure), other: (&CaseReport, &Failure)) -> bool {
+fn is_same_failure(one: (&CaseReport, &Failure), other: (&CaseReport, &Failure)) -> bool {
     let is_same_kind = std::mem::discriminant(&one.0.outcome) == std::mem::discriminant(&other.0.outcome);
-    let said = |line: &Line| (line.who.clone(), line.direction, line.bytes.clone(), line.meaning.clone());
+    let content = |line: &Line| (line.who.clone(), line.direction, line.bytes.clone(), line.meaning.clone());
     let lines = |case: &CaseReport| {
-        case.transcript.iter().filter(|line| !line.is_handshake).map(said).collect::<Vec<_>>()
+        case.transcript.iter().filter(|line| !line.is_handshake).map(content).collect::<Vec<_>>()
     };
     is_same_kind && one.1 == other.1 && lines(one.0) == lines(other.0)
 }
 
 /// Writes the one-line summary of a group of failures.
-fn write_name(out: &mut String, group: &Group<'_>) -> std::fmt::Result {
+fn write_headline(out: &mut String, group: &Group<'_>) -> std::fmt::Result {
     let (case, Failure { got, right }) = group[0];
     let word = match &case.outcome {
         Outcome::Inconclusive(_) => "INCONCLUSIVE (test machine overloaded)",
@@ -78,7 +78,7 @@ fn write_name(out: &mut String, group: &Group<'_>) -> std::fmt::Result {
 }
 
 fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut bool) -> std::fmt::Result {
-    write_name(out, group)?;
+    write_headline(out, group)?;
     let (case, _) = group[0];
     let level = match case.info.level {
         Level::Must => "MUST",
@@ -90,11 +90,11 @@ fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut b
         writeln!(out, "    Same failure in: {}", others.join(", "))?;
     }
     let steps = steps(&case.transcript);
-    let left_out = steps.len().saturating_sub(MAX_LINES);
-    if left_out > 0 {
-        writeln!(out, "              ... {left_out} earlier lines omitted (see --json)")?;
+    let omitted = steps.len().saturating_sub(MAX_LINES);
+    if omitted > 0 {
+        writeln!(out, "              ... {omitted} earlier lines omitted (see --json)")?;
     }
-    for step in &steps[left_out..] {
+    for step in &steps[omitted..] {
         match step {
             Step::Line(line) => writeln!(out, "  {line}")?,
             Step::Handshake(lines) if !*is_handshake_shown => {
@@ -125,11 +125,11 @@ enum Step<'a> {
 fn steps(transcript: &[Line]) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
     for (at, line) in transcript.iter().enumerate() {
-        let is_of_the_same = |other: &&Line| other.is_handshake && other.who == line.who;
+        let is_same_handshake = |other: &&Line| other.is_handshake && other.who == line.who;
         if !line.is_handshake {
             steps.push(Step::Line(line));
-        } else if !transcript[at + 1..].iter().any(|other| is_of_the_same(&other)) {
-            steps.push(Step::Handshake(transcript.iter().filter(is_of_the_same).collect()));
+        } else if !transcript[at + 1..].iter().any(|other| is_same_handshake(&other)) {
+            steps.push(Step::Handshake(transcript.iter().filter(is_same_handshake).collect()));
         }
     }
     steps

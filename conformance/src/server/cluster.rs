@@ -55,17 +55,17 @@ impl Cluster {
         self.leader.load(Ordering::Relaxed)
     }
 
-    pub(super) fn leads(&self, node: usize) {
+    pub(super) fn set_leader(&self, node: usize) {
         self.leader.store(node, Ordering::Relaxed);
     }
 
     /// Records that a node was told to stop. It may still accept connections for a while.
-    pub(super) fn told_to_end(&self, node: usize) {
+    pub(super) fn mark_stopped(&self, node: usize) {
         self.stopped.lock().unwrap_or_else(PoisonError::into_inner).push(node);
     }
 
     /// Returns the indices of the nodes that were not told to stop.
-    pub(super) fn left(&self) -> Vec<usize> {
+    pub(super) fn running(&self) -> Vec<usize> {
         let stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         (0..self.nodes.len()).filter(|node| !stopped.contains(node)).collect()
     }

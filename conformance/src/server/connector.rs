@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::tcp::TcpEnd;
+use crate::tcp::SharedTcpStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The socket receive buffer size, in bytes.
@@ -55,18 +55,18 @@ type Hook<T> = Box<dyn Fn(T) -> io::Result<()> + Send>;
 pub struct Link {
     pub(super) reader: Box<dyn Read + Send>,
     pub(super) writer: Box<dyn Write + Send>,
-    pub(super) ends: Ends,
+    pub(super) hooks: CloseHooks,
 }
 
 /// The callbacks that close a connection. Dropping this value shuts the connection down.
 #[derive(Default)]
-pub(super) struct Ends {
+pub(super) struct CloseHooks {
     pub(super) shutdown: Option<Hook<Shutdown>>,
     pub(super) cut: Option<Hook<()>>,
     pub(super) reset: Option<Hook<()>>,
 }
 
-impl Drop for Ends {
+impl Drop for CloseHooks {
     fn drop(&mut self) {
         if let Some(shutdown) = &self.shutdown {
             // The connection may already be closed.
@@ -79,28 +79,28 @@ impl Link {
     /// Creates a link from the two halves of a connection. Each half runs on its own thread and may block. A
     /// zero-length read or `UnexpectedEof` means EOF.
     pub fn new(reader: impl Read + Send + 'static, writer: impl Write + Send + 'static) -> Self {
-        Self { reader: Box::new(reader), writer: Box::new(writer), ends: Ends::default() }
+        Self { reader: Box::new(reader), writer: Box::new(writer), hooks: CloseHooks::default() }
     }
 
     /// Sets the callback that shuts down writing (so the peer reads EOF) or both directions (so a blocked
     /// read returns). Required by the half-close cases.
     #[must_use]
     pub fn with_shutdown(mut self, shutdown: impl Fn(Shutdown) -> io::Result<()> + Send + 'static) -> Self {
-        self.ends.shutdown = Some(Box::new(shutdown));
+        self.hooks.shutdown = Some(Box::new(shutdown));
         self
     }
 
     /// Sets the callback that half-closes the underlying transport without a TLS `close_notify` (`TR-12`).
     #[must_use]
     pub fn with_cut(mut self, cut: impl Fn() -> io::Result<()> + Send + 'static) -> Self {
-        self.ends.cut = Some(Box::new(move |()| cut()));
+        self.hooks.cut = Some(Box::new(move |()| cut()));
         self
     }
 
     /// Sets the callback that resets the connection. Required by the reset cases.
     #[must_use]
     pub fn with_reset(mut self, reset: impl Fn() -> io::Result<()> + Send + 'static) -> Self {
-        self.ends.reset = Some(Box::new(move |()| reset()));
+        self.hooks.reset = Some(Box::new(move |()| reset()));
         self
     }
 }
@@ -113,7 +113,7 @@ impl fmt::Debug for Link {
 
 impl From<TcpStream> for Link {
     fn from(stream: TcpStream) -> Self {
-        let end = TcpEnd::new(stream);
+        let end = SharedTcpStream::new(stream);
         let [shutdown, reset] = [end.clone(), end.clone()];
         Self::new(end.clone(), end)
             .with_shutdown(move |how| shutdown.shutdown(how))

@@ -4,79 +4,79 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::bench::Bench;
+use super::context::CaseContext;
 use super::extended;
-use super::peer::{Heard, Peer};
+use super::peer::{Peer, Received};
 use super::wires::Wire;
 use crate::case::{Failure, Stop, Verdict};
 use crate::wire::Reply;
 
 /// Checks, before the first case, that the server completes the handshake and answers a request.
-pub(super) fn set_up(mut bench: Bench, wire: Wire) -> Result<(), String> {
+pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String> {
     let reason = |stop: Stop| match stop {
         Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => failure.got,
         Stop::NotRun(reason) => reason,
     };
     if wire == Wire::V3 {
-        let served = bench.v3().and_then(|mut peer| peer.sentinel(&bench.key("k")));
+        let served = context.v3().and_then(|mut peer| peer.sentinel(&context.key("k")));
         return served.map_err(|stop| format!("over V3: {}", reason(stop)));
     }
-    if wire == Wire::Text && bench.cluster().is_ok() {
-        find_leader(&mut bench).map_err(reason)?;
+    if wire == Wire::Text && context.cluster().is_ok() {
+        find_leader(&mut context).map_err(reason)?;
     }
-    let mut peer = bench.stranger_over(wire).map_err(reason)?;
+    let mut peer = context.connect_over(wire).map_err(reason)?;
     let line = peer.challenge_line().map_err(|stop| {
         format!("no valid challenge: {} (does --tls match the server's configuration?)", reason(stop))
     })?;
     let space = line.iter().position(|&byte| byte == b' ').map_or(line.len(), |space| space + 1);
     if wire == Wire::Text {
-        bench.settings().offers_extension.get_or_init(|| extended::is_offered(&line[space..]));
+        context.settings().offers_extension.get_or_init(|| extended::is_offered(&line[space..]));
     }
     let response = peer.response(&line[space..]);
-    peer.send_meaning(&response, "the response").map_err(reason)?;
-    match first_answer(&bench, &mut peer).map_err(reason)? {
-        Heard::Reply(Reply::Error { reason }) if reason == b"auth_failed" => {
+    peer.send_described(&response, "the response").map_err(reason)?;
+    match probe(&context, &mut peer).map_err(reason)? {
+        Received::Reply(Reply::Error { reason }) if reason == b"auth_failed" => {
             Err("authentication failed: wrong secret (check --secret-file)".to_owned())
         }
-        heard if is_service(&heard) => Ok(()),
+        received if is_executed_reply(&received) => Ok(()),
         other => Err(format!("{other} right after the handshake")),
     }
 }
 
 /// Checks, before each case, that the server serves a well-behaved client.
-pub(super) fn is_served(bench: &mut Bench, wire: Wire) -> Verdict {
-    const WHO: &str = "on a well-behaved control connection";
-    if wire == Wire::Text && bench.cluster().is_ok() {
-        find_leader(bench)?;
+pub(super) fn expect_served(context: &mut CaseContext, wire: Wire) -> Verdict {
+    const CONNECTION: &str = "on a well-behaved control connection";
+    if wire == Wire::Text && context.cluster().is_ok() {
+        find_leader(context)?;
     }
-    let heard = match wire {
-        Wire::Text => bench.peer().and_then(|mut peer| first_answer(bench, &mut peer)),
-        Wire::T2 => bench.t2().and_then(|mut peer| first_answer(bench, &mut peer)),
-        Wire::V3 => return bench.v3().and_then(|mut peer| peer.sentinel(&bench.key("k"))),
+    let received = match wire {
+        Wire::Text => context.peer().and_then(|mut peer| probe(context, &mut peer)),
+        Wire::T2 => context.t2().and_then(|mut peer| probe(context, &mut peer)),
+        Wire::V3 => return context.v3().and_then(|mut peer| peer.sentinel(&context.key("k"))),
     };
-    match heard {
-        Ok(heard) if is_service(&heard) => Ok(()),
-        Ok(other) => Err(Stop::failed(format!("{other}, {WHO}"), "N, not held")),
+    match received {
+        Ok(received) if is_executed_reply(&received) => Ok(()),
+        Ok(other) => Err(Stop::failed(format!("{other}, {CONNECTION}"), "N, not held")),
         Err(Stop::Failed(Failure { got, right })) => {
-            Err(Stop::Failed(Failure { got: format!("{got}, {WHO}"), right }))
+            Err(Stop::Failed(Failure { got: format!("{got}, {CONNECTION}"), right }))
         }
         Err(stop) => Err(stop),
     }
 }
 
 /// Waits until a cluster node serves requests, and records that node as the leader.
-pub(super) fn find_leader(bench: &mut Bench) -> Verdict {
+pub(super) fn find_leader(context: &mut CaseContext) -> Verdict {
     const PAUSE: Duration = Duration::from_millis(100);
-    let cluster = bench.cluster()?;
-    let deadline = Instant::now() + bench.settings().timeout;
+    let cluster = context.cluster()?;
+    let deadline = Instant::now() + context.settings().timeout;
     loop {
         // Skip stopped nodes, which may briefly keep serving. Try the last known leader first.
-        let mut left = cluster.left();
-        left.sort_by_key(|&node| node != cluster.leader());
-        for node in left {
-            let heard = bench.node(node).and_then(|mut peer| first_answer(bench, &mut peer));
-            if heard.is_ok_and(|heard| is_service(&heard)) {
-                cluster.leads(node);
+        let mut running = cluster.running();
+        running.sort_by_key(|&node| node != cluster.leader());
+        for node in running {
+            let received = context.node(node).and_then(|mut peer| probe(context, &mut peer));
+            if received.is_ok_and(|received| is_executed_reply(&received)) {
+                cluster.set_leader(node);
                 return Ok(());
             }
         }
@@ -88,13 +88,13 @@ pub(super) fn find_leader(bench: &mut Bench) -> Verdict {
 }
 
 /// Sends a release of an unheld key and returns the reply.
-fn first_answer(bench: &Bench, peer: &mut Peer) -> Result<Heard, Stop> {
-    let key = bench.key("k");
+fn probe(context: &CaseContext, peer: &mut Peer) -> Result<Received, Stop> {
+    let key = context.key("k");
     peer.release(1, &key)?;
-    peer.hear("N, not held")
+    peer.recv("N, not held")
 }
 
 /// Returns whether the server executed the request. Checking that the reply is correct is left to the cases.
-fn is_service(heard: &Heard) -> bool {
-    matches!(heard, Heard::Reply(reply) if !matches!(reply, Reply::Error { .. } | Reply::Moved { .. }))
+fn is_executed_reply(received: &Received) -> bool {
+    matches!(received, Received::Reply(reply) if !matches!(reply, Reply::Error { .. } | Reply::Moved { .. }))
 }

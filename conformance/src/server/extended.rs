@@ -116,7 +116,7 @@ impl Peer {
             return Err(Stop::failed("a nonce without the offer", "the offer on every connection"));
         }
         let response = format!("{} AB\n", wire::response(secret, &nonce));
-        stream.send_secretly(response.as_bytes(), "the response and the mask AB")?;
+        stream.send_redacted(response.as_bytes(), "the response and the mask AB")?;
         stream.authenticated();
         Ok(Self { frames: v3::Peer::new(stream), stamp: 0, early: Vec::new() })
     }
@@ -129,14 +129,14 @@ impl Peer {
             if let Some(index) = self.early.iter().position(|frame| frame.id == Some(id)) {
                 return Ok(Reply(self.early.remove(index)));
             }
-            self.early.push(self.frames.hear(&expected)?);
+            self.early.push(self.frames.recv(&expected)?);
         }
         Err(Stop::failed(format!("{MAX_EARLY} other replies"), expected))
     }
 
     /// Sends a request and returns its first reply.
     pub(crate) fn call(&mut self, op: u8, fields: &[&[u8]]) -> Result<Reply, Stop> {
-        let id = self.frames.ask(op, fields.concat())?;
+        let id = self.frames.send_request(op, fields.concat())?;
         self.reply(id)
     }
 

@@ -43,9 +43,9 @@ impl Limits {
     /// # Errors
     /// Returns a [`LimitsError`] for the first limit that is too low.
     pub fn check(mut self) -> Result<Self, LimitsError> {
-        for (name, least, value) in self.named() {
-            if value.is_some_and(|value| value < least) {
-                return Err(LimitsError(format!("{name} must be at least {least} to run the suite")));
+        for (name, minimum, value) in self.named() {
+            if value.is_some_and(|value| value < minimum) {
+                return Err(LimitsError(format!("{name} must be at least {minimum} to run the suite")));
             }
         }
         Ok(self)
@@ -66,14 +66,14 @@ impl FromStr for Limits {
                 LimitsError(format!("invalid limit value `{value}`: expected an unsigned 32-bit integer"))
             })?;
             let mut named = limits.named();
-            let Some((.., place)) = named.iter_mut().find(|(known, ..)| *known == name) else {
+            let Some((.., field)) = named.iter_mut().find(|(known, ..)| *known == name) else {
                 let known: Vec<_> = named.iter().map(|(name, ..)| *name).collect();
                 return Err(LimitsError(format!(
                     "unknown limit `{name}`: expected one of {}",
                     known.join(", ")
                 )));
             };
-            **place = Some(value);
+            **field = Some(value);
         }
         limits.check()
     }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_read_by_name_and_small_ones_refused() {
+    fn limits_are_parsed_by_name_and_low_values_rejected() {
         let limits = Limits { keys: Some(400), per_key: Some(110), ..Limits::default() };
         assert_eq!("keys=400,per_key=110".parse(), Ok(limits));
         for (text, error) in [

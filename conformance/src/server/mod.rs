@@ -1,9 +1,9 @@
 //! The conformance suite for servers.
 
-mod bench;
 mod cases;
 mod cluster;
 mod connector;
+mod context;
 mod control;
 mod extended;
 mod limits;
@@ -21,14 +21,14 @@ use crate::aliases::has_prefix;
 use crate::case::{CaseInfo, Stop};
 use crate::gaps::Gaps;
 use crate::report::Report;
-use crate::run::{Course, Plan};
+use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
 
-use bench::Bench;
 use cluster::Cluster;
 pub use cluster::Node;
 pub use connector::{Connector, Link, tcp};
+use context::CaseContext;
 pub use limits::{Limits, LimitsError};
 #[cfg(feature = "tls")]
 pub use tls::TlsConnector;
@@ -36,7 +36,7 @@ use wires::Connectors;
 pub use wires::Wire;
 
 /// The number of quick cases that run concurrently.
-const QUICK_AT_ONCE: usize = 8;
+const QUICK_CONCURRENCY: usize = 8;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(45);
 
@@ -78,7 +78,7 @@ type NodeStopper = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
 pub struct Suite {
     connectors: Connectors,
     settings: Settings,
-    course: Course,
+    config: RunConfig,
 }
 
 impl Suite {
@@ -104,7 +104,7 @@ impl Suite {
                 stop: None,
                 stop_node: None,
             },
-            course: Course { subject: "the server".to_owned(), ..Course::default() },
+            config: RunConfig { subject: "the server".to_owned(), ..RunConfig::default() },
         }
     }
 
@@ -142,7 +142,7 @@ impl Suite {
     /// Sets the server's name in the report.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
-        self.course.subject = subject.into();
+        self.config.subject = subject.into();
         self
     }
 
@@ -200,14 +200,14 @@ impl Suite {
     /// Selects the cases to run.
     #[must_use]
     pub fn select(mut self, selection: Selection) -> Self {
-        self.course.selection = selection;
+        self.config.selection = selection;
         self
     }
 
     /// Sets the expected failures.
     #[must_use]
     pub fn known_gaps(mut self, gaps: Gaps) -> Self {
-        self.course.gaps = gaps;
+        self.config.gaps = gaps;
         self
     }
 
@@ -215,49 +215,49 @@ impl Suite {
     /// against a conforming server.
     #[must_use]
     pub fn run(self) -> Report {
-        let Self { connectors, settings, course } = self;
+        let Self { connectors, settings, config } = self;
         let wires = connectors.clone();
-        let prefixes = course.selection.prefixes.clone();
-        let is_asked_for = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
+        let prefixes = config.selection.prefixes.clone();
+        let is_requested = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
         // Omit the cluster cases for a standalone server. Some run last, when that server has already
         // stopped.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))
         };
         let cases: Vec<_> =
-            cases::all().filter(|case| is_known(case.info().id) || is_asked_for(case.info().id)).collect();
+            cases::all().filter(|case| is_known(case.info().id) || is_requested(case.info().id)).collect();
         let (seed, settings) = (settings.seed, Arc::new(settings));
-        let plan = Plan {
-            quick_at_once: QUICK_AT_ONCE,
+        let schedule = Schedule {
+            quick_concurrency: QUICK_CONCURRENCY,
             limit: CASE_LIMIT + settings.timeout,
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
-        let bench = move |transcript: &Transcript, id, tries| {
-            Bench::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, tries)
+        let context = move |transcript: &Transcript, id, attempt| {
+            CaseContext::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, attempt)
         };
-        let for_cases = bench.clone();
-        let mut report = course.run(
+        let for_cases = context.clone();
+        let mut report = config.run(
             seed,
             cases.into_iter(),
-            plan,
+            schedule,
             || {
                 wires
                     .known()
-                    .try_for_each(|wire| control::set_up(bench(&Transcript::new(), "set-up", 0), wire))
+                    .try_for_each(|wire| control::set_up(context(&Transcript::new(), "set-up", 0), wire))
             },
-            move |case, transcript, tries| {
+            move |case, transcript, attempt| {
                 let wire = Wire::of(case.info().id);
-                let mut control = for_cases(transcript, "control", tries);
+                let mut control = for_cases(transcript, "control", attempt);
                 if control.settings().lacks_extension_for(case.info().id) {
                     return Err(Stop::not_run("requires a server that offers the extension"));
                 }
-                control::is_served(&mut control, wire)?;
+                control::expect_served(&mut control, wire)?;
                 transcript.clear();
-                case.run(&mut for_cases(transcript, case.info().id, tries))
+                case.run(&mut for_cases(transcript, case.info().id, attempt))
             },
         );
-        report.cases.retain(|case| !settings.lacks_extension_for(case.info.id) || is_asked_for(case.info.id));
+        report.cases.retain(|case| !settings.lacks_extension_for(case.info.id) || is_requested(case.info.id));
         report
     }
 }

@@ -9,29 +9,29 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::connector::{Ends, Link};
+use super::connector::{CloseHooks, Link};
 use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
-use crate::wire::{self, Decoder, Reply, meaning};
+use crate::wire::{self, Decoder, Reply, describe};
 
 /// The number of reads buffered ahead of the case. When the buffer is full, the reader thread stops reading.
 const READS_AHEAD: usize = 4;
 
 /// A reply from the server, or the end of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Heard {
+pub(crate) enum Received {
     Reply(Reply),
     /// EOF.
-    End,
+    Eof,
     /// The connection was reset.
     Reset,
 }
 
-impl std::fmt::Display for Heard {
+impl std::fmt::Display for Received {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Reply(reply) => reply.fmt(f),
-            Self::End => f.write_str("the end of the stream"),
+            Self::Eof => f.write_str("the end of the stream"),
             Self::Reset => f.write_str("a reset"),
         }
     }
@@ -42,8 +42,8 @@ impl std::fmt::Display for Heard {
 pub(crate) struct Peer {
     name: String,
     secret: Vec<u8>,
-    patience: Duration,
-    has_heard_leader: bool,
+    timeout: Duration,
+    has_received_leader: bool,
     transcript: Transcript,
     to_writer: Sender<Vec<u8>>,
     written: Receiver<io::Result<()>>,
@@ -52,10 +52,10 @@ pub(crate) struct Peer {
     /// Replies that arrived while the case waited for a different one.
     early: VecDeque<Reply>,
     /// How the stream ended, or `None` while it is open.
-    over: Option<Heard>,
+    closed: Option<Received>,
     last_at: Instant,
     threads: [JoinHandle<()>; 2],
-    ends: Ends,
+    hooks: CloseHooks,
 }
 
 struct Chunk {
@@ -69,9 +69,9 @@ impl Peer {
         link: Link,
         transcript: Transcript,
         secret: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
-        let Link { reader, writer, ends } = link;
+        let Link { reader, writer, hooks } = link;
         let (to_writer, queue) = mpsc::channel();
         let (done, written) = mpsc::channel();
         let (chunks, from_reader) = mpsc::sync_channel(READS_AHEAD);
@@ -83,40 +83,40 @@ impl Peer {
         Self {
             name,
             secret: secret.to_vec(),
-            patience,
-            has_heard_leader: false,
+            timeout,
+            has_received_leader: false,
             transcript,
             to_writer,
             written,
             from_reader,
             decoder: Decoder::default(),
             early: VecDeque::new(),
-            over: None,
+            closed: None,
             last_at: Instant::now(),
             threads,
-            ends,
+            hooks,
         }
     }
 
     /// Returns the timeout for an expected event.
-    pub(crate) const fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Returns the arrival time of the most recently read bytes.
-    pub(crate) const fn heard_at(&self) -> Instant {
+    pub(crate) const fn received_at(&self) -> Instant {
         self.last_at
     }
 
-    /// Restores an earlier value of [`heard_at`](Self::heard_at).
-    pub(crate) const fn set_heard_at(&mut self, at: Instant) {
+    /// Restores an earlier value of [`received_at`](Self::received_at).
+    pub(crate) const fn set_received_at(&mut self, at: Instant) {
         self.last_at = at;
     }
 
     /// Reads the challenge line without validating it.
     pub(crate) fn challenge_line(&mut self) -> Result<Vec<u8>, Stop> {
-        const RIGHT: &str = "a challenge: one line of at most 192 bytes";
-        let deadline = Instant::now() + self.patience;
+        const EXPECTED: &str = "a challenge: one line of at most 192 bytes";
+        let deadline = Instant::now() + self.timeout;
         loop {
             match self.decoder.line() {
                 Some(Ok(line)) => {
@@ -124,11 +124,11 @@ impl Peer {
                     self.transcript.received(self.last_at, &self.name, &bytes, readable(&line));
                     return Ok(line);
                 }
-                Some(Err(malformed)) => return Err(self.wrong(&malformed.to_string(), RIGHT)),
-                None => self.read(deadline, RIGHT)?,
+                Some(Err(malformed)) => return Err(self.malformed_input(&malformed.to_string(), EXPECTED)),
+                None => self.read(deadline, EXPECTED)?,
             }
-            if let Some(over) = &self.over {
-                return Err(Stop::failed(format!("{over} instead of a challenge"), RIGHT));
+            if let Some(closed) = &self.closed {
+                return Err(Stop::failed(format!("{closed} instead of a challenge"), EXPECTED));
             }
         }
     }
@@ -154,31 +154,31 @@ impl Peer {
     pub(crate) fn authenticate(&mut self) -> Verdict {
         let nonce = self.challenge()?;
         let response = self.response(&nonce);
-        self.send_secretly(&response, "the response")?;
+        self.send_redacted(&response, "the response")?;
         self.authenticated();
         Ok(())
     }
 
     /// Writes bytes without recording them in the transcript.
-    pub(super) fn send_secretly(&mut self, bytes: &[u8], what: &str) -> Verdict {
+    pub(super) fn send_redacted(&mut self, bytes: &[u8], what: &str) -> Verdict {
         self.transcript.event(&self.name, format!("sends {what}, {} bytes", bytes.len()));
         self.write(bytes)
     }
 
     /// Writes bytes and waits until the transport has accepted them.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> Verdict {
-        let meaning = meaning(bytes);
-        self.send_meaning(bytes, &meaning)
+        let description = describe(bytes);
+        self.send_described(bytes, &description)
     }
 
-    pub(crate) fn send_meaning(&mut self, bytes: &[u8], meaning: &str) -> Verdict {
-        self.transcript.sent(&self.name, bytes, meaning);
+    pub(crate) fn send_described(&mut self, bytes: &[u8], description: &str) -> Verdict {
+        self.transcript.sent(&self.name, bytes, description);
         self.write(bytes)
     }
 
     fn write(&mut self, bytes: &[u8]) -> Verdict {
-        self.hand_over(bytes);
-        match self.written.recv_timeout(self.patience) {
+        self.enqueue(bytes);
+        match self.written.recv_timeout(self.timeout) {
             Ok(Ok(())) => Ok(()),
             // The server closed the connection. Keep going: its last replies explain more than the write
             // error.
@@ -187,26 +187,26 @@ impl Peer {
                 Ok(())
             }
             Err(_) => Err(Stop::failed(
-                format!("the server did not read {} bytes within {:?}", bytes.len(), self.patience),
+                format!("the server did not read {} bytes within {:?}", bytes.len(), self.timeout),
                 "the server reads its input",
             )),
         }
     }
 
     /// Queues bytes for writing and returns immediately.
-    pub(crate) fn post(&mut self, bytes: &[u8], meaning: &str) {
-        self.transcript.sent(&self.name, bytes, meaning);
-        self.hand_over(bytes);
+    pub(crate) fn post(&mut self, bytes: &[u8], description: &str) {
+        self.transcript.sent(&self.name, bytes, description);
+        self.enqueue(bytes);
     }
 
-    fn hand_over(&self, bytes: &[u8]) {
+    fn enqueue(&self, bytes: &[u8]) {
         // Write errors are reported through `written`.
         _ = self.to_writer.send(bytes.to_vec());
     }
 
-    /// Waits up to `patience` for the last posted write, and returns whether it completed.
-    pub(crate) fn is_taken(&mut self, patience: Duration) -> Result<bool, Stop> {
-        match self.written.recv_timeout(patience) {
+    /// Waits up to `timeout` for the last posted write, and returns whether it completed.
+    pub(crate) fn write_completes_within(&mut self, timeout: Duration) -> Result<bool, Stop> {
+        match self.written.recv_timeout(timeout) {
             Ok(Ok(())) => Ok(true),
             Ok(Err(error)) => {
                 Err(Stop::failed(format!("writing failed: {error}"), "the server reads all input"))
@@ -216,17 +216,22 @@ impl Peer {
     }
 
     /// Writes `bytes` repeatedly, without reading, until the server closes the connection.
-    pub(crate) fn flood_until_cut(&mut self, bytes: &[u8], meaning: &str, patience: Duration) -> Verdict {
-        const MOST: usize = 16 << 20;
-        const GLANCE: Duration = Duration::from_millis(200);
-        let deadline = Instant::now() + patience;
+    pub(crate) fn flood_until_closed(
+        &mut self,
+        bytes: &[u8],
+        description: &str,
+        timeout: Duration,
+    ) -> Verdict {
+        const MAX_BYTES: usize = 16 << 20;
+        const POLL_INTERVAL: Duration = Duration::from_millis(200);
+        let deadline = Instant::now() + timeout;
         let mut sent = 0;
         loop {
-            if sent < MOST {
-                self.post(bytes, meaning);
+            if sent < MAX_BYTES {
+                self.post(bytes, description);
                 sent += bytes.len();
             } else {
-                thread::sleep(GLANCE);
+                thread::sleep(POLL_INTERVAL);
                 self.post(b"\n", "an empty frame");
             }
             match self.written.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -236,7 +241,7 @@ impl Peer {
                     return Ok(());
                 }
                 Err(_) => {
-                    let got = format!("still open after {:.1} s", patience.as_secs_f64());
+                    let got = format!("still open after {:.1} s", timeout.as_secs_f64());
                     return Err(Stop::failed(got, "the connection is closed"));
                 }
             }
@@ -253,78 +258,78 @@ impl Peer {
         self.send(&wire::release(token, key))
     }
 
-    /// Receives the next reply or the end of the connection. `right` describes the expected event for the
+    /// Receives the next reply or the end of the connection. `expected` describes the awaited event for the
     /// failure message.
-    pub(crate) fn hear(&mut self, right: &str) -> Result<Heard, Stop> {
-        self.hear_until(Instant::now() + self.patience, right)
+    pub(crate) fn recv(&mut self, expected: &str) -> Result<Received, Stop> {
+        self.recv_until(Instant::now() + self.timeout, expected)
     }
 
-    /// Like [`hear`](Self::hear), with a custom timeout.
-    pub(crate) fn hear_within(&mut self, patience: Duration, right: &str) -> Result<Heard, Stop> {
-        self.hear_until(Instant::now() + patience, right)
+    /// Like [`recv`](Self::recv), with a custom timeout.
+    pub(crate) fn recv_within(&mut self, timeout: Duration, expected: &str) -> Result<Received, Stop> {
+        self.recv_until(Instant::now() + timeout, expected)
     }
 
-    fn hear_until(&mut self, deadline: Instant, right: &str) -> Result<Heard, Stop> {
+    fn recv_until(&mut self, deadline: Instant, expected: &str) -> Result<Received, Stop> {
         if let Some(reply) = self.early.pop_front() {
-            return Ok(Heard::Reply(reply));
+            return Ok(Received::Reply(reply));
         }
         loop {
-            match self.hear_any_until(deadline, right)? {
+            match self.recv_any_until(deadline, expected)? {
                 // `L` may arrive at any time and is not a reply to a request (`RD-3`).
-                Heard::Reply(Reply::LeaderChanged { .. }) => self.has_heard_leader = true,
+                Received::Reply(Reply::LeaderChanged { .. }) => self.has_received_leader = true,
                 other => return Ok(other),
             }
         }
     }
 
     /// Expects an `L` as the next frame and returns its address.
-    pub(crate) fn hear_leader_until(&mut self, deadline: Instant, right: &str) -> Result<Vec<u8>, Stop> {
-        match self.hear_any_until(deadline, right)? {
-            Heard::Reply(Reply::LeaderChanged { leader }) => Ok(leader),
-            other => Err(Stop::failed(other.to_string(), right)),
+    pub(crate) fn recv_leader_until(&mut self, deadline: Instant, expected: &str) -> Result<Vec<u8>, Stop> {
+        match self.recv_any_until(deadline, expected)? {
+            Received::Reply(Reply::LeaderChanged { leader }) => Ok(leader),
+            other => Err(Stop::failed(other.to_string(), expected)),
         }
     }
 
-    fn hear_any_until(&mut self, deadline: Instant, right: &str) -> Result<Heard, Stop> {
+    fn recv_any_until(&mut self, deadline: Instant, expected: &str) -> Result<Received, Stop> {
         loop {
             match self.decoder.message::<Reply>() {
                 Some(Ok((reply, bytes))) => {
                     self.transcript.received(self.last_at, &self.name, &bytes, reply.to_string());
-                    return Ok(Heard::Reply(reply));
+                    return Ok(Received::Reply(reply));
                 }
-                Some(Err(malformed)) => return Err(self.wrong(&malformed.to_string(), right)),
-                None => match &self.over {
+                Some(Err(malformed)) => return Err(self.malformed_input(&malformed.to_string(), expected)),
+                None => match &self.closed {
                     Some(_) if !self.decoder.rest().is_empty() => {
-                        return Err(self.wrong("the stream ended inside a frame", right));
+                        return Err(self.malformed_input("the stream ended inside a frame", expected));
                     }
-                    Some(over) => return Ok(over.clone()),
-                    None => self.read(deadline, right)?,
+                    Some(closed) => return Ok(closed.clone()),
+                    None => self.read(deadline, expected)?,
                 },
             }
         }
     }
 
     /// Returns whether an `L` was skipped while waiting for a reply.
-    pub(crate) const fn has_heard_leader(&self) -> bool {
-        self.has_heard_leader
+    pub(crate) const fn has_received_leader(&self) -> bool {
+        self.has_received_leader
     }
 
     /// Returns whether EOF or a reset has been read.
-    pub(crate) const fn is_over(&self) -> bool {
-        self.over.is_some()
+    pub(crate) const fn is_closed(&self) -> bool {
+        self.closed.is_some()
     }
 
     /// Checks that the next reply equals `reply`.
     pub(crate) fn expect(&mut self, reply: &Reply) -> Verdict {
-        self.expect_within(self.patience, reply)
+        self.expect_within(self.timeout, reply)
     }
 
     /// Like [`expect`](Self::expect), with a custom timeout.
-    pub(crate) fn expect_within(&mut self, patience: Duration, reply: &Reply) -> Verdict {
-        let right = reply.to_string();
-        match self.hear_within(patience, &right)? {
-            Heard::Reply(heard) if heard == *reply => Ok(()),
-            other => Err(Stop::failed(other.to_string(), right)),
+    pub(crate) fn expect_within(&mut self, timeout: Duration, reply: &Reply) -> Verdict {
+        let expected = reply.to_string();
+        match self.recv_within(timeout, &expected)? {
+            Received::Reply(received) if received == *reply => Ok(()),
+            other => Err(Stop::failed(other.to_string(), expected)),
         }
     }
 
@@ -335,55 +340,60 @@ impl Peer {
 
     /// Checks that the next event is EOF or a reset.
     pub(crate) fn expect_closed(&mut self) -> Verdict {
-        match self.hear("the connection is closed")? {
-            Heard::End | Heard::Reset => Ok(()),
-            Heard::Reply(reply) => Err(Stop::failed(reply.to_string(), "the connection is closed")),
+        match self.recv("the connection is closed")? {
+            Received::Eof | Received::Reset => Ok(()),
+            Received::Reply(reply) => Err(Stop::failed(reply.to_string(), "the connection is closed")),
         }
     }
 
     /// Discards replies until EOF or a reset.
     pub(crate) fn expect_closed_after_replies(&mut self) -> Verdict {
         loop {
-            if let Heard::End | Heard::Reset = self.hear("the connection is closed")? {
+            if let Received::Eof | Received::Reset = self.recv("the connection is closed")? {
                 return Ok(());
             }
         }
     }
 
     /// Expects a grant for this owner and key, and returns its token.
-    pub(crate) fn granted(&mut self, owner: u64, key: &[u8]) -> Result<u64, Stop> {
-        self.granted_within(self.patience, owner, key)
+    pub(crate) fn expect_grant(&mut self, owner: u64, key: &[u8]) -> Result<u64, Stop> {
+        self.expect_grant_within(self.timeout, owner, key)
     }
 
-    /// Like [`granted`](Self::granted), with a custom timeout.
-    pub(crate) fn granted_within(&mut self, patience: Duration, owner: u64, key: &[u8]) -> Result<u64, Stop> {
-        let right = format!("A, acquired {}: owner {owner}", readable(key));
-        match self.hear_within(patience, &right)? {
-            Heard::Reply(Reply::Acquired { token, owner: echoed, key: name })
+    /// Like [`expect_grant`](Self::expect_grant), with a custom timeout.
+    pub(crate) fn expect_grant_within(
+        &mut self,
+        timeout: Duration,
+        owner: u64,
+        key: &[u8],
+    ) -> Result<u64, Stop> {
+        let expected = format!("A, acquired {}: owner {owner}", readable(key));
+        match self.recv_within(timeout, &expected)? {
+            Received::Reply(Reply::Acquired { token, owner: echoed, key: name })
                 if echoed == owner && name == key =>
             {
                 Ok(token)
             }
-            other => Err(Stop::failed(other.to_string(), right)),
+            other => Err(Stop::failed(other.to_string(), expected)),
         }
     }
 
     /// Acquires a free key and returns the token.
-    pub(crate) fn take(&mut self, lease: u8, owner: u64, key: &[u8]) -> Result<u64, Stop> {
+    pub(crate) fn lock(&mut self, lease: u8, owner: u64, key: &[u8]) -> Result<u64, Stop> {
         self.acquire(0, lease, owner, key)?;
-        self.granted(owner, key)
+        self.expect_grant(owner, key)
     }
 
     /// Releases a hold and waits for the `R`. Grants that overtake the `R` (`TR-6`) are kept for later
     /// receives.
-    pub(crate) fn give_back(&mut self, token: u64, key: &[u8]) -> Verdict {
+    pub(crate) fn unlock(&mut self, token: u64, key: &[u8]) -> Verdict {
         self.release(token, key)?;
         let released = Reply::Released { token, key: key.to_vec() };
         let mut before = Vec::new();
         loop {
-            match self.hear(&released.to_string())? {
-                Heard::Reply(reply) if reply == released => break,
-                Heard::Reply(reply @ Reply::Acquired { .. }) => before.push(reply),
+            match self.recv(&released.to_string())? {
+                Received::Reply(reply) if reply == released => break,
+                Received::Reply(reply @ Reply::Acquired { .. }) => before.push(reply),
                 other => return Err(Stop::failed(other.to_string(), released.to_string())),
             }
         }
@@ -399,30 +409,30 @@ impl Peer {
     }
 
     /// Half-closes the connection. Replies can still be received.
-    pub(crate) fn end_writing(&mut self) -> Verdict {
-        self.end(|ends| ends.shutdown.as_ref().map(|end| end(Shutdown::Write)), "half-close")
+    pub(crate) fn half_close(&mut self) -> Verdict {
+        self.close_with(|hooks| hooks.shutdown.as_ref().map(|end| end(Shutdown::Write)), "half-close")
     }
 
     /// Half-closes the underlying transport without a TLS `close_notify`.
-    pub(crate) fn cut(&mut self) -> Verdict {
-        self.end(|ends| ends.cut.as_ref().map(|cut| cut(())), "close without close_notify")
+    pub(crate) fn close_without_notify(&mut self) -> Verdict {
+        self.close_with(|hooks| hooks.cut.as_ref().map(|cut| cut(())), "close without close_notify")
     }
 
     /// Resets the connection. The reset has been sent when this returns.
     pub(crate) fn reset(mut self) -> Verdict {
-        self.end(|ends| ends.reset.as_ref().map(|end| end(())), "reset")?;
-        let Self { to_writer, from_reader, threads, mut ends, .. } = self;
+        self.close_with(|hooks| hooks.reset.as_ref().map(|end| end(())), "reset")?;
+        let Self { to_writer, from_reader, threads, mut hooks, .. } = self;
         // Skip the shutdown, which would send a FIN first. The reset goes out when the last socket handle is
         // dropped.
-        ends.shutdown = None;
-        drop((ends, to_writer, from_reader));
+        hooks.shutdown = None;
+        drop((hooks, to_writer, from_reader));
         // A thread that panicked has also dropped its handle.
         threads.into_iter().for_each(|thread| _ = thread.join());
         Ok(())
     }
 
-    fn end(&mut self, how: impl Fn(&Ends) -> Option<io::Result<()>>, what: &str) -> Verdict {
-        match how(&self.ends) {
+    fn close_with(&mut self, how: impl Fn(&CloseHooks) -> Option<io::Result<()>>, what: &str) -> Verdict {
+        match how(&self.hooks) {
             None => Err(Stop::not_run(format!("the connector does not support: {what}"))),
             Some(Ok(())) => {
                 self.transcript.event(&self.name, what);
@@ -436,20 +446,20 @@ impl Peer {
     }
 
     /// Records the undecodable input in the transcript and returns the failure.
-    fn wrong(&self, what: &str, right: &str) -> Stop {
+    fn malformed_input(&self, what: &str, expected: &str) -> Stop {
         let rest = self.decoder.rest();
         self.transcript.received(self.last_at, &self.name, rest, what);
-        Stop::failed(format!("{what}: {}", readable(rest)), right)
+        Stop::failed(format!("{what}: {}", readable(rest)), expected)
     }
 
-    fn read(&mut self, deadline: Instant, right: &str) -> Verdict {
-        let patience = deadline.saturating_duration_since(Instant::now());
-        match self.from_reader.recv_timeout(patience) {
+    fn read(&mut self, deadline: Instant, expected: &str) -> Verdict {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        match self.from_reader.recv_timeout(timeout) {
             Ok(Chunk { at, read }) => {
                 self.last_at = at;
                 match read {
                     Ok(bytes) if !bytes.is_empty() => self.decoder.push(&bytes),
-                    other => self.ended(at, other.err()),
+                    other => self.record_close(at, other.err()),
                 }
                 Ok(())
             }
@@ -458,25 +468,25 @@ impl Peer {
                 let got =
                     if rest.is_empty() { String::new() } else { format!(" more than {}", readable(rest)) };
                 Err(Stop::failed(
-                    format!("received nothing{got} within {:.1} s", patience.as_secs_f64()),
-                    right,
+                    format!("received nothing{got} within {:.1} s", timeout.as_secs_f64()),
+                    expected,
                 ))
             }
             Err(RecvTimeoutError::Disconnected) => {
-                self.over = Some(Heard::End);
+                self.closed = Some(Received::Eof);
                 Ok(())
             }
         }
     }
 
-    fn ended(&mut self, at: Instant, error: Option<io::Error>) {
-        let over = match error {
-            None => Heard::End,
-            Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => Heard::End,
-            Some(_) => Heard::Reset,
+    fn record_close(&mut self, at: Instant, error: Option<io::Error>) {
+        let closed = match error {
+            None => Received::Eof,
+            Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => Received::Eof,
+            Some(_) => Received::Reset,
         };
-        self.transcript.received(at, &self.name, &[], over.to_string());
-        self.over = Some(over);
+        self.transcript.received(at, &self.name, &[], closed.to_string());
+        self.closed = Some(closed);
     }
 }
 
@@ -493,8 +503,8 @@ fn read_all(mut reader: Box<dyn Read + Send>, chunks: &SyncSender<Chunk>) {
     let mut buffer = vec![0; 16 * 1024];
     loop {
         let read = reader.read(&mut buffer).map(|len| buffer[..len].to_vec());
-        let is_over = !matches!(&read, Ok(bytes) if !bytes.is_empty());
-        if chunks.send(Chunk { at: Instant::now(), read }).is_err() || is_over {
+        let is_closed = !matches!(&read, Ok(bytes) if !bytes.is_empty());
+        if chunks.send(Chunk { at: Instant::now(), read }).is_err() || is_closed {
             break;
         }
     }

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use super::connector::{Connector, Link, tcp};
-use crate::tcp::TcpEnd;
+use crate::tcp::SharedTcpStream;
 use crate::tls::TlsStream;
 
 /// Connects over TLS 1.2 or 1.3 and verifies the server certificate (`TR-2`).
@@ -63,7 +63,7 @@ impl fmt::Debug for TlsConnector {
 
 impl Connector for TlsConnector {
     fn connect(&self) -> io::Result<Link> {
-        let tcp = TcpEnd::new(tcp(self.address)?);
+        let tcp = SharedTcpStream::new(tcp(self.address)?);
         let connection =
             ClientConnection::new(Arc::clone(&self.config), self.name.clone()).map_err(io::Error::other)?;
         let stream = TlsStream::new(tcp.clone(), connection.into());

@@ -23,12 +23,12 @@ impl Peer {
 
     /// Reads the server greeting.
     pub(crate) fn hello(&mut self) -> Result<Hello, Stop> {
-        const RIGHT: &str = "`TCKCLI3`, 00, version 3, mode, slot and nonce";
-        let Some(bytes) = self.stream.take_bytes(HELLO_LEN, RIGHT)? else {
-            return Err(Stop::failed("the end of the stream", RIGHT));
+        const EXPECTED: &str = "`TCKCLI3`, 00, version 3, mode, slot and nonce";
+        let Some(bytes) = self.stream.read_exact(HELLO_LEN, EXPECTED)? else {
+            return Err(Stop::failed("the end of the stream", EXPECTED));
         };
-        self.stream.understood(&bytes, "the greeting");
-        Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), RIGHT))
+        self.stream.record_received(&bytes, "the greeting");
+        Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), EXPECTED))
     }
 
     /// Performs the handshake. The transcript omits the proof, which would allow offline guessing of the
@@ -41,46 +41,46 @@ impl Peer {
             ));
         }
         let proof = hello.proof(self.stream.secret());
-        self.stream.send_secretly(&proof, "the proof")?;
+        self.stream.send_redacted(&proof, "the proof")?;
         self.expect_byte(1, "01, accepted")?;
         self.stream.authenticated();
         Ok(())
     }
 
     /// Checks that the next byte equals `byte`.
-    pub(crate) fn expect_byte(&mut self, byte: u8, right: &str) -> Verdict {
-        let got = match self.stream.take_bytes(1, right)? {
+    pub(crate) fn expect_byte(&mut self, byte: u8, expected: &str) -> Verdict {
+        let got = match self.stream.read_exact(1, expected)? {
             Some(bytes) if bytes == [byte] => {
-                self.stream.understood(&bytes, right);
+                self.stream.record_received(&bytes, expected);
                 return Ok(());
             }
             Some(bytes) => hex(&bytes),
             None => "the end of the stream".to_owned(),
         };
-        Err(Stop::failed(got, right))
+        Err(Stop::failed(got, expected))
     }
 
     /// Sends a request and returns its id.
-    pub(crate) fn ask(&mut self, op: u8, fields: Vec<u8>) -> Result<u64, Stop> {
+    pub(crate) fn send_request(&mut self, op: u8, fields: Vec<u8>) -> Result<u64, Stop> {
         self.last_id += 1;
         let frame = Frame::new(op, self.last_id, fields);
-        self.stream.send_meaning(&frame.encode(), &frame.to_string())?;
+        self.stream.send_described(&frame.encode(), &frame.to_string())?;
         Ok(self.last_id)
     }
 
     /// Receives the next frame, skipping any `L`.
-    pub(crate) fn hear(&mut self, right: &str) -> Result<Frame, Stop> {
+    pub(crate) fn recv(&mut self, expected: &str) -> Result<Frame, Stop> {
         loop {
-            let Some(mut bytes) = self.stream.take_bytes(HEAD_LEN, right)? else {
-                return Err(Stop::failed("the end of the stream", right));
+            let Some(mut bytes) = self.stream.read_exact(HEAD_LEN, expected)? else {
+                return Err(Stop::failed("the end of the stream", expected));
             };
             let len = usize::from(u16::from_be_bytes([bytes[1], bytes[2]]));
-            let Some(body) = self.stream.take_bytes(len, right)? else {
-                return Err(Stop::failed("EOF inside a frame", right));
+            let Some(body) = self.stream.read_exact(len, expected)? else {
+                return Err(Stop::failed("EOF inside a frame", expected));
             };
             bytes.extend(body);
-            let (frame, _) = Frame::decode(&bytes).expect("it is whole");
-            self.stream.understood(&bytes, frame.to_string());
+            let (frame, _) = Frame::decode(&bytes).expect("the frame is complete");
+            self.stream.record_received(&bytes, frame.to_string());
             if frame.op != b'L' {
                 return Ok(frame);
             }
@@ -90,59 +90,59 @@ impl Peer {
     /// Checks that the next frame has this op, id and fields.
     pub(crate) fn expect(&mut self, op: u8, id: u64, fields: &[u8]) -> Verdict {
         let reply = Frame::new(op, id, fields);
-        let right = reply.to_string();
-        let heard = self.hear(&right)?;
-        if heard == reply { Ok(()) } else { Err(Stop::failed(heard.to_string(), right)) }
+        let expected = reply.to_string();
+        let received = self.recv(&expected)?;
+        if received == reply { Ok(()) } else { Err(Stop::failed(received.to_string(), expected)) }
     }
 
     /// Expects the grant for the request with this op and id, and returns its token.
-    pub(crate) fn granted(&mut self, op: u8, id: u64) -> Result<u64, Stop> {
-        let right = format!("{}, id {id}, a token", op.escape_ascii());
-        let heard = self.hear(&right)?;
-        match <[u8; 8]>::try_from(&heard.fields[..]) {
-            Ok(token) if heard.op == op && heard.id == Some(id) && token != [0; 8] => {
+    pub(crate) fn expect_grant(&mut self, op: u8, id: u64) -> Result<u64, Stop> {
+        let expected = format!("{}, id {id}, a token", op.escape_ascii());
+        let received = self.recv(&expected)?;
+        match <[u8; 8]>::try_from(&received.fields[..]) {
+            Ok(token) if received.op == op && received.id == Some(id) && token != [0; 8] => {
                 Ok(u64::from_be_bytes(token))
             }
-            _ => Err(Stop::failed(heard.to_string(), right)),
+            _ => Err(Stop::failed(received.to_string(), expected)),
         }
     }
 
     /// Acquires a free key and returns the token.
-    pub(crate) fn take(&mut self, lease: u8, key: &[u8]) -> Result<u64, Stop> {
-        let id = self.ask(b'A', v3::acquire(0, lease, key))?;
-        self.granted(b'A', id)
+    pub(crate) fn lock(&mut self, lease: u8, key: &[u8]) -> Result<u64, Stop> {
+        let id = self.send_request(b'A', v3::acquire(0, lease, key))?;
+        self.expect_grant(b'A', id)
     }
 
     /// Checks that an acquire of `key` with wait 0 gets `T`.
-    pub(crate) fn expect_taken(&mut self, key: &[u8]) -> Verdict {
-        let id = self.ask(b'A', v3::acquire(0, 5, key))?;
+    pub(crate) fn expect_held(&mut self, key: &[u8]) -> Verdict {
+        let id = self.send_request(b'A', v3::acquire(0, 5, key))?;
         self.expect(b'T', id, &[])
     }
 
     /// Releases a hold and checks for `R`.
-    pub(crate) fn give_back(&mut self, token: u64, key: &[u8]) -> Verdict {
-        let id = self.ask(b'R', v3::release(token, key))?;
+    pub(crate) fn unlock(&mut self, token: u64, key: &[u8]) -> Verdict {
+        let id = self.send_request(b'R', v3::release(token, key))?;
         self.expect(b'R', id, &[])
     }
 
     /// Sends a no-op release and expects its `N` as the next reply. This proves that the connection is open
     /// and that no other reply came first.
     pub(crate) fn sentinel(&mut self, key: &[u8]) -> Verdict {
-        let id = self.ask(b'R', v3::release(1, key))?;
+        let id = self.send_request(b'R', v3::release(1, key))?;
         self.expect(b'N', id, &[])
     }
 
     /// Checks that the server closes the connection without sending anything.
     pub(crate) fn expect_silent_close(&mut self) -> Verdict {
-        const RIGHT: &str = "a silent close";
-        match self.stream.take_bytes(1, RIGHT)? {
+        const EXPECTED: &str = "a silent close";
+        match self.stream.read_exact(1, EXPECTED)? {
             None => Ok(()),
-            Some(byte) => Err(Stop::failed(hex(&byte), RIGHT)),
+            Some(byte) => Err(Stop::failed(hex(&byte), EXPECTED)),
         }
     }
 
     /// Returns the arrival time of the most recently read bytes.
-    pub(crate) const fn heard_at(&self) -> Instant {
-        self.stream.heard_at()
+    pub(crate) const fn received_at(&self) -> Instant {
+        self.stream.received_at()
     }
 }

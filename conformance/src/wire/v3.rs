@@ -43,7 +43,7 @@ impl Hello {
     /// Computes the client proof for a standalone server (`W3-2`).
     #[must_use]
     pub fn proof(&self, secret: &[u8]) -> Vec<u8> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
+        let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC accepts keys of any length");
         mac.update(b"TCK/CLIENT/AUTH3\0\x03");
         mac.update(&[self.mode]);
         mac.update(&Sha256::digest(b"ticketing/single/v3"));
@@ -134,7 +134,7 @@ mod tests {
 
     /// `W3-2`
     #[test]
-    fn the_proof_is_the_one_of_the_document() {
+    fn proof_matches_the_specification() {
         let hello = Hello { mode: 0, slot: 255, nonce: std::array::from_fn(|at| at as u8) };
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
         let proof = hex(&hello.proof(b"0123456789abcdef0123456789abcdef")).replace(' ', "");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_what_it_was_encoded_from() {
+    fn frames_round_trip() {
         let frame = Frame::new(b'S', 3, acquire(0, 10, &set(&[b"a", b"b"])));
         let bytes = frame.encode();
         assert_eq!(hex(&bytes).replace(' ', ""), "53000f0000000000000003000a0201610162");

@@ -17,9 +17,9 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
         ],
     ),
     (Fault::AcceptsSpareBits, &["handshake/spare-bits", "handshake/each-character-of-the-response"]),
-    (Fault::ComparesLengthOnlyAtTheEnd, &["handshake/malformed-response"]),
+    (Fault::AcceptsTrailingBytes, &["handshake/malformed-response"]),
     (
-        Fault::RefusesSilently,
+        Fault::RejectsSilently,
         &[
             "handshake/wrong-response",
             "handshake/no-second-try",
@@ -33,11 +33,11 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
             "vectors/responses",
         ],
     ),
-    (Fault::ExecutesBehindWrongResponse, &["handshake/wrong-response", "handshake/no-second-try"]),
+    (Fault::ExecutesAfterWrongResponse, &["handshake/wrong-response", "handshake/no-second-try"]),
     (Fault::UnboundedHandshakeLine, &["handshake/response-of-193-bytes", "vectors/responses"]),
     (Fault::NoHandshakeTimeout, &["handshake/silence", "handshake/trickle"]),
     (Fault::HandshakeTimeoutPerByte, &["handshake/trickle"]),
-    (Fault::HandshakeTimeoutSaysSo, &["handshake/silence", "handshake/trickle"]),
+    (Fault::HandshakeTimeoutSendsError, &["handshake/silence", "handshake/trickle"]),
     (Fault::LineFeedInHeader, &["framing/header-with-lf", "framing/byte-by-byte"]),
     (Fault::FrameTimeoutPerByte, &["framing/trickling-frame"]),
     (Fault::NoFrameTimeout, &["framing/trickling-frame", "framing/stalled-frame"]),
@@ -59,7 +59,7 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
             "vectors/requests",
         ],
     ),
-    (Fault::ExecutesFrameAtEnd, &["framing/end-inside-a-frame"]),
+    (Fault::ExecutesPartialFrameAtEof, &["framing/end-inside-a-frame"]),
     (
         Fault::KeepAliveIsUnknownOp,
         &[
@@ -232,7 +232,7 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
         ],
     ),
     (Fault::LeaseFromRequest, &["leases/run-from-the-grant"]),
-    (Fault::ForgetsNoDeadline, &["leases/earlier-deadline-is-forgotten"]),
+    (Fault::KeepsStaleDeadlines, &["leases/earlier-deadline-is-forgotten"]),
     (
         Fault::HoldsEndWithConnection,
         &["leases/outlive-their-connection", "leases/not-ended-by-a-close", "closing/replies-before-the-end"],
@@ -267,7 +267,7 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
     ),
     (Fault::ClosesWithUnreadInput, &["closing/unread-input"]),
     (
-        Fault::WaitsForPeersEnd,
+        Fault::WaitsForPeerEof,
         &[
             "handshake/wrong-response",
             "handshake/no-second-try",
@@ -296,7 +296,7 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
         ],
     ),
     (
-        Fault::CutsSlowReaders,
+        Fault::DisconnectsSlowReaders,
         &[
             "closing/unread-input",
             "back-pressure/slow-reader",
@@ -304,13 +304,10 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
             "back-pressure/undelivered-grant-is-released",
         ],
     ),
-    (
-        Fault::KeepsThoseWhoDoNotRead,
-        &["back-pressure/no-reader", "back-pressure/undelivered-grant-is-released"],
-    ),
+    (Fault::NoWriteTimeout, &["back-pressure/no-reader", "back-pressure/undelivered-grant-is-released"]),
     (Fault::KeepsUndeliveredGrants, &["back-pressure/undelivered-grant-is-released"]),
     (Fault::NoGateBeforeLimit, &["limits/keys", "limits/waiters"]),
-    (Fault::GateOpensAtOnce, &["limits/keys", "limits/waiters"]),
+    (Fault::NoHysteresis, &["limits/keys", "limits/waiters"]),
     (Fault::GateStaysClosed, &["limits/keys", "limits/waiters"]),
     (Fault::CountsExpiredKeys, &["limits/expired-keys-do-not-count"]),
     (Fault::OneWaiterTooMany, &["limits/waiters-of-one-key"]),
@@ -327,7 +324,7 @@ const RESPONSE: &str = "handshake/each-character-of-the-response";
 
 /// Mutants that must fail the given case and may also fail others. They ignore part of a field, or have a
 /// timer that can also fire in other cases on a busy machine.
-pub(crate) const IN_PART: &[(Fault, &str)] = &[
+pub(crate) const PARTIAL: &[(Fault, &str)] = &[
     (Fault::IdleTimeout(10), "handshake/quiet-afterwards"),
     (Fault::FrameTimerOutlivesFrame, "framing/finished-frame-has-no-timer"),
     (Fault::ComparesTokensBy(0xffff_ffff), TOKEN),
@@ -339,10 +336,10 @@ pub(crate) const IN_PART: &[(Fault, &str)] = &[
     (Fault::EchoesOwnersBy(!(0xff << 56)), OWNER),
     (Fault::EchoesOwnersBy(!(0xff << 24)), OWNER),
     (Fault::EchoesOwnersBy(!0xff), OWNER),
-    (Fault::TellsWaitersApartBy(0xffff_ffff), OWNER),
-    (Fault::TellsWaitersApartBy(!(0xff << 56)), OWNER),
-    (Fault::TellsWaitersApartBy(!(0xff << 24)), OWNER),
-    (Fault::TellsWaitersApartBy(!0xff), OWNER),
+    (Fault::DistinguishesWaitersBy(0xffff_ffff), OWNER),
+    (Fault::DistinguishesWaitersBy(!(0xff << 56)), OWNER),
+    (Fault::DistinguishesWaitersBy(!(0xff << 24)), OWNER),
+    (Fault::DistinguishesWaitersBy(!0xff), OWNER),
     (Fault::ComparesKeysTo(127), KEY),
     (Fault::ComparesKeysTo(64), KEY),
     (Fault::ComparesKeysFrom(1), KEY),
@@ -398,15 +395,15 @@ const NO_LEADER: &str = "cluster/no-leader";
 /// Cluster mutants, each with exactly the `cluster/` cases that it fails.
 pub(crate) const CLUSTERS: &[(Option<Fault>, &[&str])] = &[
     (None, &[]),
-    (Some(Fault::NamesNoLeader), &[NAMED, FAIL_OVER, NO_LEADER]),
-    (Some(Fault::NamesOnlyTheFirstLeader), &[FAIL_OVER, NO_LEADER]),
-    (Some(Fault::NamesItself), &[REDIRECT, NAMED, FAIL_OVER, NO_LEADER]),
+    (Some(Fault::NeverAnnouncesLeader), &[NAMED, FAIL_OVER, NO_LEADER]),
+    (Some(Fault::AnnouncesOnlyFirstLeader), &[FAIL_OVER, NO_LEADER]),
+    (Some(Fault::AnnouncesItself), &[REDIRECT, NAMED, FAIL_OVER, NO_LEADER]),
     (Some(Fault::FollowersServe), &[REDIRECT, FOR_ALL, NO_LEADER]),
     (Some(Fault::FollowersForward), &[REDIRECT, FOR_ALL]),
     (Some(Fault::RedirectsEachRequest), &[FOR_ALL]),
     (Some(Fault::ForgetsHolds), &[FAIL_OVER]),
-    (Some(Fault::TokensBeginAnew), &[FAIL_OVER]),
-    (Some(Fault::GrantsAtTheEnd), &[FAIL_OVER]),
+    (Some(Fault::ResetsTokens), &[FAIL_OVER]),
+    (Some(Fault::GrantsOnShutdown), &[FAIL_OVER]),
     (Some(Fault::ServesWithoutMajority), &[NO_LEADER]),
     (Some(Fault::SilentWithoutLeader), &[NO_LEADER]),
 ];

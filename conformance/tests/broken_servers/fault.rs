@@ -8,13 +8,13 @@ pub(crate) enum Fault {
     ShortNonce,
     AcceptsAnyResponse,
     AcceptsSpareBits,
-    ComparesLengthOnlyAtTheEnd,
-    RefusesSilently,
-    ExecutesBehindWrongResponse,
+    AcceptsTrailingBytes,
+    RejectsSilently,
+    ExecutesAfterWrongResponse,
     UnboundedHandshakeLine,
     NoHandshakeTimeout,
     HandshakeTimeoutPerByte,
-    HandshakeTimeoutSaysSo,
+    HandshakeTimeoutSendsError,
     /// Closes a connection that is idle for this many seconds.
     IdleTimeout(u64),
     // Framing.
@@ -27,7 +27,7 @@ pub(crate) enum Fault {
     TooLongOnlyAtLineFeed,
     StripsCarriageReturn,
     SkipsUnknownOps,
-    ExecutesFrameAtEnd,
+    ExecutesPartialFrameAtEof,
     KeepAliveIsUnknownOp,
     ClosesWithoutError,
     ErrorWithoutClose,
@@ -45,7 +45,7 @@ pub(crate) enum Fault {
     // Partial use of a field, selected by a bit mask or a byte offset.
     ComparesTokensBy(u64),
     EchoesOwnersBy(u64),
-    TellsWaitersApartBy(u64),
+    DistinguishesWaitersBy(u64),
     ComparesKeysTo(usize),
     ComparesKeysFrom(usize),
     ComparesKeysWithout(usize),
@@ -65,7 +65,7 @@ pub(crate) enum Fault {
     ExpiresLateWithoutWaiters,
     ExpiresEarly,
     LeaseFromRequest,
-    ForgetsNoDeadline,
+    KeepsStaleDeadlines,
     HoldsEndWithConnection,
     /// Caps leases at this many seconds.
     LeasesUpTo(u64),
@@ -76,13 +76,13 @@ pub(crate) enum Fault {
     KeepsClosedWaiters,
     // Closing and back-pressure.
     ClosesWithUnreadInput,
-    WaitsForPeersEnd,
-    CutsSlowReaders,
-    KeepsThoseWhoDoNotRead,
+    WaitsForPeerEof,
+    DisconnectsSlowReaders,
+    NoWriteTimeout,
     KeepsUndeliveredGrants,
     // Limits.
     NoGateBeforeLimit,
-    GateOpensAtOnce,
+    NoHysteresis,
     GateStaysClosed,
     CountsExpiredKeys,
     OneWaiterTooMany,
@@ -92,30 +92,30 @@ pub(crate) enum Fault {
     // Redirects.
     PushesLeader,
     // Clusters.
-    NamesNoLeader,
-    NamesOnlyTheFirstLeader,
-    NamesItself,
+    NeverAnnouncesLeader,
+    AnnouncesOnlyFirstLeader,
+    AnnouncesItself,
     FollowersServe,
     FollowersForward,
     RedirectsEachRequest,
     ForgetsHolds,
-    TokensBeginAnew,
-    GrantsAtTheEnd,
+    ResetsTokens,
+    GrantsOnShutdown,
     ServesWithoutMajority,
     SilentWithoutLeader,
     /// Serves only the first connection, and treats all others as specified.
-    ServesOnlyTheFirst(Instead),
+    ServesOnlyTheFirst(Unserved),
 }
 
 /// The treatment of a connection that is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Instead {
+pub(crate) enum Unserved {
     Close,
     Silence,
     /// Even a correct response gets an `E` with this reason.
-    Refusal(&'static str),
+    Rejection(&'static str),
     /// Each request gets an `E` with this reason.
     Error(&'static str),
     /// The handshake succeeds, but requests are never answered.
-    DeafEar,
+    NoReplies,
 }

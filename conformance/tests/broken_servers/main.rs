@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use expected::{CLUSTERS, EXPECTED, IN_PART, LONG, QUICK};
-use fault::{Fault, Instead};
+use expected::{CLUSTERS, EXPECTED, LONG, PARTIAL, QUICK};
+use fault::{Fault, Unserved};
 use model::{Cluster, Running, SECRET};
 use support::{check_all, check_staggered};
 use ticketing_conformance::case::Outcome;
@@ -32,7 +32,7 @@ const LIMITS: Limits = Limits {
     unauthenticated: Some(80),
 };
 
-fn judge(fault: Option<Fault>, selection: Selection) -> Report {
+fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
     let server = Running::start(fault, LIMITS);
     let address = server.address;
     Suite::new(move || tcp(address))
@@ -47,14 +47,14 @@ fn judge(fault: Option<Fault>, selection: Selection) -> Report {
 
 #[test]
 #[ignore = "waits for 10 s protocol timeouts"]
-fn a_server_that_is_right_fails_no_case() {
-    let report = judge(None, Selection::default());
+fn correct_server_fails_no_case() {
+    let report = run_suite(None, Selection::default());
     assert_eq!(report.failed_ids(), [""; 0], "{report}");
     assert!(report.is_success());
 }
 
 #[test]
-fn any_pair_will_do_and_what_it_cannot_do_is_not_run() {
+fn plain_link_skips_half_close_and_reset_cases() {
     let server = Running::start(None, Limits::default());
     let address = server.address;
     let connect = move || {
@@ -72,7 +72,7 @@ fn any_pair_will_do_and_what_it_cannot_do_is_not_run() {
 
 /// U08
 #[test]
-fn two_runs_at_once_do_not_disturb_each_other() {
+fn concurrent_runs_do_not_interfere() {
     let server = Running::start(None, Limits::default());
     let address = server.address;
     let run = || {
@@ -88,9 +88,9 @@ fn two_runs_at_once_do_not_disturb_each_other() {
 }
 
 /// A stream that delays each read by 50 ms.
-struct Distant(TcpStream);
+struct DelayedStream(TcpStream);
 
-impl Read for Distant {
+impl Read for DelayedStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.0.read(buffer)?;
         thread::sleep(Duration::from_millis(50));
@@ -101,12 +101,12 @@ impl Read for Distant {
 /// U06
 #[test]
 #[ignore = "waits for leases to expire over a delayed link"]
-fn a_network_that_takes_its_time_is_not_the_servers_fault() {
+fn network_latency_does_not_fail_a_correct_server() {
     let server = Running::start(None, Limits::default());
     let address = server.address;
     let connect = move || {
         let stream = tcp(address)?;
-        let (reader, end) = (Distant(stream.try_clone()?), stream.try_clone()?);
+        let (reader, end) = (DelayedStream(stream.try_clone()?), stream.try_clone()?);
         Ok(Link::new(reader, stream).with_shutdown(move |how| end.shutdown(how)))
     };
     let prefixes = ["leases/", "locks/"].map(str::to_owned).to_vec();
@@ -117,38 +117,38 @@ fn a_network_that_takes_its_time_is_not_the_servers_fault() {
 
 /// How many mutants are tested concurrently. The back-pressure cases are CPU-bound in a debug build, so many
 /// more would starve the timing checks on two cores.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 #[test]
 #[ignore = "runs the whole suite against every server mutant"]
-fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
-    check_staggered(EXPECTED, AT_ONCE, Duration::from_secs(1), |(fault, expected)| {
-        let mut report = judge(Some(*fault), Selection::default());
+fn each_server_mutant_fails_exactly_its_cases() {
+    check_staggered(EXPECTED, CONCURRENCY, Duration::from_secs(1), |(fault, expected)| {
+        let mut report = run_suite(Some(*fault), Selection::default());
         // Scheduling delays can hide a small timing bug, so rerun the expected failures that passed.
         for _ in 0..3 {
             let failed = report.failed_ids();
-            let unseen = expected.iter().filter(|id| !failed.contains(id));
-            let prefixes: Vec<_> = unseen.map(|&id| id.to_owned()).collect();
+            let undetected = expected.iter().filter(|id| !failed.contains(id));
+            let prefixes: Vec<_> = undetected.map(|&id| id.to_owned()).collect();
             if prefixes.is_empty() {
                 break;
             }
-            println!("{fault:?}: {prefixes:?} passed, and are judged again");
-            let again = judge(Some(*fault), Selection { prefixes, ..Selection::default() });
+            println!("{fault:?}: {prefixes:?} passed unexpectedly; retrying");
+            let again = run_suite(Some(*fault), Selection { prefixes, ..Selection::default() });
             for case in again.cases.into_iter().filter(CaseReport::is_failed) {
                 let passed = report.cases.iter_mut().find(|earlier| earlier.info.id == case.info.id);
                 *passed.expect("all cases have run") = case;
             }
         }
         let is_expected = report.failed_ids() == *expected && !report.is_success();
-        (!is_expected).then(|| surprise(*fault, expected, report))
+        (!is_expected).then(|| describe_mismatch(*fault, expected, report))
     });
 }
 
 /// Whichever part of a field a server ignores, the case for that field detects it.
 #[test]
 #[ignore = "some mutants are detected only by a 10 s timeout"]
-fn a_field_that_is_compared_or_copied_in_part_is_seen() {
-    assert_detected(IN_PART);
+fn partial_field_mutants_are_detected() {
+    assert_detected(PARTIAL);
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn assert_detected(mutants: &[(Fault, &str)]) {
         let address = server.address;
         let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
         let report = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS).select(selection).run();
-        (report.failed_ids() != [case]).then(|| surprise(fault, &[case], report))
+        (report.failed_ids() != [case]).then(|| describe_mismatch(fault, &[case], report))
     });
 }
 
 /// The mutants run concurrently, because they mostly sleep.
 #[test]
 #[ignore = "takes over a minute"]
-fn what_takes_a_minute_is_seen() {
+fn slow_mutants_are_detected() {
     check_all(LONG, |(fault, expected)| {
         let server = Running::start(*fault, LIMITS);
         let address = server.address;
@@ -183,7 +183,7 @@ fn what_takes_a_minute_is_seen() {
 
 #[test]
 #[ignore = "waits for failover timeouts on every cluster mutant"]
-fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
+fn each_cluster_mutant_fails_exactly_its_cases() {
     check_all(CLUSTERS, |(fault, expected)| {
         let cluster = Arc::new(Cluster::start(*fault, 3));
         let nodes: Vec<_> = cluster
@@ -197,8 +197,8 @@ fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
         let selection = Selection { prefixes: vec!["cluster/".to_owned()], ..Selection::default() };
         let suite = Suite::of_cluster(nodes).secret(SECRET).select(selection).timeout(Duration::from_secs(5));
         let report = suite.stop_node(move |address| cluster.stop(address)).run();
-        let is_whole = report.cases.iter().all(|case| !matches!(case.outcome, Outcome::NotRun(_)));
-        (report.failed_ids() != *expected || !is_whole)
+        let all_ran = report.cases.iter().all(|case| !matches!(case.outcome, Outcome::NotRun(_)));
+        (report.failed_ids() != *expected || !all_ran)
             .then(|| format!("{fault:?} failed {:#?}\n{report}", report.failed_ids()))
     });
 }
@@ -206,33 +206,33 @@ fn each_broken_cluster_fails_exactly_the_cases_about_its_fault() {
 /// Every case that expects a rejection must also check that a valid request is served.
 #[test]
 #[ignore = "waits for every case to time out"]
-fn a_server_that_serves_nobody_passes_no_case() {
-    let instead = [
-        Instead::Close,
-        Instead::Silence,
-        Instead::Refusal("bad_request"),
-        Instead::Refusal("auth_failed"),
-        Instead::Error("bad_key"),
-        Instead::DeafEar,
+fn server_that_rejects_everything_passes_no_case() {
+    let unserved = [
+        Unserved::Close,
+        Unserved::Silence,
+        Unserved::Rejection("bad_request"),
+        Unserved::Rejection("auth_failed"),
+        Unserved::Error("bad_key"),
+        Unserved::NoReplies,
     ];
-    check_all(&instead, |&instead| {
-        let judge = || {
-            let server = Running::start(Some(Fault::ServesOnlyTheFirst(instead)), LIMITS);
+    check_all(&unserved, |&unserved| {
+        let run_suite = || {
+            let server = Running::start(Some(Fault::ServesOnlyTheFirst(unserved)), LIMITS);
             let address = server.address;
             let suite = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS);
             suite.timeout(Duration::from_secs(1)).run()
         };
         // Setup uses the first connection, which can miss the 1 s timeout on a busy machine.
-        let mut reports = (0..5).map(|_| judge()).filter(|report| report.setup_error.is_none());
-        let report = reports.next().expect("it is served");
+        let mut reports = (0..5).map(|_| run_suite()).filter(|report| report.setup_error.is_none());
+        let report = reports.next().expect("setup succeeds within five attempts");
         let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
         let passed: Vec<_> = passed.map(|case| case.info.id).collect();
-        (!passed.is_empty()).then(|| format!("{instead:?} passed {passed:#?}"))
+        (!passed.is_empty()).then(|| format!("{unserved:?} passed {passed:#?}"))
     });
 }
 
 /// Lists the failed cases, with details of the unexpected failures.
-fn surprise(fault: Fault, expected: &[&str], mut report: Report) -> String {
+fn describe_mismatch(fault: Fault, expected: &[&str], mut report: Report) -> String {
     let failed = report.failed_ids();
     report.cases.retain(|case| case.is_failed() && !expected.contains(&case.info.id));
     format!("{fault:?} failed {failed:#?}\n{report}")

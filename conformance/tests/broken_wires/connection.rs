@@ -27,8 +27,8 @@ pub(crate) struct Connection {
     input: Vec<u8>,
     is_open: bool,
     /// Whether EOF or a read error has occurred.
-    has_ended: bool,
-    is_over: bool,
+    has_eof: bool,
+    is_closed: bool,
     latest_id: u64,
 }
 
@@ -46,13 +46,13 @@ impl Connection {
             since,
             input: Vec::new(),
             is_open: false,
-            has_ended: false,
-            is_over: false,
+            has_eof: false,
+            is_closed: false,
             latest_id: 0,
         };
         match wire {
-            Wire::V3 => connection.say(&hello.encode()),
-            _ => connection.say(format!("sha256 {}\n", connection.nonce()).as_bytes()),
+            Wire::V3 => connection.send(&hello.encode()),
+            _ => connection.send(format!("sha256 {}\n", connection.nonce()).as_bytes()),
         }
         connection
     }
@@ -62,54 +62,55 @@ impl Connection {
     }
 
     /// Writes without buffering. No case produces enough output to fill the socket buffer.
-    fn say(&mut self, bytes: &[u8]) {
-        self.is_over |= self.stream.write_all(bytes).is_err();
+    fn send(&mut self, bytes: &[u8]) {
+        self.is_closed |= self.stream.write_all(bytes).is_err();
     }
 
-    fn say_and_close(&mut self, bytes: &[u8]) {
-        self.say(bytes);
-        self.is_over = true;
+    fn send_and_close(&mut self, bytes: &[u8]) {
+        self.send(bytes);
+        self.is_closed = true;
     }
 
-    pub(crate) const fn is_over(&self) -> bool {
-        self.is_over
+    pub(crate) const fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     pub(crate) fn read(&mut self, now: Instant) {
         let mut buffer = [0; 4096];
         match self.stream.read(&mut buffer) {
-            Ok(0) => self.has_ended = true,
+            Ok(0) => self.has_eof = true,
             Ok(len) => self.input.extend(&buffer[..len]),
-            Err(error) => self.has_ended |= error.kind() != ErrorKind::WouldBlock,
+            Err(error) => self.has_eof |= error.kind() != ErrorKind::WouldBlock,
         }
         if !self.is_open {
-            self.shake_hands(now);
+            self.handshake(now);
         }
     }
 
-    fn shake_hands(&mut self, now: Instant) {
+    fn handshake(&mut self, now: Instant) {
         let len = if self.wire == Wire::V3 { PROOF_LEN } else { 44 };
         if self.input.len() < len {
             let is_late =
                 now - self.since >= Duration::from_secs(10) && self.fault != Some(Fault::NoHandshakeTimeout);
-            if self.has_ended || is_late {
-                let says = self.wire == Wire::V3 && self.fault == Some(Fault::RejectsWhatEndsEarly);
-                self.say_and_close(if says { &[0] } else { &[] });
+            if self.has_eof || is_late {
+                let sends_rejection =
+                    self.wire == Wire::V3 && self.fault == Some(Fault::RejectsIncompleteProof);
+                self.send_and_close(if sends_rejection { &[0] } else { &[] });
             }
             return;
         }
         let proof: Vec<u8> = self.input.drain(..len).collect();
-        let is_right = match self.wire {
+        let is_correct = match self.wire {
             Wire::V3 => proof == self.hello.proof(SECRET),
             _ => {
                 proof.strip_suffix(b"\n") == Some(wire::response(SECRET, self.nonce().as_bytes()).as_bytes())
             }
         };
-        self.is_open = is_right;
-        match (self.wire, is_right) {
-            (Wire::V3, true) => self.say(&[1]),
-            (Wire::V3, false) if self.fault != Some(Fault::RefusesSilently) => self.reject(&[0]),
-            (Wire::T2, false) if self.fault == Some(Fault::SaysThatTheResponseIsWrong) => {
+        self.is_open = is_correct;
+        match (self.wire, is_correct) {
+            (Wire::V3, true) => self.send(&[1]),
+            (Wire::V3, false) if self.fault != Some(Fault::RejectsSilently) => self.reject(&[0]),
+            (Wire::T2, false) if self.fault == Some(Fault::SendsAuthFailed) => {
                 self.reject(b"Eauth_failed\n");
             }
             (_, false) => self.reject(&[]),
@@ -121,15 +122,15 @@ impl Connection {
     /// reset.
     fn reject(&mut self, bytes: &[u8]) {
         self.input.clear();
-        self.say_and_close(bytes);
+        self.send_and_close(bytes);
     }
 
     pub(crate) fn next_request(&mut self) -> Option<Request> {
-        if !self.is_open || self.is_over {
+        if !self.is_open || self.is_closed {
             return None;
         }
         let request = if self.wire == Wire::V3 { self.next_v3() } else { self.next_text() };
-        self.is_over |= self.has_ended && request.is_none();
+        self.is_closed |= self.has_eof && request.is_none();
         request
     }
 
@@ -137,20 +138,20 @@ impl Connection {
         let is_op = |op| b"ARSG".contains(op);
         let is_too_long = |bytes: &[u8]| bytes.len() >= 3 && bytes[1] > 8;
         if self.input.first().is_some_and(|op| !is_op(op)) || is_too_long(&self.input) {
-            return self.no_request();
+            return self.malformed_frame();
         }
         let Some((frame, len)) = Frame::decode(&self.input) else {
-            let is_torn = !self.input.is_empty() && self.fault == Some(Fault::WantsWholeFrames);
-            return if is_torn { self.no_request() } else { None };
+            let is_torn = !self.input.is_empty() && self.fault == Some(Fault::RejectsSplitFrames);
+            return if is_torn { self.malformed_frame() } else { None };
         };
         self.input.drain(..len);
-        let Some(id) = frame.id.filter(|&id| id != 0) else { return self.no_request() };
+        let Some(id) = frame.id.filter(|&id| id != 0) else { return self.malformed_frame() };
         self.latest_id = id;
         let fields = &frame.fields;
         let is_set = b"SG".contains(&frame.op);
         let is_acquire = b"AS".contains(&frame.op);
         let Some((head, names)) = fields.split_at_checked(if is_acquire { 2 } else { 8 }) else {
-            return self.no_request();
+            return self.malformed_frame();
         };
         let keys = if is_set { set(names) } else { key(names).map(|key| vec![key]).ok_or(1) };
         let code = match (is_acquire, keys) {
@@ -169,7 +170,7 @@ impl Connection {
                 return Some(Request::Acquire(Acquire {
                     connection: 0,
                     id,
-                    is_once: false,
+                    is_idempotent: false,
                     keys,
                     lease,
                     until,
@@ -177,14 +178,14 @@ impl Connection {
             }
             (false, Ok(keys)) => return Some(Request::Release { id, token: number(head), keys }),
         };
-        self.say(&Frame::new(b'E', id, [code]).encode());
-        self.is_over |= self.fault == Some(Fault::RefusalsClose);
+        self.send(&Frame::new(b'E', id, [code]).encode());
+        self.is_closed |= self.fault == Some(Fault::ClosesOnInvalidRequest);
         self.next_v3()
     }
 
-    fn no_request(&mut self) -> Option<Request> {
+    fn malformed_frame(&mut self) -> Option<Request> {
         self.input.clear();
-        self.is_over = self.fault != Some(Fault::SkipsWhatIsNoRequest);
+        self.is_closed = self.fault != Some(Fault::SkipsMalformedFrames);
         None
     }
 
@@ -213,7 +214,7 @@ impl Connection {
             (true, false) => [number(&durations[..2]), number(&durations[2..])],
             _ => [durations[0].into(), durations[1].into()],
         };
-        let Some(key) = key.filter(|_| lease > 0 && (id > 0 || self.fault != Some(Fault::Owner0IsWrong)))
+        let Some(key) = key.filter(|_| lease > 0 && (id > 0 || self.fault != Some(Fault::RejectsOwner0)))
         else {
             return self.refuse(&Reply::TimedOut { owner: id, key: name.to_vec() });
         };
@@ -224,20 +225,27 @@ impl Connection {
         let is_endless = is_t2 && wait == 0 && self.fault != Some(Fault::Wait0IsATry);
         let until = (!is_endless).then(|| Instant::now() + Duration::from_secs(wait).saturating_sub(early));
         let lease = Duration::from_secs(lease);
-        Some(Request::Acquire(Acquire { connection: 0, id, is_once: is_t2, keys: vec![key], lease, until }))
+        Some(Request::Acquire(Acquire {
+            connection: 0,
+            id,
+            is_idempotent: is_t2,
+            keys: vec![key],
+            lease,
+            until,
+        }))
     }
 
     fn refuse(&mut self, reply: &Reply) -> Option<Request> {
         let error = Reply::error("bad_key");
-        let is_said = self.fault == Some(Fault::SaysWhatIsWrong);
-        self.say(&if is_said { error } else { reply.clone() }.encode());
+        let sends_error = self.fault == Some(Fault::SendsErrorReplies);
+        self.send(&if sends_error { error } else { reply.clone() }.encode());
         self.next_text()
     }
 
     pub(crate) fn released(&mut self, id: u64, token: u64, keys: &[Vec<u8>], released: Released) {
         let reply = match (self.wire, released) {
             (Wire::V3, Released::OtherKeys) => {
-                self.is_over |= self.fault == Some(Fault::RefusalsClose);
+                self.is_closed |= self.fault == Some(Fault::ClosesOnInvalidRequest);
                 Frame::new(b'E', id, [6]).encode()
             }
             (Wire::V3, Released::NotHeld) => Frame::new(b'N', id, []).encode(),
@@ -247,15 +255,15 @@ impl Connection {
             (_, Released::Yes) => Reply::Released { token, key: keys[0].clone() }.encode(),
             _ => Reply::NotHeld { token, key: keys[0].clone() }.encode(),
         };
-        self.say(&reply);
+        self.send(&reply);
     }
 
     /// Sends `B`. Only T2 uses this reply.
-    pub(crate) fn refused(&mut self, acquire: &Acquire) {
-        self.say(&Reply::Busy { owner: acquire.id, key: acquire.keys[0].clone() }.encode());
+    pub(crate) fn send_busy(&mut self, acquire: &Acquire) {
+        self.send(&Reply::Busy { owner: acquire.id, key: acquire.keys[0].clone() }.encode());
     }
 
-    pub(crate) fn answered(&mut self, acquire: &Acquire, token: Option<u64>) {
+    pub(crate) fn send_acquire_reply(&mut self, acquire: &Acquire, token: Option<u64>) {
         let key = acquire.keys[0].clone();
         let id = match self.fault {
             Some(Fault::AnswersWithTheLatestId) if self.wire == Wire::V3 => self.latest_id,
@@ -268,7 +276,7 @@ impl Connection {
             (_, Some(token)) => Reply::Acquired { token, owner: id, key }.encode(),
             (_, None) => Reply::TimedOut { owner: id, key }.encode(),
         };
-        self.say(&reply);
+        self.send(&reply);
     }
 }
 
@@ -288,10 +296,10 @@ fn set(names: &[u8]) -> Result<Vec<Vec<u8>>, u8> {
     let (&count, mut rest) = names.split_first().ok_or(5)?;
     let mut keys = Vec::new();
     for _ in 0..count {
-        let (&len, behind) = rest.split_first().ok_or(5)?;
-        let (name, behind) = behind.split_at_checked(len.into()).ok_or(5)?;
+        let (&len, after) = rest.split_first().ok_or(5)?;
+        let (name, after) = after.split_at_checked(len.into()).ok_or(5)?;
         keys.push(key(name).ok_or(1)?);
-        rest = behind;
+        rest = after;
     }
     let is_set = rest.is_empty() && (1..=16).contains(&count) && keys.is_sorted_by(|one, next| one < next);
     if is_set { Ok(keys) } else { Err(5) }

@@ -19,9 +19,9 @@ use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{Suite, Wire, tcp};
 
 /// How many mutants are tested concurrently. Under more load, a slightly late timeout goes undetected.
-const AT_ONCE: usize = 7;
+const CONCURRENCY: usize = 7;
 
-fn judge(fault: Option<Fault>, selection: Selection) -> Report {
+fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
     let server = Running::start(fault);
     let [text, v3, t2] = server.addresses;
     Suite::new(move || tcp(text))
@@ -33,23 +33,23 @@ fn judge(fault: Option<Fault>, selection: Selection) -> Report {
         .run()
 }
 
-fn of_both_wires(quick: bool) -> Selection {
+fn v3_and_t2(quick: bool) -> Selection {
     Selection { prefixes: vec!["v3/".to_owned(), "t2/".to_owned()], quick, ..Selection::default() }
 }
 
 #[test]
 #[ignore = "waits for the 10 s handshake timeout"]
-fn a_server_that_is_right_passes_every_case() {
-    let report = judge(None, of_both_wires(false));
+fn correct_server_passes_every_case() {
+    let report = run_suite(None, v3_and_t2(false));
     assert!(report.cases.iter().all(|case| case.outcome == Outcome::Passed), "{report}");
     assert!(report.is_success());
 }
 
 #[test]
 #[ignore = "runs all V3 and T2 cases against every mutant"]
-fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
-    check_staggered(EXPECTED, AT_ONCE, Duration::from_millis(400), |&(fault, expected)| {
-        let report = judge(Some(fault), of_both_wires(!expected.contains(&"v3/silence")));
+fn each_server_mutant_fails_exactly_its_cases() {
+    check_staggered(EXPECTED, CONCURRENCY, Duration::from_millis(400), |&(fault, expected)| {
+        let report = run_suite(Some(fault), v3_and_t2(!expected.contains(&"v3/silence")));
         let failed = report.failed_ids();
         (failed != expected).then(|| format!("{fault:?} failed {failed:#?}\n{report}"))
     });
@@ -59,22 +59,22 @@ fn each_broken_server_fails_exactly_the_cases_about_its_fault() {
 fn sampled_mutants_fail_cases_that_a_correct_server_passes() {
     let mutants = [
         (Fault::FixedNonce, "v3/fresh-nonces"),
-        (Fault::RefusesSilently, "v3/wrong-proof"),
+        (Fault::RejectsSilently, "v3/wrong-proof"),
         (Fault::ReleasesParts, "v3/set-has-one-token"),
-        (Fault::SaysThatTheResponseIsWrong, "t2/wrong-response"),
-        (Fault::Owner0IsWrong, "t2/grant-and-release"),
-        (Fault::LocksOfEachWire, "t2/token-is-good-elsewhere"),
+        (Fault::SendsAuthFailed, "t2/wrong-response"),
+        (Fault::RejectsOwner0, "t2/grant-and-release"),
+        (Fault::SeparateTablePerWire, "t2/token-is-good-elsewhere"),
     ];
     check_all(&mutants, |&(fault, case)| {
         let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-        let (correct, mutant) = (judge(None, selection.clone()), judge(Some(fault), selection));
+        let (correct, mutant) = (run_suite(None, selection.clone()), run_suite(Some(fault), selection));
         (!correct.is_success() || mutant.failed_ids() != [case]).then(|| format!("{correct}{mutant}"))
     });
 }
 
 /// A server that supports only one variant is tested with only that variant's cases.
 #[test]
-fn the_cases_of_a_wire_run_where_it_is_spoken() {
+fn variant_cases_run_only_with_a_connector() {
     let server = Running::start(None);
     let [_, v3, _] = server.addresses;
     let suite = || Suite::over(Wire::V3, move || tcp(v3)).secret(SECRET);

@@ -17,13 +17,13 @@ use crate::table::Table;
 pub(crate) const SECRET: &[u8] = b"the secret of the model";
 
 const WIRES: [Wire; 3] = [Wire::Text, Wire::V3, Wire::T2];
-const NAP: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A server on its own thread. Dropping it stops the server.
 pub(crate) struct Running {
     /// The addresses for the base protocol, V3 and T2.
     pub(crate) addresses: [SocketAddr; 3],
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -31,8 +31,8 @@ impl Running {
     pub(crate) fn start(fault: Option<Fault>) -> Self {
         let listeners = WIRES.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
-        let is_over = Arc::new(AtomicBool::new(false));
-        let ending = Arc::clone(&is_over);
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&is_stopped);
         let thread = thread::spawn(move || {
             listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
             let mut model = Model {
@@ -41,7 +41,7 @@ impl Running {
                 connections: BTreeMap::new(),
                 last: 0,
             };
-            while !ending.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) {
                 for (listener, wire) in listeners.iter().zip(WIRES) {
                     while let Ok((stream, _)) = listener.accept() {
                         model.last += 1;
@@ -49,17 +49,17 @@ impl Running {
                         model.connections.insert(model.last, connection);
                     }
                 }
-                model.turn(Instant::now());
-                thread::sleep(NAP);
+                model.poll(Instant::now());
+                thread::sleep(POLL_INTERVAL);
             }
         });
-        Self { addresses, is_over, thread: Some(thread) }
+        Self { addresses, is_stopped, thread: Some(thread) }
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.is_stopped.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();
         }
@@ -75,12 +75,12 @@ struct Model {
 }
 
 impl Model {
-    fn turn(&mut self, now: Instant) {
+    fn poll(&mut self, now: Instant) {
         let ids: Vec<usize> = self.connections.keys().copied().collect();
         for id in ids {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             let table = match self.fault {
-                Some(Fault::LocksOfEachWire) => connection.wire as usize,
+                Some(Fault::SeparateTablePerWire) => connection.wire as usize,
                 _ => 0,
             };
             connection.read(now);
@@ -93,7 +93,7 @@ impl Model {
                         if let Some(refused) = self.tables[table].acquire(acquire)
                             && let Some(connection) = self.connections.get_mut(&refused.connection)
                         {
-                            connection.refused(&refused);
+                            connection.send_busy(&refused);
                         }
                     }
                     Request::Release { id, token, keys } => {
@@ -102,7 +102,7 @@ impl Model {
                 }
                 self.deliver();
             }
-            if self.connections.get(&id).is_some_and(Connection::is_over) {
+            if self.connections.get(&id).is_some_and(Connection::is_closed) {
                 self.connections.remove(&id);
                 self.tables[table].leave(id);
             }
@@ -113,7 +113,7 @@ impl Model {
     fn deliver(&mut self) {
         for (acquire, token) in self.tables.iter_mut().flat_map(|table| table.settle(Instant::now())) {
             if let Some(connection) = self.connections.get_mut(&acquire.connection) {
-                connection.answered(&acquire, token);
+                connection.send_acquire_reply(&acquire, token);
             }
         }
     }

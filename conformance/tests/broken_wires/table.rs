@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::fault::Fault;
 
 /// The connection id of a hold whose connection has closed.
-const ENDED: usize = 0;
+const DISCONNECTED: usize = 0;
 
 /// An acquire of one or more keys.
 #[derive(Clone)]
@@ -14,7 +14,7 @@ pub(crate) struct Acquire {
     /// The request id or owner to echo in the reply.
     pub(crate) id: u64,
     /// Whether an acquire with the same id and keys is a repeat of this one, as in T2.
-    pub(crate) is_once: bool,
+    pub(crate) is_idempotent: bool,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) lease: Duration,
     /// The wait deadline, or `None` to wait indefinitely.
@@ -50,19 +50,21 @@ impl Table {
     /// Queues an acquire. If it is a repeat, may return the copy that must get `B`.
     pub(crate) fn acquire(&mut self, acquire: Acquire) -> Option<Acquire> {
         let is_same = |other: &Acquire| {
-            acquire.is_once && other.is_once && (other.id, &other.keys) == (acquire.id, &acquire.keys)
+            acquire.is_idempotent
+                && other.is_idempotent
+                && (other.id, &other.keys) == (acquire.id, &acquire.keys)
         };
         if self.fault == Some(Fault::ForgetsOwners) {
             self.queue.push(acquire);
             return None;
         }
-        if let Some(place) = self.queue.iter_mut().find(|other| is_same(other)) {
-            return Some(std::mem::replace(place, acquire));
+        if let Some(queued) = self.queue.iter_mut().find(|other| is_same(other)) {
+            return Some(std::mem::replace(queued, acquire));
         }
         match self.holds.iter().position(|hold| is_same(&hold.acquire)) {
             Some(at)
-                if ![ENDED, acquire.connection].contains(&self.holds[at].acquire.connection)
-                    && self.fault != Some(Fault::TakesLocksFromOwners) =>
+                if ![DISCONNECTED, acquire.connection].contains(&self.holds[at].acquire.connection)
+                    && self.fault != Some(Fault::RepeatStealsHold) =>
             {
                 return Some(acquire);
             }
@@ -94,17 +96,17 @@ impl Table {
     pub(crate) fn leave(&mut self, connection: usize) {
         self.queue.retain(|waiter| waiter.connection != connection);
         let left = self.holds.iter_mut().filter(|hold| hold.acquire.connection == connection);
-        left.for_each(|hold| hold.acquire.connection = ENDED);
+        left.for_each(|hold| hold.acquire.connection = DISCONNECTED);
     }
 
     /// Expires holds and serves the queue. Returns each completed acquire with its token, or `None` if it
     /// timed out.
     pub(crate) fn settle(&mut self, now: Instant) -> Vec<(Acquire, Option<u64>)> {
-        if self.fault == Some(Fault::EndsPartsOfSets) {
-            let is_over = |hold: &&mut Hold| hold.until <= now;
-            self.holds.iter_mut().filter(is_over).for_each(|hold| _ = hold.acquire.keys.pop());
+        if self.fault == Some(Fault::ExpiresPartsOfSets) {
+            let is_expired = |hold: &&mut Hold| hold.until <= now;
+            self.holds.iter_mut().filter(is_expired).for_each(|hold| _ = hold.acquire.keys.pop());
             self.holds.retain(|hold| hold.until > now || !hold.acquire.keys.is_empty());
-            self.holds.iter_mut().filter(is_over).for_each(|hold| hold.until += Duration::from_secs(60));
+            self.holds.iter_mut().filter(is_expired).for_each(|hold| hold.until += Duration::from_secs(60));
         } else {
             self.holds.retain(|hold| hold.until > now);
         }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ticketing_conformance::wire::{self, Decoder};
 
 use crate::fault::Fault;
-use crate::incoming::{self, Bad, Incoming};
+use crate::incoming::{self, Incoming, ProtocolError};
 
 /// The completion callback of a call.
 pub(crate) type Done = Box<dyn FnOnce(Outcome) + Send>;
@@ -44,7 +44,7 @@ pub(crate) enum Input {
 
 /// The parameters of an acquire. Durations are in milliseconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct AcquireArgs {
     pub(crate) key: String,
     pub(crate) budget: u64,
     pub(crate) wait: u64,
@@ -167,7 +167,7 @@ impl Client {
 
     /// Waits for input or a deadline, handles network events, and returns the received commands. Returns
     /// `None` at EOF.
-    pub(crate) fn turn(&mut self, inputs: &Receiver<Input>) -> Option<Vec<String>> {
+    pub(crate) fn poll(&mut self, inputs: &Receiver<Input>) -> Option<Vec<String>> {
         let mut commands = Vec::new();
         let first = match inputs.recv_timeout(self.time_left()) {
             Ok(input) => Some(input),
@@ -191,9 +191,9 @@ impl Client {
 
     /// Handles expired deadlines, sends pending requests and completes a pending close.
     pub(crate) fn advance(&mut self) {
-        self.keep_deadlines(Instant::now());
+        self.handle_deadlines(Instant::now());
         self.send_all();
-        self.end_close();
+        self.finish_close();
     }
 
     fn time_left(&self) -> Duration {
@@ -210,14 +210,14 @@ impl Client {
         next.map_or(Duration::from_secs(1), |next| next.saturating_duration_since(now))
     }
 
-    fn keep_deadlines(&mut self, now: Instant) {
+    fn handle_deadlines(&mut self, now: Instant) {
         let owners: Vec<_> = self.acquires.keys().copied().collect();
         for owner in owners {
             let Some(acquire) = self.acquires.get_mut(&owner) else { continue };
             let grace = if self.fault == Fault::GraceForUnsent { acquire.grace } else { Duration::ZERO };
             match acquire.link {
                 None if now >= acquire.deadline + grace => {
-                    let why = self.why_unsent();
+                    let why = self.unsent_result();
                     self.end(owner, why);
                 }
                 Some(link) if now >= acquire.deadline + acquire.grace => self.overdue(owner, link),
@@ -227,8 +227,8 @@ impl Client {
         let overdue = self.releases.iter().filter(|(_, release)| now >= release.deadline);
         for token in overdue.map(|(&token, _)| token).collect::<Vec<_>>() {
             if let Some(done) = self.releases.remove(&token).and_then(|release| release.done) {
-                let hopeful = self.is(Fault::SilenceIsReleased);
-                done(if hopeful { "released" } else { "unconfirmed" }.into());
+                let misreports = self.is(Fault::SilenceIsReleased);
+                done(if misreports { "released" } else { "unconfirmed" }.into());
             }
         }
         for link in 0..self.links.len() {
@@ -244,10 +244,10 @@ impl Client {
     }
 
     fn overdue(&mut self, owner: u64, link: usize) {
-        let hopeful = self.is(Fault::OverdueIsTimeout);
+        let misreports = self.is(Fault::OverdueIsTimeout);
         let Some(acquire) = self.acquires.get_mut(&owner) else { return };
         if let Some(done) = acquire.done.take() {
-            done(if hopeful { "timeout" } else { "indeterminate" }.into());
+            done(if misreports { "timeout" } else { "indeterminate" }.into());
         }
         match self.fault {
             Fault::KeepsOverdueConnections => _ = self.acquires.remove(&owner),
@@ -262,7 +262,7 @@ impl Client {
         }
     }
 
-    fn why_unsent(&self) -> &'static str {
+    fn unsent_result(&self) -> &'static str {
         if self.links.iter().any(|link| link.phase == Phase::Ready) {
             return "timeout";
         }
@@ -276,7 +276,7 @@ impl Client {
         }
     }
 
-    fn end_close(&mut self) {
+    fn finish_close(&mut self) {
         let Some(until) = self.closing_until.filter(|_| !self.is_closed) else { return };
         let is_idle = self.acquires.is_empty() && self.releases.is_empty() && self.tickets.is_empty();
         if !is_idle && Instant::now() < until {
@@ -309,20 +309,20 @@ impl Client {
             match self.next_message(link) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(Bad) if self.is(Fault::GoesOnBehindBadFrames) => {
+                Err(ProtocolError) if self.is(Fault::ResynchronizesAfterBadFrames) => {
                     let input = &mut self.links[link].input;
                     let Some(end) = input.rest().iter().position(|&byte| byte == b'\n') else { break };
-                    let behind = input.rest()[end + 1..].to_vec();
+                    let after = input.rest()[end + 1..].to_vec();
                     *input = Decoder::default();
-                    input.push(&behind);
+                    input.push(&after);
                 }
-                Err(Bad) => self.end_session(link, "protocol"),
+                Err(ProtocolError) => self.end_session(link, "protocol"),
             }
         }
         self.end_idle_drain(link);
     }
 
-    fn next_message(&mut self, link: usize) -> Result<bool, Bad> {
+    fn next_message(&mut self, link: usize) -> Result<bool, ProtocolError> {
         if self.links[link].phase == Phase::Greeting {
             let answers_all = self.is(Fault::AnswersAnyChallenge);
             let Some(nonce) = incoming::challenge(&mut self.links[link].input, answers_all)? else {
@@ -371,11 +371,11 @@ impl Client {
         }
     }
 
-    fn handle(&mut self, link: usize, reply: Incoming) -> Result<(), Bad> {
+    fn handle(&mut self, link: usize, reply: Incoming) -> Result<(), ProtocolError> {
         match reply {
             Incoming::Acquired { token, owner, key } => return self.granted(link, token, owner, &key),
             Incoming::Answer { result, owner, key } => {
-                let owner = self.correlated(link, owner, &key).ok_or(Bad)?;
+                let owner = self.correlated(link, owner, &key).ok_or(ProtocolError)?;
                 self.end(owner, if self.is(Fault::BusyIsTimeout) { "timeout" } else { result });
             }
             Incoming::Released { result, token, key } => {
@@ -395,11 +395,11 @@ impl Client {
                 self.leader = leader.as_ref().and_then(|leader| {
                     self.addresses.iter().position(|known| known.eq_ignore_ascii_case(leader))
                 });
-                if self.is(Fault::FollowsStrangers)
+                if self.is(Fault::FollowsUnconfiguredLeader)
                     && self.leader.is_none()
-                    && let Some(stranger) = leader
+                    && let Some(unconfigured) = leader
                 {
-                    self.addresses.push(stranger);
+                    self.addresses.push(unconfigured);
                     self.leader = Some(self.addresses.len() - 1);
                     self.links.push(Link::new(self.addresses.len() - 1));
                 }
@@ -412,13 +412,13 @@ impl Client {
         Ok(())
     }
 
-    fn granted(&mut self, link: usize, token: u64, owner: u64, key: &[u8]) -> Result<(), Bad> {
+    fn granted(&mut self, link: usize, token: u64, owner: u64, key: &[u8]) -> Result<(), ProtocolError> {
         let granted_by = (link, self.links[link].session);
         let Some(owner) = self.correlated(link, owner, key) else {
-            if !self.tickets.contains_key(&token) && !self.is(Fault::ForgetsGhosts) {
-                self.give_back(key, token, Some(granted_by), None);
+            if !self.tickets.contains_key(&token) && !self.is(Fault::ForgetsCancelledAcquires) {
+                self.queue_release(key, token, Some(granted_by), None);
             }
-            return if self.is(Fault::ForgetsGhosts) { Ok(()) } else { Err(Bad) };
+            return if self.is(Fault::ForgetsCancelledAcquires) { Ok(()) } else { Err(ProtocolError) };
         };
         let acquire = &self.acquires[&owner];
         let now = Instant::now();
@@ -438,13 +438,13 @@ impl Client {
             return Ok(());
         }
         if !self.is(Fault::KeepsLateGrants) {
-            self.give_back(key, token, Some(granted_by), None);
+            self.queue_release(key, token, Some(granted_by), None);
         }
         self.end(owner, if is_late { "indeterminate" } else { "insufficient_lease" });
         Ok(())
     }
 
-    fn failed(&mut self, link: usize, reason: &str) -> Result<(), Bad> {
+    fn failed(&mut self, link: usize, reason: &str) -> Result<(), ProtocolError> {
         if matches!(reason, "not_active" | "no_leader" | "auth_failed") {
             self.redirected(link, if reason == "auth_failed" { "auth" } else { "redirected" });
             return Ok(());
@@ -454,11 +454,11 @@ impl Client {
         let is_alone = owners.len() == 1 && !self.releases.values().any(|it| it.links.contains(&link));
         let is_correlated = is_alone && matches!(reason, "bad_key" | "bad_lease");
         match owners.first() {
-            Some(&owner) if is_correlated || self.is(Fault::GuessesWhoseError) => {
+            Some(&owner) if is_correlated || self.is(Fault::GuessesErrorTarget) => {
                 self.end(owner, "rejected");
                 Ok(())
             }
-            _ => Err(Bad),
+            _ => Err(ProtocolError),
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::TrustsClocks, &["client/durations/valid-for-less-than-the-lease"]),
     (Fault::SendsCr, &["client/keys/cr"]),
     (
-        Fault::StampsAtTheCall,
+        Fault::SendsOriginalWait,
         &[
             "client/capacity/waits-its-turn",
             "client/deadline/late-connection",
@@ -39,7 +39,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (
-        Fault::StampIsRoundedDown,
+        Fault::RoundsRemainingWaitDown,
         &[
             "client/capacity/waits-its-turn",
             "client/deadline/late-connection",
@@ -75,7 +75,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         Fault::ClosesWithoutReading,
         &["client/deadline/grant-while-closing", "client/deadline/others-while-closing"],
     ),
-    (Fault::ReadsOnForever, &["client/deadline/closing-is-bounded"]),
+    (Fault::DrainsForever, &["client/deadline/closing-is-bounded"]),
     (
         Fault::NoGrace,
         &[
@@ -175,10 +175,10 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (Fault::RetriesWithoutPause, &["client/redirects/pauses"]),
-    (Fault::FollowsStrangers, &["client/redirects/unknown-leader"]),
+    (Fault::FollowsUnconfiguredLeader, &["client/redirects/unknown-leader"]),
     (Fault::IgnoresTheLeader, &["client/redirects/capital-letters", "client/redirects/leader-changed"]),
     (Fault::WaitsForTheLeader, &["client/redirects/leader-is-not-there"]),
-    (Fault::ReleasesOverOne, &["client/release/over-another-too"]),
+    (Fault::NoHedgedRelease, &["client/release/over-another-too"]),
     (Fault::ReleasesAnywhere, &["client/release/where-it-was-granted"]),
     (
         Fault::ReleasesOnce,
@@ -189,7 +189,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
             "client/release/time-includes-retries",
         ],
     ),
-    (Fault::ReleaseTimeStartsAnew, &["client/release/time-includes-retries"]),
+    (Fault::RestartsReleaseTimeout, &["client/release/time-includes-retries"]),
     (
         Fault::SilenceIsReleased,
         &["client/release/time-includes-retries", "client/release/unconfirmed", "client/results/uncertain"],
@@ -218,7 +218,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (
-        Fault::ReconnectsAtOnce,
+        Fault::NoReconnectBackoff,
         &[
             "client/connections/backoff",
             "client/connections/short-sessions-are-failures",
@@ -226,7 +226,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (Fault::ForgivesShortSessions, &["client/connections/short-sessions-are-failures"]),
-    (Fault::TriesRefusedTokensAgain, &["client/handshake/refused-is-not-retried-fast"]),
+    (Fault::RetriesAuthFailureQuickly, &["client/handshake/refused-is-not-retried-fast"]),
     (Fault::WaitsForSilentServers, &["client/connections/silent-server"]),
     (
         Fault::WrongResponse,
@@ -258,7 +258,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (
-        Fault::GoesOnBehindBadFrames,
+        Fault::ResynchronizesAfterBadFrames,
         &[
             "client/certainty/grant-of-another-key",
             "client/certainty/grant-to-an-unknown-owner",
@@ -278,7 +278,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (
-        Fault::GuessesWhoseError,
+        Fault::GuessesErrorTarget,
         &["client/frames/error-of-the-connection", "client/frames/uncorrelated-error"],
     ),
     (
@@ -302,7 +302,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     ),
     (Fault::SendsCancelled, &["client/cancel/unsent"]),
     (
-        Fault::ForgetsGhosts,
+        Fault::ForgetsCancelledAcquires,
         &[
             "client/cancel/late-grant",
             "client/cancel/overdue",
@@ -314,9 +314,9 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
             "client/owners/each-byte-counts",
         ],
     ),
-    (Fault::AcquiresBehindTheClose, &["client/close/new-acquires", "client/results/certain"]),
+    (Fault::AcquiresAfterClose, &["client/close/new-acquires", "client/results/certain"]),
     (
-        Fault::ClosesAtOnce,
+        Fault::RejectsReleasesAfterClose,
         &[
             "client/close/dropped-tickets",
             "client/close/new-acquires",
@@ -336,8 +336,8 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::CorrelatesTokensBy(!(0xff << 56)), &["client/release/each-byte-counts"]),
     (Fault::IgnoresKeysOfReleases, &["client/release/each-byte-counts"]),
     (Fault::NoBoundForReleases, &["client/release/512-places"]),
-    (Fault::FewerPlaces, &["client/release/512-places"]),
-    (Fault::ConnectsForLong, &["client/connections/3-s-for-an-address"]),
+    (Fault::FewerReleaseSlots, &["client/release/512-places"]),
+    (Fault::LongConnectTimeout, &["client/connections/3-s-for-an-address"]),
     (Fault::TrustsAnyone, &["client/tls/unknown-authority"]),
     (Fault::IgnoresNames, &["client/tls/wrong-name"]),
     (Fault::IgnoresExpiry, &["client/tls/expired"]),
@@ -362,9 +362,9 @@ pub(crate) const QUICK: &[(Fault, &str)] = &[
 pub(crate) const IDLE: &[Fault] = &[
     Fault::NeverConnects,
     Fault::NeverSends,
-    Fault::NeverTells,
-    Fault::EndsEachAs("timeout"),
-    Fault::EndsEachAs("closed"),
+    Fault::NeverReports,
+    Fault::AlwaysReturns("timeout"),
+    Fault::AlwaysReturns("closed"),
 ];
 
 /// Mutants that take a minute to detect, each with exactly the `client/slow/` cases that it fails.

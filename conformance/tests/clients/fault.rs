@@ -22,9 +22,9 @@ pub(crate) enum Fault {
     /// Keys with CR are sent (`CK-1`).
     SendsCr,
     /// Sends the original wait instead of the remaining wait (`CA-2`).
-    StampsAtTheCall,
+    SendsOriginalWait,
     /// Rounds the remaining wait down (`CA-2`).
-    StampIsRoundedDown,
+    RoundsRemainingWaitDown,
     /// Returns `timeout` for a sent request at its deadline (`CA-4`).
     OverdueIsTimeout,
     /// A connection with an overdue request stays open (`CA-4`).
@@ -34,7 +34,7 @@ pub(crate) enum Fault {
     /// Closes an overdue request's connection without draining it (`CA-5`).
     ClosesWithoutReading,
     /// Drains a half-closed connection without a time limit (`CA-5`).
-    ReadsOnForever,
+    DrainsForever,
     /// `response_grace` is ignored (`CA-12`).
     NoGrace,
     /// Applies `response_grace` to unsent acquires (`CA-12`).
@@ -56,7 +56,7 @@ pub(crate) enum Fault {
     /// Retries do not pause (`CC-2`).
     RetriesWithoutPause,
     /// A redirect to an address that is not configured is followed (`CC-2`).
-    FollowsStrangers,
+    FollowsUnconfiguredLeader,
     /// Uses round-robin even if the leader is known (`CC-2`).
     IgnoresTheLeader,
     /// Lets an acquire spend its whole wait on a pending connection to the leader (`CC-2`).
@@ -64,11 +64,11 @@ pub(crate) enum Fault {
     /// Never resends a release (`CR-2`).
     ReleasesOnce,
     /// Resends a release only if its connection is lost (`CR-2`).
-    ReleasesOverOne,
+    NoHedgedRelease,
     /// Sends releases round-robin instead of on the connection that delivered the grant (`CR-2`).
     ReleasesAnywhere,
     /// Restarts the 5 s release timeout on each resend (`CR-1`).
-    ReleaseTimeStartsAnew,
+    RestartsReleaseTimeout,
     /// Reports an unanswered release as `released` (`CR-2`).
     SilenceIsReleased,
     /// Does not release dropped tickets (`CR-3`).
@@ -78,11 +78,11 @@ pub(crate) enum Fault {
     /// Opens only one connection to a single address (`CC-1`).
     OneConnection,
     /// Reconnects after a fixed 10 ms (`CC-3`).
-    ReconnectsAtOnce,
+    NoReconnectBackoff,
     /// Resets the backoff as soon as a challenge arrives (`CC-3`).
     ForgivesShortSessions,
     /// Does not use the maximum backoff after `auth_failed` (`CC-3`).
-    TriesRefusedTokensAgain,
+    RetriesAuthFailureQuickly,
     /// Has no handshake timeout (`CC-4`).
     WaitsForSilentServers,
     /// The response does not depend on the nonce (`AU-2`).
@@ -92,9 +92,9 @@ pub(crate) enum Fault {
     /// Treats an LF in the fixed header as the end of the frame (`FR-2`).
     LooksForLfInHeaders,
     /// Resynchronizes at the next LF after a malformed frame (`FR-10`).
-    GoesOnBehindBadFrames,
+    ResynchronizesAfterBadFrames,
     /// Attributes any `E` to the oldest request (`FR-10`).
-    GuessesWhoseError,
+    GuessesErrorTarget,
     /// Uses one owner for all acquires and matches replies by key (`CO-1`).
     OneOwnerForAll,
     /// The first owner is 0 (`CO-1`).
@@ -102,11 +102,11 @@ pub(crate) enum Fault {
     /// Sends an acquire that was cancelled before it was sent (`CA-11`).
     SendsCancelled,
     /// Forgets cancelled acquires and ignores grants that match no request (`CA-11`, `CA-13`).
-    ForgetsGhosts,
+    ForgetsCancelledAcquires,
     /// Accepts acquires after close (`CC-6`).
-    AcquiresBehindTheClose,
+    AcquiresAfterClose,
     /// Rejects releases after close (`CC-6`).
-    ClosesAtOnce,
+    RejectsReleasesAfterClose,
     /// Wraps from the maximum owner to 1 (`CO-1`).
     OwnersWrap,
     /// Compares only these bits of a reply's owner (`CA-13`).
@@ -124,9 +124,9 @@ pub(crate) enum Fault {
     /// Does not limit background releases (`CR-3`).
     NoBoundForReleases,
     /// Limits background releases to 256 instead of 512 (`CR-3`).
-    FewerPlaces,
+    FewerReleaseSlots,
     /// Uses a 10 s connect timeout per address (`CC-4`).
-    ConnectsForLong,
+    LongConnectTimeout,
     /// Accepts certificates from any CA (`TR-2`).
     TrustsAnyone,
     /// Accepts certificates for any name (`TR-2`).
@@ -146,13 +146,13 @@ pub(crate) enum Fault {
     /// Never sends a request.
     NeverSends,
     /// Never reports the result of a call.
-    NeverTells,
+    NeverReports,
     /// Completes every acquire immediately with this result.
-    EndsEachAs(&'static str),
+    AlwaysReturns(&'static str),
 }
 
 impl Fault {
-    pub(crate) const fn sends_releases_over_one(self) -> bool {
-        matches!(self, Self::ReleasesOnce | Self::ReleasesOverOne)
+    pub(crate) const fn never_hedges_releases(self) -> bool {
+        matches!(self, Self::ReleasesOnce | Self::NoHedgedRelease)
     }
 }

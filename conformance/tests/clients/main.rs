@@ -24,22 +24,22 @@ use ticketing_conformance::report;
 use ticketing_conformance::select::Selection;
 
 /// The number of mutants tested concurrently.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// The number of concurrent quick cases per mutant. It can be high, because the cases are mostly idle
 /// threads.
-const CASES_AT_ONCE: usize = 40;
+const CASE_CONCURRENCY: usize = 40;
 /// The timeout for an expected event. It is short, because mutants often trigger it.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Serializes the tests that run many clients, because scheduling delays can hide timing bugs.
 static MACHINE: Mutex<()> = Mutex::new(());
 
 #[test]
 #[ignore = "runs the whole suite against every client mutant"]
-fn each_fault_is_failed_by_exactly_its_cases() {
+fn each_client_mutant_fails_exactly_its_cases() {
     let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
-    check_staggered(FAULTS, AT_ONCE, Duration::from_millis(1500), |&(fault, cases)| {
-        judge(fault, cases, Selection::default())
+    check_staggered(FAULTS, CONCURRENCY, Duration::from_millis(1500), |&(fault, cases)| {
+        check_mutant(fault, cases, Selection::default())
     });
 }
 
@@ -47,20 +47,20 @@ fn each_fault_is_failed_by_exactly_its_cases() {
 fn sampled_mutants_fail_cases_that_a_correct_client_passes() {
     check_all(QUICK, |&(fault, case)| {
         let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-        judge(Fault::None, &[], selection.clone()).or_else(|| judge(fault, &[case], selection))
+        check_mutant(Fault::None, &[], selection.clone()).or_else(|| check_mutant(fault, &[case], selection))
     });
 }
 
 #[test]
 #[ignore = "takes over a minute"]
-fn what_takes_a_minute_is_seen() {
+fn slow_mutants_are_detected() {
     let selection =
         Selection { prefixes: vec!["client/slow/".to_owned()], long: true, ..Selection::default() };
-    check_all(LONG, |&(fault, cases)| judge(fault, cases, selection.clone()));
+    check_all(LONG, |&(fault, cases)| check_mutant(fault, cases, selection.clone()));
 }
 
 /// Runs the suite against a mutant. Returns a description of the mismatch unless exactly `cases` fail.
-fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<String> {
+fn check_mutant(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<String> {
     let mut failed = BTreeSet::new();
     let mut text = String::new();
     let mut has_started = true;
@@ -68,11 +68,11 @@ fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<Strin
     let expected = BTreeSet::from_iter(cases.iter().copied());
     // Scheduling delays can make a case inconclusive or hide a small timing bug. Rerun such cases with less
     // concurrency.
-    for at_once in [CASES_AT_ONCE, 4, 1, 1, 1] {
+    for at_once in [CASE_CONCURRENCY, 4, 1, 1, 1] {
         // This seed keeps LF bytes out of the tokens. Otherwise the mutant that scans headers for LF would
         // fail unrelated cases.
         let suite = Suite::new(move || shim::launch(fault)).seed(0x1122_3344_5566_7700);
-        let suite = suite.timeout(PATIENCE).at_once(at_once);
+        let suite = suite.timeout(TIMEOUT).at_once(at_once);
         let report = suite.subject(format!("{fault:?}")).select(selection.clone()).run();
         text += &report::text(&report);
         has_started &= report.setup_error.is_none();
@@ -80,20 +80,20 @@ fn judge(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<Strin
             report.failed().partition(|case| matches!(case.outcome, Outcome::Inconclusive(_)));
         failed.extend(known.iter().map(|case| case.info.id));
         inconclusive = again.iter().map(|case| case.info.id).collect();
-        let unseen = expected.difference(&failed).chain(&inconclusive);
-        selection.prefixes = unseen.map(|&id| id.to_owned()).collect();
+        let undetected = expected.difference(&failed).chain(&inconclusive);
+        selection.prefixes = undetected.map(|&id| id.to_owned()).collect();
         if selection.prefixes.is_empty() {
             break;
         }
-        println!("{fault:?}: {:?} are judged again", selection.prefixes);
+        println!("{fault:?}: retrying {:?}", selection.prefixes);
     }
     if failed == expected && has_started && inconclusive.is_empty() {
         return None;
     }
-    let unseen: Vec<_> = expected.difference(&failed).collect();
-    let unfounded: Vec<_> = failed.difference(&expected).collect();
+    let undetected: Vec<_> = expected.difference(&failed).collect();
+    let unexpected: Vec<_> = failed.difference(&expected).collect();
     Some(format!(
-        "{text}{fault:?}: {unseen:?} should have failed, {unfounded:?} should have passed, and {inconclusive:?} told nothing"
+        "{text}{fault:?}: {undetected:?} should have failed, {unexpected:?} should have passed, and {inconclusive:?} were inconclusive"
     ))
 }
 
@@ -110,7 +110,7 @@ fn a_client_that_does_nothing_passes_no_case() {
             _ => shim::launch(fault),
         };
         let report = Suite::new(launch).timeout(Duration::from_secs(1)).at_once(200).run();
-        assert_eq!(report.setup_error, None, "{fault:?}: the first client is right");
+        assert_eq!(report.setup_error, None, "{fault:?}: setup uses a correct client");
         let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
         let passed: Vec<_> = passed.map(|case| case.info.id).collect();
         (!passed.is_empty()).then(|| format!("{fault:?} passed {passed:#?}"))

@@ -9,7 +9,7 @@ use std::thread;
 use serde_json::{Value, json};
 use ticketing_conformance::client::Shim;
 
-use crate::client::{Ask, Client, Done, Input, Outcome};
+use crate::client::{AcquireArgs, Client, Done, Input, Outcome};
 use crate::fault::Fault;
 use crate::tls;
 
@@ -26,13 +26,19 @@ pub(crate) fn launch(fault: Fault) -> io::Result<Shim> {
             _ = sender.send(Input::NoMoreCommands);
         });
         let answers = Arc::new(Mutex::new(answers));
-        let mut work =
-            Work { fault, inbox, answers, client: None, owners: HashMap::new(), tickets: Arc::default() };
+        let mut work = ShimState {
+            fault,
+            inbox,
+            answers,
+            client: None,
+            owners: HashMap::new(),
+            tickets: Arc::default(),
+        };
         let Ok(Input::Command(open)) = inputs.recv() else { return };
         work.execute(&open);
         loop {
             let Some(client) = &mut work.client else { return };
-            let Some(commands) = client.turn(&inputs) else { return };
+            let Some(commands) = client.poll(&inputs) else { return };
             commands.iter().for_each(|line| work.execute(line));
             if let Some(client) = &mut work.client {
                 client.advance();
@@ -43,7 +49,7 @@ pub(crate) fn launch(fault: Fault) -> io::Result<Shim> {
 
 type Tickets = Arc<Mutex<HashMap<u64, (String, u64)>>>;
 
-struct Work {
+struct ShimState {
     fault: Fault,
     inbox: Sender<Input>,
     answers: Arc<Mutex<io::PipeWriter>>,
@@ -52,7 +58,7 @@ struct Work {
     tickets: Tickets,
 }
 
-impl Work {
+impl ShimState {
     fn execute(&mut self, line: &str) {
         let command: Value = serde_json::from_str(line).expect("the suite writes JSON");
         let number = |name: &str| command.get(name).and_then(Value::as_u64);
@@ -62,20 +68,20 @@ impl Work {
         if command["do"] == "open" {
             let addresses = command["addresses"].as_array().expect("addresses are a list");
             let addresses = addresses.iter().filter_map(Value::as_str).map(str::to_owned).collect();
-            let most = number("max_in_flight").map_or(1024, |most| most as usize);
+            let max = number("max_in_flight").map_or(1024, |max| max as usize);
             let first_owner = text("first_owner").parse().unwrap_or(1);
             let inbox = self.inbox.clone();
             let ca = command.get("ca").and_then(Value::as_str);
             let tls = ca.map(|ca| tls::config(self.fault, ca));
             self.client =
-                Some(Client::new(self.fault, addresses, &text("secret"), tls, most, first_owner, inbox));
+                Some(Client::new(self.fault, addresses, &text("secret"), tls, max, first_owner, inbox));
             return answer(&self.answers, id, &"opened".into());
         }
         let done = self.done(id, text("key"));
         let Some(client) = &mut self.client else { return };
         match command["do"].as_str() {
             Some("acquire") => {
-                let ask = Ask {
+                let args = AcquireArgs {
                     key: text("key"),
                     budget: number("min_work_budget_ms").unwrap_or_default(),
                     wait: number("wait_ms").unwrap_or_default(),
@@ -83,7 +89,7 @@ impl Work {
                     grace: number("response_grace_ms").unwrap_or(1000),
                     may_wait: command.get("try").is_none(),
                 };
-                let owner = client.acquire(&ask, done);
+                let owner = client.acquire(&args, done);
                 self.owners.extend(owner.map(|owner| (id, owner)));
             }
             Some("release") => {
@@ -104,16 +110,16 @@ impl Work {
                 answer(&self.answers, id, &"cancelled".into());
             }
             Some("close") => client.close(done),
-            other => panic!("the command {other:?}"),
+            other => panic!("unknown command {other:?}"),
         }
     }
 
     /// Returns a callback that reports a call's result to the suite.
     fn done(&self, id: u64, key: String) -> Done {
         let (answers, tickets) = (Arc::clone(&self.answers), Arc::clone(&self.tickets));
-        let is_told = self.fault != Fault::NeverTells;
+        let reports = self.fault != Fault::NeverReports;
         Box::new(move |outcome| {
-            if !is_told {
+            if !reports {
                 return;
             }
             if let Some((token, _)) = outcome.ticket {

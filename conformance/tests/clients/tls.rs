@@ -21,23 +21,26 @@ use crate::fault::Fault;
 pub(crate) fn config(fault: Fault, ca: &str) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     let certificates = CertificateDer::pem_slice_iter(ca.as_bytes());
-    certificates.for_each(|certificate| roots.add(certificate.expect("PEM")).expect("an authority"));
+    certificates.for_each(|certificate| roots.add(certificate.expect("valid PEM")).expect("a valid CA"));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-    let verifier = Forgiving { fault, verifier: verifier.build().expect("authorities") };
+    let verifier = LenientVerifier { fault, verifier: verifier.build().expect("at least one CA") };
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.expect("versions").dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let config = config
+        .expect("supported TLS versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
     Arc::new(config.with_no_client_auth())
 }
 
 /// A certificate verifier that ignores the error selected by its fault.
 #[derive(Debug)]
-struct Forgiving {
+struct LenientVerifier {
     fault: Fault,
     verifier: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for Forgiving {
+impl ServerCertVerifier for LenientVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -95,7 +98,7 @@ impl ServerCertVerifier for Forgiving {
 }
 
 /// Performs the TLS handshake and returns a plaintext stream that is proxied over the TLS connection.
-pub(crate) fn inside(
+pub(crate) fn proxy(
     mut server: TcpStream,
     config: &Arc<ClientConfig>,
     address: &str,
@@ -118,13 +121,13 @@ pub(crate) fn inside(
     let (client, _) = listener.accept().ok()?;
     let tls = Arc::new(Mutex::new(tls));
     let (up, down) = ((ours.try_clone().ok()?, server.try_clone().ok()?), Arc::clone(&tls));
-    thread::spawn(move || seal(up.0, up.1, &tls));
-    thread::spawn(move || open(server, ours, &down, fault));
+    thread::spawn(move || encrypt(up.0, up.1, &tls));
+    thread::spawn(move || decrypt(server, ours, &down, fault));
     Some(client)
 }
 
 /// Encrypts data from the client and forwards it to the server.
-fn seal(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnection>) {
+fn encrypt(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnection>) {
     let mut buffer = [0; 4096];
     loop {
         let len = client.read(&mut buffer).unwrap_or(0);
@@ -133,10 +136,10 @@ fn seal(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnecti
             let mut tls = tls.lock().expect("no panic");
             match len {
                 0 => tls.send_close_notify(),
-                len => tls.writer().write_all(&buffer[..len]).expect("room"),
+                len => tls.writer().write_all(&buffer[..len]).expect("the TLS buffer has capacity"),
             }
             while tls.wants_write() {
-                tls.write_tls(&mut records).expect("room");
+                tls.write_tls(&mut records).expect("writing to a Vec never fails");
             }
         }
         let is_sent = server.write_all(&records).is_ok();
@@ -149,12 +152,12 @@ fn seal(mut client: TcpStream, mut server: TcpStream, tls: &Mutex<ClientConnecti
 }
 
 /// Decrypts data from the server and forwards it to the client.
-fn open(mut server: TcpStream, mut client: TcpStream, tls: &Mutex<ClientConnection>, fault: Fault) {
+fn decrypt(mut server: TcpStream, mut client: TcpStream, tls: &Mutex<ClientConnection>, fault: Fault) {
     let mut buffer = [0; 4096];
     loop {
         let len = server.read(&mut buffer).unwrap_or(0);
         let mut plain = Vec::new();
-        let is_over = {
+        let is_finished = {
             let mut tls = tls.lock().expect("no panic");
             let mut records = &buffer[..len];
             let mut is_bad = false;
@@ -166,8 +169,8 @@ fn open(mut server: TcpStream, mut client: TcpStream, tls: &Mutex<ClientConnecti
             let is_closed = tls.process_new_packets().is_ok_and(|state| state.peer_has_closed());
             is_bad || is_closed || (len == 0 && fault != Fault::WaitsForCloseNotify)
         };
-        let is_said = client.write_all(&plain).is_ok();
-        if is_over || !is_said {
+        let is_written = client.write_all(&plain).is_ok();
+        if is_finished || !is_written {
             // The connection may already be closed.
             _ = client.shutdown(Shutdown::Write);
             return;

@@ -1,8 +1,8 @@
 //! `CA-3`, `CA-8`, `CA-9`, `CA-13`: definite and indeterminate results.
 
-use super::super::harness::{Ask, Call, Harness, secs};
+use super::super::harness::{AcquireArgs, Call, Harness, secs};
 use super::super::servers::Greeting;
-use super::super::timeline::Asked;
+use super::super::timeline::AcquireFrame;
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{Message as _, Reply};
 
@@ -18,14 +18,14 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-8", "OP-4"],
         "A `T` reply is reported as `timeout`.",
         |harness| {
-            let (call, asked) = sent(harness)?;
-            harness.time_out(&asked);
+            let (call, request) = sent(harness)?;
+            harness.reply_timed_out(&request);
             harness.expect(&call, "timeout").map(drop)
         },
     ),
     Case::new("client/certainty/busy", &["CA-8", "OP-4"], "A `B` reply is reported as `busy`.", |harness| {
-        let (call, asked) = sent(harness)?;
-        harness.refuse(&asked);
+        let (call, request) = sent(harness)?;
+        harness.reply_busy(&request);
         harness.expect(&call, "busy").map(drop)
     }),
     Case::new(
@@ -34,9 +34,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "If the server closes the connection before replying, a sent acquire returns `indeterminate` and \
          is not resent.",
         |harness| {
-            let (call, asked) = sent(harness)?;
-            harness.servers.close(asked.peer);
-            lost(harness, &call)
+            let (call, request) = sent(harness)?;
+            harness.servers.close(request.peer);
+            expect_indeterminate_without_resend(harness, &call)
         },
     ),
     Case::new(
@@ -45,9 +45,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "If the connection is reset before the reply, a sent acquire returns `indeterminate` and is not \
          resent.",
         |harness| {
-            let (call, asked) = sent(harness)?;
-            harness.servers.reset(asked.peer);
-            lost(harness, &call)
+            let (call, request) = sent(harness)?;
+            harness.servers.reset(request.peer);
+            expect_indeterminate_without_resend(harness, &call)
         },
     ),
     Case::new(
@@ -56,11 +56,11 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A sent request is not resent at its deadline.",
         |harness| {
             harness.open_ready()?;
-            let call = harness.acquire(&Ask::new("k").wait(secs(1)))?;
-            harness.asked_for("k")?;
-            harness.ending(&call)?;
+            let call = harness.acquire(&AcquireArgs::new("k").wait(secs(1)))?;
+            harness.next_acquire_of("k")?;
+            harness.result_of(&call)?;
             harness.sentinel()?;
-            harness.never_asked("k")
+            harness.expect_no_acquire("k")
         },
     ),
     Case::new(
@@ -68,9 +68,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-9"],
         "The client uses a reply that arrived before the connection closed.",
         |harness| {
-            let (call, asked) = sent(harness)?;
-            let token = harness.grant(&asked);
-            harness.servers.close(asked.peer);
+            let (call, request) = sent(harness)?;
+            let token = harness.grant(&request);
+            harness.servers.close(request.peer);
             harness.expect_ticket(&call, token).map(drop)
         },
     ),
@@ -79,12 +79,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-9", "FR-7"],
         "If the connection closes before a grant's final LF, the acquire returns `indeterminate`.",
         |harness| {
-            let (call, asked) = sent(harness)?;
-            let grant = Reply::Acquired { token: harness.token(), owner: asked.owner, key: asked.key };
+            let (call, request) = sent(harness)?;
+            let grant = Reply::Acquired { token: harness.token(), owner: request.owner, key: request.key };
             let mut bytes = grant.encode();
             bytes.pop();
-            harness.servers.say(asked.peer, &bytes, "a grant without its LF");
-            harness.servers.close(asked.peer);
+            harness.servers.send(request.peer, &bytes, "a grant without its LF");
+            harness.servers.close(request.peer);
             harness.expect(&call, "indeterminate").map(drop)
         },
     ),
@@ -100,10 +100,10 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A grant for an unknown owner is a protocol error: the client releases the token and closes the \
          connection.",
         |harness| {
-            let (call, asked) = sent(harness)?;
+            let (call, request) = sent(harness)?;
             let token = harness.token();
-            harness.grant_with(&Asked { owner: asked.owner ^ 0x5555, ..asked.clone() }, token);
-            unasked(harness, &call, &asked, token, "k")
+            harness.grant_with(&AcquireFrame { owner: request.owner ^ 0x5555, ..request.clone() }, token);
+            expect_protocol_error(harness, &call, &request, token, "k")
         },
     ),
     Case::new(
@@ -112,10 +112,10 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A grant for the wrong key is a protocol error: the client releases the token and closes the \
          connection.",
         |harness| {
-            let (call, asked) = sent(harness)?;
+            let (call, request) = sent(harness)?;
             let token = harness.token();
-            harness.grant_with(&Asked { key: b"another".to_vec(), ..asked.clone() }, token);
-            unasked(harness, &call, &asked, token, "another")
+            harness.grant_with(&AcquireFrame { key: b"another".to_vec(), ..request.clone() }, token);
+            expect_protocol_error(harness, &call, &request, token, "another")
         },
     ),
     Case::new(
@@ -128,50 +128,59 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 fn granted(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    let token = harness.grant(&asked);
+    let (call, request) = sent(harness)?;
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 /// Opens a client and waits until the server receives an acquire with a long wait.
-fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
+fn sent(harness: &mut Harness) -> Result<(Call, AcquireFrame), Stop> {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    Ok((call, asked))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    Ok((call, request))
 }
 
-fn lost(harness: &mut Harness, call: &Call) -> Verdict {
+fn expect_indeterminate_without_resend(harness: &mut Harness, call: &Call) -> Verdict {
     harness.expect(call, "indeterminate")?;
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
-fn unasked(harness: &mut Harness, call: &Call, asked: &Asked, token: u64, key: &str) -> Verdict {
-    harness.given_back(token, key)?;
-    harness.ended(asked.peer)?;
+fn expect_protocol_error(
+    harness: &mut Harness,
+    call: &Call,
+    request: &AcquireFrame,
+    token: u64,
+    key: &str,
+) -> Verdict {
+    harness.next_release(token, key)?;
+    harness.wait_for_eof(request.peer)?;
     harness.expect(call, "indeterminate").map(drop)
 }
 
 fn unsent_goes_elsewhere(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence, Greeting::Silence])?;
     let (one, other) = (harness.connected()?, harness.connected()?);
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
     harness.servers.close(one);
-    harness.ended(one)?;
+    harness.wait_for_eof(one)?;
     harness.servers.greet(other);
-    let asked = harness.asked_for("k")?;
-    let token = harness.grant(&asked);
+    let request = harness.next_acquire_of("k")?;
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn unasked_grant_of_a_live_ticket(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (_, token) = harness.hold("held")?;
-    harness.acquire(&Ask::new("k").wait(secs(60)))?;
-    let asked = harness.asked_for("k")?;
-    harness.grant_with(&Asked { owner: asked.owner ^ 0x5555, key: b"held".to_vec(), ..asked.clone() }, token);
-    harness.ended(asked.peer)?;
+    harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.grant_with(
+        &AcquireFrame { owner: request.owner ^ 0x5555, key: b"held".to_vec(), ..request.clone() },
+        token,
+    );
+    harness.wait_for_eof(request.peer)?;
     harness.sentinel()?;
-    harness.never_given_back(token)
+    harness.expect_no_release(token)
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::super::harness::{Ask, Call, Harness, millis, secs, to};
+use super::super::harness::{AcquireArgs, Call, Harness, millis, options_for, secs};
 use super::super::servers::Greeting;
 use super::super::silent::SilentAddress;
-use super::super::timeline::{Asked, Event};
+use super::super::timeline::{AcquireFrame, Event};
 use crate::case::{Case, Stop, Verdict};
 
 pub(super) const CASES: &[Case<Harness>] = &[
@@ -101,7 +101,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/capacity/ghosts-count",
         &["CC-5", "CA-11"],
         "An acquire cancelled after sending occupies its in-flight slot until the reply arrives.",
-        ghosts_count,
+        cancelled_acquires_count,
     ),
 ];
 
@@ -127,16 +127,16 @@ fn a_broken_one_interrupts_nothing(harness: &mut Harness) -> Verdict {
     let (broken, other) = (harness.responded()?, harness.responded()?);
     harness.servers.set_greeting(0, Greeting::Silence);
     harness.servers.close(broken);
-    harness.ended(broken)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    if asked.peer != other {
+    harness.wait_for_eof(broken)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    if request.peer != other {
         return Err(Stop::failed(
             "the request over a new connection",
             "the request over the remaining connection",
         ));
     }
-    let token = harness.grant(&asked);
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
@@ -144,11 +144,11 @@ fn in_turn(harness: &mut Harness) -> Verdict {
     harness.open_cluster(2)?;
     let mut nodes = BTreeSet::new();
     for key in ["a", "b", "c", "d"] {
-        let call = harness.acquire(&Ask::new(key).wait(secs(60)))?;
-        let asked = harness.asked_for(key)?;
-        nodes.insert(asked.peer.node);
-        harness.refuse(&asked);
-        harness.ending(&call)?;
+        let call = harness.acquire(&AcquireArgs::new(key).wait(secs(60)))?;
+        let request = harness.next_acquire_of(key)?;
+        nodes.insert(request.peer.node);
+        harness.reply_busy(&request);
+        harness.result_of(&call)?;
     }
     match nodes.len() {
         2 => Ok(()),
@@ -159,7 +159,7 @@ fn in_turn(harness: &mut Harness) -> Verdict {
 fn come_back(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     let peers = [harness.responded()?, harness.responded()?];
-    harness.pass(millis(1_200));
+    harness.sleep(millis(1_200));
     let closed_at = Instant::now();
     peers.into_iter().for_each(|peer| harness.servers.close(peer));
     for _ in peers {
@@ -167,7 +167,7 @@ fn come_back(harness: &mut Harness) -> Verdict {
             matches!(event, Event::Connected(peer) if peer.number > 2).then_some(())
         })?;
         // Allow the maximum backoff, because threads that were idle may be scheduled late.
-        harness.by("the reconnect", at, closed_at + millis(4_800))?;
+        harness.not_after("the reconnect", at, closed_at + millis(4_800))?;
     }
     harness.sentinel()
 }
@@ -179,7 +179,7 @@ fn backoff(harness: &mut Harness, greeting: Greeting) -> Verdict {
     const COUNT: std::ops::RangeInclusive<usize> = 4..=30;
     harness.open(&[greeting])?;
     harness.connected()?;
-    harness.pass(TIME);
+    harness.sleep(TIME);
     let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(()));
     let (count, first) = (connections.len(), connections.first());
     let within = connections.last().zip(first).map_or(Duration::ZERO, |(last, first)| last.0 - first.0);
@@ -189,7 +189,7 @@ fn backoff(harness: &mut Harness, greeting: Greeting) -> Verdict {
             "about 12 within 6 s (exponential backoff from 100 ms, with jitter)",
         ));
     }
-    harness.is_at_work_again()
+    harness.expect_recovery()
 }
 
 fn silent_server(harness: &mut Harness) -> Verdict {
@@ -199,10 +199,10 @@ fn silent_server(harness: &mut Harness) -> Verdict {
         _ => None,
     })?;
     harness.connected()?;
-    let ended_at = harness.ended(peer)?;
-    harness.by("the handshake timeout", ended_at, at + secs(10))?;
+    let eof_at = harness.wait_for_eof(peer)?;
+    harness.not_after("the handshake timeout", eof_at, at + secs(10))?;
     harness.connected()?;
-    harness.is_at_work_again()
+    harness.expect_recovery()
 }
 
 fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
@@ -210,30 +210,30 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
     let silent = SilentAddress::new()?;
     let other = harness.add_node(Greeting::Challenge)?;
     let opened_at = Instant::now();
-    harness.open_as(to(vec![silent.address.to_string(), other]))?;
+    harness.open_as(options_for(vec![silent.address.to_string(), other]))?;
     let attempts = silent.watch(TIME + secs(5))?;
     let Some((port, seen)) = attempts.iter().min_by_key(|(_, seen)| seen.first) else {
         return Err(Stop::failed("no connection attempt", "a connection attempt"));
     };
-    let right = "a connect timeout after 3 s, followed by a retry";
+    let expected = "a connect timeout after 3 s, followed by a retry";
     let Some(gone) = seen.gone else {
         return Err(Stop::failed(
             format!("a connection attempt still pending after {:?}", seen.first.elapsed()),
-            right,
+            expected,
         ));
     };
     // The attempt started between the creation of the client and its first sighting.
     harness.not_before("the connect timeout", gone, opened_at + TIME)?;
-    harness.by("the connect timeout", gone, seen.first + TIME)?;
+    harness.not_after("the connect timeout", gone, seen.first + TIME)?;
     match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
         true => harness.sentinel(),
-        false => Err(Stop::failed("no retry", right)),
+        false => Err(Stop::failed("no retry", expected)),
     }
 }
 
 fn names(harness: &mut Harness) -> Verdict {
     let address = harness.add_node(Greeting::Challenge)?.replace("127.0.0.1", "localhost");
-    harness.open_as(to(vec![address]))?;
+    harness.open_as(options_for(vec![address]))?;
     harness.responded()?;
     harness.sentinel()
 }
@@ -243,11 +243,11 @@ fn full(harness: &mut Harness) -> Result<Full, Stop> {
     harness.open_with(&[Greeting::Challenge], Some(2))?;
     harness.responded()?;
     let tickets = [harness.hold(HELD[0])?, harness.hold(HELD[1])?];
-    let first = harness.acquire(&Ask::new("first").wait(secs(60)))?;
-    let asked = harness.asked_for("first")?;
-    harness.acquire(&Ask::new("second").wait(secs(60)))?;
-    harness.asked_for("second")?;
-    Ok(Full { tickets, first, asked })
+    let first = harness.acquire(&AcquireArgs::new("first").wait(secs(60)))?;
+    let request = harness.next_acquire_of("first")?;
+    harness.acquire(&AcquireArgs::new("second").wait(secs(60)))?;
+    harness.next_acquire_of("second")?;
+    Ok(Full { tickets, first, request })
 }
 
 /// The keys of the two tickets, one granted over each connection.
@@ -256,58 +256,58 @@ const HELD: [&str; 2] = ["held-1", "held-2"];
 struct Full {
     tickets: [(Call, u64); 2],
     first: Call,
-    asked: Asked,
+    request: AcquireFrame,
 }
 
 /// Checks that the third acquire was not sent, using releases as sentinels because they need no slot.
 /// Releases overtake acquires, so an invalid acquire first confirms that the client has processed the earlier
 /// commands.
 fn third_is_not_sent(harness: &mut Harness, full: &Full) -> Verdict {
-    let refused = harness.acquire(&Ask::new("").wait(secs(60)))?;
-    harness.ending(&refused)?;
+    let refused = harness.acquire(&AcquireArgs::new("").wait(secs(60)))?;
+    harness.result_of(&refused)?;
     // On each connection, the release arrives after anything that was sent earlier.
     for ((ticket, token), key) in full.tickets.iter().zip(HELD) {
         let release = harness.release(ticket)?;
-        let given_back = harness.given_back(*token, key)?;
-        harness.confirm(&given_back);
+        let release_frame = harness.next_release(*token, key)?;
+        harness.reply_released(&release_frame);
         harness.expect(&release, "released")?;
     }
-    harness.never_asked("third")
+    harness.expect_no_acquire("third")
 }
 
 fn waits_its_turn(harness: &mut Harness) -> Verdict {
     let full = full(harness)?;
-    let third = harness.acquire(&Ask::new("third").wait(secs(10)))?;
+    let third = harness.acquire(&AcquireArgs::new("third").wait(secs(10)))?;
     third_is_not_sent(harness, &full)?;
-    harness.pass_until(third.at + millis(2_500));
+    harness.sleep_until(third.at + millis(2_500));
     let freed_at = Instant::now();
-    harness.refuse(&full.asked);
-    harness.ending(&full.first)?;
-    let asked = harness.asked_for("third")?;
-    harness.wait_is_what_remained(&asked, &third, secs(10), freed_at)
+    harness.reply_busy(&full.request);
+    harness.result_of(&full.first)?;
+    let request = harness.next_acquire_of("third")?;
+    harness.expect_remaining_wait(&request, &third, secs(10), freed_at)
 }
 
 fn times_out_in_the_queue(harness: &mut Harness) -> Verdict {
     let full = full(harness)?;
-    let third = harness.acquire(&Ask::new("third").wait(secs(1)))?;
-    let ending = harness.expect(&third, "timeout")?;
-    harness.on_time("timeout", ending.at, third.at + secs(1))?;
+    let third = harness.acquire(&AcquireArgs::new("third").wait(secs(1)))?;
+    let outcome = harness.expect(&third, "timeout")?;
+    harness.on_time("timeout", outcome.at, third.at + secs(1))?;
     third_is_not_sent(harness, &full)
 }
 
 fn try_variant(harness: &mut Harness) -> Verdict {
     let full = full(harness)?;
-    let third = harness.acquire(&Ask::new("third").wait(secs(10)).without_waiting_for_a_place())?;
-    let ending = harness.expect(&third, "client_capacity")?;
-    harness.by("client_capacity", ending.at, third.at)?;
+    let third = harness.acquire(&AcquireArgs::new("third").wait(secs(10)).try_only())?;
+    let outcome = harness.expect(&third, "client_capacity")?;
+    harness.not_after("client_capacity", outcome.at, third.at)?;
     third_is_not_sent(harness, &full)
 }
 
-fn ghosts_count(harness: &mut Harness) -> Verdict {
+fn cancelled_acquires_count(harness: &mut Harness) -> Verdict {
     let full = full(harness)?;
     harness.cancel(&full.first)?;
-    harness.acquire(&Ask::new("third").wait(secs(60)))?;
+    harness.acquire(&AcquireArgs::new("third").wait(secs(60)))?;
     third_is_not_sent(harness, &full)?;
-    harness.refuse(&full.asked);
-    harness.asked_for("third").map(drop)
+    harness.reply_busy(&full.request);
+    harness.next_acquire_of("third").map(drop)
 }

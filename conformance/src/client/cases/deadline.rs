@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::harness::{Ask, Harness, millis, secs};
+use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::servers::Greeting;
 use super::super::timeline::Peer;
 use crate::case::{Case, Stop, Verdict};
@@ -79,62 +79,62 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 /// The suite must reply within this part of the 2 s drain period, leaving the rest for the client to read.
-const READING: Duration = secs(1);
+const DRAIN_BUDGET: Duration = secs(1);
 
 fn late_connection(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(10)))?;
-    harness.pass(millis(3_500));
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(10)))?;
+    harness.sleep(millis(3_500));
     let greeted_at = Instant::now();
     harness.servers.greet(peer);
-    let asked = harness.asked_for("k")?;
-    harness.wait_is_what_remained(&asked, &call, secs(10), greeted_at)?;
-    let token = harness.grant(&asked);
+    let request = harness.next_acquire_of("k")?;
+    harness.expect_remaining_wait(&request, &call, secs(10), greeted_at)?;
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(2)))?;
-    let ending = harness.expect(&call, "timeout")?;
-    harness.on_time("timeout", ending.at, call.at + secs(2))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)))?;
+    let outcome = harness.expect(&call, "timeout")?;
+    harness.on_time("timeout", outcome.at, call.at + secs(2))?;
     harness.servers.greet(peer);
     harness.sentinel()
 }
 
 fn sent(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(2)).grace(secs(0)))?;
-    harness.asked_for("k")?;
-    let ending = harness.expect(&call, "indeterminate")?;
-    harness.on_time("indeterminate", ending.at, call.at + secs(2))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)).grace(secs(0)))?;
+    harness.next_acquire_of("k")?;
+    let outcome = harness.expect(&call, "indeterminate")?;
+    harness.on_time("indeterminate", outcome.at, call.at + secs(2))
 }
 
 fn closes_exactly_that_connection(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     let peers = [harness.responded()?, harness.responded()?];
-    let call = harness.acquire(&Ask::new("k").wait(secs(2)).grace(secs(0)))?;
-    let overdue = harness.asked_for("k")?.peer;
-    let ended_at = harness.ended(overdue)?;
-    harness.on_time("the half-close", ended_at, call.at + secs(2))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)).grace(secs(0)))?;
+    let overdue = harness.next_acquire_of("k")?.peer;
+    let eof_at = harness.wait_for_eof(overdue)?;
+    harness.on_time("the half-close", eof_at, call.at + secs(2))?;
     harness.sentinel()?;
     // Allow time to observe a close of the other connection.
-    harness.pass(secs(1));
-    peers.into_iter().filter(|&peer| peer != overdue).try_for_each(|peer| harness.still_open(peer))
+    harness.sleep(secs(1));
+    peers.into_iter().filter(|&peer| peer != overdue).try_for_each(|peer| harness.expect_open(peer))
 }
 
 fn grant_while_closing(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(1)))?;
-    let asked = harness.asked_for("k")?;
-    let ended_at = harness.ended(asked.peer)?;
-    let token = harness.grant(&asked);
-    harness.in_time(ended_at, READING)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(1)))?;
+    let request = harness.next_acquire_of("k")?;
+    let eof_at = harness.wait_for_eof(request.peer)?;
+    let token = harness.grant(&request);
+    harness.in_time(eof_at, DRAIN_BUDGET)?;
     harness.expect(&call, "indeterminate")?;
-    let given_back = harness.given_back(token, "k")?;
-    match given_back.peer == asked.peer {
+    let release_frame = harness.next_release(token, "k")?;
+    match release_frame.peer == request.peer {
         true => Err(Stop::failed(
             "a release over the half-closed connection",
             "a release over another connection",
@@ -145,74 +145,74 @@ fn grant_while_closing(harness: &mut Harness) -> Verdict {
 
 /// Sends two acquires on one connection: one that passes its deadline, and one with a long wait.
 fn overdue_and_other(harness: &mut Harness) -> Result<(Overdue, super::super::harness::Call), Stop> {
-    let peer = harness.open_narrow()?;
-    let overdue = harness.acquire(&Ask::new("overdue").wait(secs(1)))?;
-    harness.asked_for("overdue")?;
-    let other = harness.acquire(&Ask::new("other").wait(secs(40)).lease(secs(60)))?;
-    let asked = harness.asked_for("other")?;
+    let peer = harness.open_single_connection()?;
+    let overdue = harness.acquire(&AcquireArgs::new("overdue").wait(secs(1)))?;
+    harness.next_acquire_of("overdue")?;
+    let other = harness.acquire(&AcquireArgs::new("other").wait(secs(40)).lease(secs(60)))?;
+    let request = harness.next_acquire_of("other")?;
     harness.expect(&overdue, "indeterminate")?;
-    let ended_at = harness.ended(peer)?;
-    Ok((Overdue { peer, ended_at, asked }, other))
+    let eof_at = harness.wait_for_eof(peer)?;
+    Ok((Overdue { peer, eof_at, request }, other))
 }
 
 struct Overdue {
     peer: Peer,
-    ended_at: Instant,
-    asked: super::super::timeline::Asked,
+    eof_at: Instant,
+    request: super::super::timeline::AcquireFrame,
 }
 
 fn others_while_closing(harness: &mut Harness) -> Verdict {
     let (overdue, other) = overdue_and_other(harness)?;
-    let token = harness.grant(&overdue.asked);
+    let token = harness.grant(&overdue.request);
     harness.servers.close(overdue.peer);
-    harness.in_time(overdue.ended_at, READING)?;
+    harness.in_time(overdue.eof_at, DRAIN_BUDGET)?;
     harness.expect_ticket(&other, token).map(drop)
 }
 
 fn closing_is_bounded(harness: &mut Harness) -> Verdict {
     let (overdue, other) = overdue_and_other(harness)?;
-    let ending = harness.expect(&other, "indeterminate")?;
-    harness.by("indeterminate", ending.at, overdue.ended_at + secs(2))
+    let outcome = harness.expect(&other, "indeterminate")?;
+    harness.not_after("indeterminate", outcome.at, overdue.eof_at + secs(2))
 }
 
 fn side_stays_open(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(20)))?;
-    let asked = harness.asked_for("k")?;
-    harness.pass(secs(3));
-    harness.still_open(asked.peer)?;
-    let token = harness.grant(&asked);
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(20)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep(secs(3));
+    harness.expect_open(request.peer)?;
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn wait_of_zero(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(0)))?;
-    harness.pass(secs(2));
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(0)))?;
+    harness.sleep(secs(2));
     harness.servers.greet(peer);
-    let asked = harness.asked_for("k")?;
-    if asked.wait != 0 {
-        return Err(Stop::failed(format!("wait {} s in the frame", asked.wait), "0 s"));
+    let request = harness.next_acquire_of("k")?;
+    if request.wait != 0 {
+        return Err(Stop::failed(format!("wait {} s in the frame", request.wait), "0 s"));
     }
-    let token = harness.grant(&asked);
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn wait_of_zero_unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(0)))?;
-    let ending = harness.expect(&call, "timeout")?;
-    harness.on_time("timeout", ending.at, call.at + secs(5))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(0)))?;
+    let outcome = harness.expect(&call, "timeout")?;
+    harness.on_time("timeout", outcome.at, call.at + secs(5))?;
     harness.servers.greet(peer);
     harness.sentinel()
 }
 
 fn wait_of_zero_sent(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(0)).grace(secs(0)))?;
-    harness.asked_for("k")?;
-    let ending = harness.expect(&call, "indeterminate")?;
-    harness.on_time("indeterminate", ending.at, call.at + secs(5))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(0)).grace(secs(0)))?;
+    harness.next_acquire_of("k")?;
+    let outcome = harness.expect(&call, "indeterminate")?;
+    harness.on_time("indeterminate", outcome.at, call.at + secs(5))
 }

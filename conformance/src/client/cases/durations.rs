@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::harness::{Ask, Harness, millis, secs};
+use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::servers::Greeting;
 use crate::case::{Case, Stop, Verdict};
 
@@ -29,27 +29,27 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/durations/wait-out-of-range",
         &["CD-1"],
         "A wait above 255 s is rejected locally with `unsupported_duration`, not clamped.",
-        |harness| refused(harness, &Ask::new("k").wait(millis(255_001)), "wait", 255_000),
+        |harness| refused(harness, &AcquireArgs::new("k").wait(millis(255_001)), "wait", 255_000),
     ),
     Case::new(
         "client/durations/lease-out-of-range",
         &["CD-1", "FI-2"],
         "A lease above 250 s is rejected locally with `unsupported_duration`, not clamped.",
-        |harness| refused(harness, &Ask::new("k").lease(millis(250_001)), "lease", 250_000),
+        |harness| refused(harness, &AcquireArgs::new("k").lease(millis(250_001)), "lease", 250_000),
     ),
     Case::new(
         "client/durations/lease-of-zero",
         &["CD-1", "FI-2"],
         "A lease of 0 is rejected locally with `unsupported_duration`.",
-        |harness| refused(harness, &Ask::new("k").lease(Duration::ZERO), "lease", 250_000),
+        |harness| refused(harness, &AcquireArgs::new("k").lease(Duration::ZERO), "lease", 250_000),
     ),
     Case::new(
         "client/durations/budget-out-of-range",
         &["CD-2"],
         "A `min_work_budget` above 250 s is rejected locally with `unsupported_duration`.",
         |harness| {
-            let ask = Ask::new("k").lease(secs(250)).budget(millis(250_001));
-            refused(harness, &ask, "min_work_budget", 250_000)
+            let args = AcquireArgs::new("k").lease(secs(250)).budget(millis(250_001));
+            refused(harness, &args, "min_work_budget", 250_000)
         },
     ),
     Case::new(
@@ -96,45 +96,45 @@ pub(super) const CASES: &[Case<Harness>] = &[
 
 fn wait_is_rounded_up(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(millis(9_100)))?;
-    let asked = harness.asked_for("k")?;
-    harness.wait_is_what_remained(&asked, &call, secs(10), call.at)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(millis(9_100)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.expect_remaining_wait(&request, &call, secs(10), call.at)?;
     harness.sentinel()
 }
 
 fn lease_is_rounded_up(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    harness.acquire(&Ask::new("k").wait(secs(30)).lease(millis(9_100)))?;
+    harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(millis(9_100)))?;
     lease_is(harness, 10)
 }
 
 fn default_lease(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    harness.acquire(&Ask::new("k").wait(secs(30)))?;
+    harness.acquire(&AcquireArgs::new("k").wait(secs(30)))?;
     lease_is(harness, 30)
 }
 
 fn greatest(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(255)).lease(secs(250)))?;
-    let asked = harness.asked_for("k")?;
-    harness.wait_is_what_remained(&asked, &call, secs(255), call.at)?;
-    match asked.lease {
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(255)).lease(secs(250)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.expect_remaining_wait(&request, &call, secs(255), call.at)?;
+    match request.lease {
         250 => harness.sentinel(),
         lease => Err(Stop::failed(format!("lease {lease} s in the frame"), "250 s")),
     }
 }
 
 fn lease_is(harness: &mut Harness, expected: u8) -> Verdict {
-    match harness.asked_for("k")?.lease {
+    match harness.next_acquire_of("k")?.lease {
         lease if lease == expected => harness.sentinel(),
         lease => Err(Stop::failed(format!("lease {lease} s in the frame"), format!("{expected} s"))),
     }
 }
 
-fn refused(harness: &mut Harness, ask: &Ask, field: &str, max_ms: u64) -> Verdict {
+fn refused(harness: &mut Harness, args: &AcquireArgs, field: &str, max_ms: u64) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(ask)?;
+    let call = harness.acquire(args)?;
     let answer = harness.expect(&call, "unsupported_duration")?.answer;
     if answer.field.as_deref() != Some(field) || answer.max_ms != Some(max_ms) {
         return Err(Stop::failed(
@@ -143,21 +143,22 @@ fn refused(harness: &mut Harness, ask: &Ask, field: &str, max_ms: u64) -> Verdic
         ));
     }
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
 fn budget_above_the_lease(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(30)).lease(secs(10)).budget(millis(10_001)))?;
+    let call =
+        harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(10)).budget(millis(10_001)))?;
     harness.expect(&call, "insufficient_lease")?;
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
 fn budget_within_the_rounded_lease(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    harness.acquire(&Ask::new("k").wait(secs(30)).lease(millis(9_100)).budget(secs(10)))?;
-    harness.asked_for("k")?;
+    harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(millis(9_100)).budget(secs(10)))?;
+    harness.next_acquire_of("k")?;
     harness.sentinel()
 }
 
@@ -167,9 +168,10 @@ fn budget_is_exact(harness: &mut Harness) -> Verdict {
     const TRIES: usize = 5;
     harness.open_ready()?;
     for _ in 0..TRIES {
-        let call = harness.acquire(&Ask::new("k").wait(secs(30)).lease(secs(10)).budget(millis(9_001)))?;
-        let asked = harness.asked_for("k")?;
-        harness.grant(&asked);
+        let call =
+            harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(10)).budget(millis(9_001)))?;
+        let request = harness.next_acquire_of("k")?;
+        harness.grant(&request);
         if harness.expect_one_of(&call, &["ticket", "insufficient_lease"])?.answer.result == "ticket" {
             return Ok(());
         }
@@ -179,34 +181,34 @@ fn budget_is_exact(harness: &mut Harness) -> Verdict {
 
 fn too_little_left(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(30)).lease(secs(5)).budget(secs(4)))?;
-    let asked = harness.asked_for("k")?;
-    harness.pass(millis(1_500));
-    let token = harness.grant(&asked);
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(5)).budget(secs(4)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep(millis(1_500));
+    let token = harness.grant(&request);
     harness.expect(&call, "insufficient_lease")?;
-    harness.given_back(token, "k").map(drop)
+    harness.next_release(token, "k").map(drop)
 }
 
 fn valid_from_the_send(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(30)).lease(secs(20)))?;
-    harness.pass(millis(1_500));
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(20)))?;
+    harness.sleep(millis(1_500));
     let greeted_at = std::time::Instant::now();
     harness.servers.greet(peer);
-    let asked = harness.asked_for("k")?;
-    harness.pass(millis(1_500));
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep(millis(1_500));
     let granted_at = std::time::Instant::now();
-    harness.grant(&asked);
-    let ending = harness.expect(&call, "ticket")?;
-    let remaining = remaining(&ending.answer)?;
+    harness.grant(&request);
+    let outcome = harness.expect(&call, "ticket")?;
+    let remaining = remaining(&outcome.answer)?;
     // The client sent the request between the challenge and its arrival, and read its clock between the grant
     // and the shim's response.
     let valid = secs(20) - millis(20);
-    harness.not_before("the ticket's expiry", ending.at + remaining, greeted_at + valid)?;
+    harness.not_before("the ticket's expiry", outcome.at + remaining, greeted_at + valid)?;
     harness.not_before(
         "the lease's expiry relative to the ticket's reported validity",
-        asked.at + valid,
+        request.at + valid,
         granted_at + remaining,
     )
 }
@@ -217,9 +219,9 @@ fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
     let valid = secs(250) - millis(250);
     harness.open_ready()?;
     for _ in 0..TRIES {
-        let call = harness.acquire(&Ask::new("k").wait(secs(30)).lease(secs(250)))?;
-        let asked = harness.asked_for("k")?;
-        harness.grant(&asked);
+        let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(250)))?;
+        let request = harness.next_acquire_of("k")?;
+        harness.grant(&request);
         let remaining = remaining(&harness.expect(&call, "ticket")?.answer)?;
         if remaining > valid {
             return Err(Stop::failed(
@@ -231,7 +233,7 @@ fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
     Ok(())
 }
 
-fn remaining(answer: &super::super::protocol::Answer) -> Result<Duration, Stop> {
+fn remaining(answer: &super::super::protocol::ShimResponse) -> Result<Duration, Stop> {
     let missing = || Stop::failed("a ticket without remaining_ms", "the remaining lease in remaining_ms");
     answer.remaining_ms.map(Duration::from_millis).ok_or_else(missing)
 }

@@ -1,8 +1,8 @@
 //! `CA-11` and `CC-6`: cancellation, closing the client, and the certainty of results.
 
-use super::super::harness::{Ask, Call, Ending, Harness, millis, secs};
+use super::super::harness::{AcquireArgs, Call, CallResult, Harness, millis, secs};
 use super::super::servers::Greeting;
-use super::super::timeline::Asked;
+use super::super::timeline::AcquireFrame;
 use crate::case::{Case, Stop, Verdict};
 
 pub(super) const CASES: &[Case<Harness>] = &[
@@ -86,82 +86,82 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 /// Opens a client and waits until the server receives an acquire.
-fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
+fn sent(harness: &mut Harness) -> Result<(Call, AcquireFrame), Stop> {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    Ok((call, asked))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    Ok((call, request))
 }
 
 fn cancel_unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
     harness.cancel(&call)?;
     harness.servers.greet(peer);
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
 fn cancelled_grant(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+    let (call, request) = sent(harness)?;
     harness.cancel(&call)?;
-    let token = harness.grant(&asked);
-    harness.given_back(token, "k")?;
+    let token = harness.grant(&request);
+    harness.next_release(token, "k")?;
     harness.sentinel()?;
-    harness.still_open(asked.peer)
+    harness.expect_open(request.peer)
 }
 
 fn cancelled_and_overdue(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(2)))?;
-    let asked = harness.asked_for("k")?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)))?;
+    let request = harness.next_acquire_of("k")?;
     harness.cancel(&call)?;
-    let ended_at = harness.ended(asked.peer)?;
-    harness.on_time("the half-close", ended_at, call.at + secs(2))?;
+    let eof_at = harness.wait_for_eof(request.peer)?;
+    harness.on_time("the half-close", eof_at, call.at + secs(2))?;
     harness.sentinel()
 }
 
 fn close_unsent(harness: &mut Harness) -> Verdict {
-    let peer = harness.open_narrow()?;
+    let peer = harness.open_single_connection()?;
     harness.sentinel()?;
     harness.servers.close(peer);
-    harness.ended(peer)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
+    harness.wait_for_eof(peer)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
     let close = harness.close()?;
-    let ending = harness.expect(&call, "closed")?;
-    harness.by("closed", ending.at, close.at)
+    let outcome = harness.expect(&call, "closed")?;
+    harness.not_after("closed", outcome.at, close.at)
 }
 
 fn close_sent(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+    let (call, request) = sent(harness)?;
     let close = harness.close()?;
-    let ending = harness.expect(&call, "indeterminate")?;
-    harness.by("indeterminate", ending.at, close.at)?;
-    let token = harness.grant(&asked);
-    harness.given_back(token, "k").map(drop)
+    let outcome = harness.expect(&call, "indeterminate")?;
+    harness.not_after("indeterminate", outcome.at, close.at)?;
+    let token = harness.grant(&request);
+    harness.next_release(token, "k").map(drop)
 }
 
 fn close_and_acquire(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("held")?;
     harness.close()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
     harness.expect(&call, "closed")?;
     // Use the release as a sentinel, to show that no acquire was sent before it.
     harness.release(&ticket)?;
-    harness.given_back(token, "held")?;
-    harness.never_asked("k")
+    harness.next_release(token, "held")?;
+    harness.expect_no_acquire("k")
 }
 
 fn close_and_release(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("k")?;
     let close = harness.close()?;
-    harness.pass_until(close.at + millis(1_500));
+    harness.sleep_until(close.at + millis(1_500));
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "k")?;
-    harness.confirm(&given_back);
+    let release_frame = harness.next_release(token, "k")?;
+    harness.reply_released(&release_frame);
     harness.expect(&release, "released").map(drop)
 }
 
@@ -170,7 +170,7 @@ fn close_and_drop(harness: &mut Harness) -> Verdict {
     let (ticket, token) = harness.hold("k")?;
     harness.close()?;
     harness.drop_ticket(&ticket)?;
-    harness.given_back(token, "k").map(drop)
+    harness.next_release(token, "k").map(drop)
 }
 
 fn close_ends_connections(harness: &mut Harness) -> Verdict {
@@ -179,8 +179,8 @@ fn close_ends_connections(harness: &mut Harness) -> Verdict {
     harness.sentinel()?;
     let close = harness.close()?;
     for peer in peers {
-        let ended_at = harness.ended(peer)?;
-        harness.by("the disconnect", ended_at, close.at)?;
+        let eof_at = harness.wait_for_eof(peer)?;
+        harness.not_after("the disconnect", eof_at, close.at)?;
     }
     harness.expect(&close, "closed").map(drop)
 }
@@ -190,53 +190,53 @@ fn close_and_release_late(harness: &mut Harness) -> Verdict {
     let (ticket, token) = harness.hold("k")?;
     let close = harness.close()?;
     // Add a margin, because the client received the command slightly after `close.at`.
-    harness.pass_until(close.at + millis(6_500));
+    harness.sleep_until(close.at + millis(6_500));
     let release = harness.release(&ticket)?;
     harness.expect(&release, "unconfirmed")?;
-    harness.never_given_back(token)
+    harness.expect_no_release(token)
 }
 
 fn certain(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-    let asked = harness.asked_for("k")?;
-    harness.time_out(&asked);
-    says(&harness.expect(&call, "timeout")?, true)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-    let asked = harness.asked_for("k")?;
-    harness.refuse(&asked);
-    says(&harness.expect(&call, "busy")?, true)?;
-    let call = harness.acquire(&Ask::new("").wait(secs(60)))?;
-    says(&harness.expect(&call, "invalid_key")?, true)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(256)))?;
-    says(&harness.expect(&call, "unsupported_duration")?, true)?;
-    let call = harness.acquire(&Ask::new("k").lease(secs(1)).budget(secs(2)))?;
-    says(&harness.expect(&call, "insufficient_lease")?, true)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.reply_timed_out(&request);
+    expect_certainty(&harness.expect(&call, "timeout")?, true)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.reply_busy(&request);
+    expect_certainty(&harness.expect(&call, "busy")?, true)?;
+    let call = harness.acquire(&AcquireArgs::new("").wait(secs(60)))?;
+    expect_certainty(&harness.expect(&call, "invalid_key")?, true)?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(256)))?;
+    expect_certainty(&harness.expect(&call, "unsupported_duration")?, true)?;
+    let call = harness.acquire(&AcquireArgs::new("k").lease(secs(1)).budget(secs(2)))?;
+    expect_certainty(&harness.expect(&call, "insufficient_lease")?, true)?;
     harness.close()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-    says(&harness.expect(&call, "closed")?, true)
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+    expect_certainty(&harness.expect(&call, "closed")?, true)
 }
 
 fn uncertain(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("held")?;
     let release = harness.release(&ticket)?;
-    harness.given_back(token, "held")?;
-    let (call, asked) = {
-        let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-        (call, harness.asked_for("k")?)
+    harness.next_release(token, "held")?;
+    let (call, request) = {
+        let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+        (call, harness.next_acquire_of("k")?)
     };
     // If the release used the same connection, the client resends it, and it stays unanswered.
-    harness.servers.close(asked.peer);
-    says(&harness.expect(&call, "indeterminate")?, false)?;
-    says(&harness.expect(&release, "unconfirmed")?, false)
+    harness.servers.close(request.peer);
+    expect_certainty(&harness.expect(&call, "indeterminate")?, false)?;
+    expect_certainty(&harness.expect(&release, "unconfirmed")?, false)
 }
 
-fn says(ending: &Ending, certain: bool) -> Verdict {
-    match ending.answer.certain {
-        Some(said) if said == certain => Ok(()),
-        said => Err(Stop::failed(
-            format!("{} with certain: {said:?}", ending.answer.result),
+fn expect_certainty(outcome: &CallResult, certain: bool) -> Verdict {
+    match outcome.answer.certain {
+        Some(reported) if reported == certain => Ok(()),
+        reported => Err(Stop::failed(
+            format!("{} with certain: {reported:?}", outcome.answer.result),
             format!("certain: {certain}"),
         )),
     }

@@ -1,7 +1,7 @@
 //! `FR` and `ER` for clients: the encoding of requests and the decoding of replies.
 
-use super::super::harness::{Ask, Call, Harness, secs};
-use super::super::timeline::Asked;
+use super::super::harness::{AcquireArgs, Call, Harness, secs};
+use super::super::timeline::AcquireFrame;
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{Message as _, Reply};
 
@@ -90,29 +90,29 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 /// Opens a client and waits until the server receives an acquire.
-fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
+fn sent(harness: &mut Harness) -> Result<(Call, AcquireFrame), Stop> {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    Ok((call, asked))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    Ok((call, request))
 }
 
-fn acquired(asked: &Asked, token: u64) -> Vec<u8> {
-    Reply::Acquired { token, owner: asked.owner, key: asked.key.clone() }.encode()
+fn acquired(request: &AcquireFrame, token: u64) -> Vec<u8> {
+    Reply::Acquired { token, owner: request.owner, key: request.key.clone() }.encode()
 }
 
 fn requests(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    harness.acquire(&Ask::new("a:key/with\u{a0}more").wait(secs(200)).lease(secs(10)))?;
-    let asked = harness.asked()?;
-    let is_right = asked.key == "a:key/with\u{a0}more".as_bytes()
-        && asked.lease == 10
-        && (190..=200).contains(&asked.wait)
-        && asked.owner != 0;
-    if is_right {
+    harness.acquire(&AcquireArgs::new("a:key/with\u{a0}more").wait(secs(200)).lease(secs(10)))?;
+    let request = harness.next_acquire()?;
+    let is_correct = request.key == "a:key/with\u{a0}more".as_bytes()
+        && request.lease == 10
+        && (190..=200).contains(&request.wait)
+        && request.owner != 0;
+    if is_correct {
         return harness.sentinel();
     }
-    let Asked { wait, lease, owner, key, .. } = asked;
+    let AcquireFrame { wait, lease, owner, key, .. } = request;
     Err(Stop::failed(
         format!("wait {wait}, lease {lease}, owner {owner}, key {}", key.escape_ascii()),
         "wait 200, lease 10, a nonzero owner, and the requested key",
@@ -121,91 +121,93 @@ fn requests(harness: &mut Harness) -> Verdict {
 
 fn header_with_lf(harness: &mut Harness) -> Verdict {
     const TOKEN: u64 = 0x0a0a_0a0a_0a0a_0a0a;
-    let (call, asked) = sent(harness)?;
-    harness.grant_with(&asked, TOKEN);
+    let (call, request) = sent(harness)?;
+    harness.grant_with(&request, TOKEN);
     harness.expect_ticket(&call, TOKEN).map(drop)
 }
 
 fn byte_by_byte(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+    let (call, request) = sent(harness)?;
     let token = harness.token();
-    for byte in acquired(&asked, token) {
-        harness.servers.say(asked.peer, &[byte], "a byte of a grant");
+    for byte in acquired(&request, token) {
+        harness.servers.send(request.peer, &[byte], "a byte of a grant");
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn empty(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+    let (call, request) = sent(harness)?;
     let token = harness.token();
-    let bytes = [b"\n\n\n", &acquired(&asked, token)[..], b"\n"].concat();
-    harness.servers.say(asked.peer, &bytes, "a grant between empty frames");
+    let bytes = [b"\n\n\n", &acquired(&request, token)[..], b"\n"].concat();
+    harness.servers.send(request.peer, &bytes, "a grant between empty frames");
     harness.expect_ticket(&call, token)?;
     harness.sentinel()?;
-    harness.still_open(asked.peer)
+    harness.expect_open(request.peer)
 }
 
 fn several_at_once(harness: &mut Harness) -> Verdict {
-    harness.open_narrow()?;
+    harness.open_single_connection()?;
     let keys = ["a", "b", "c"];
     let mut calls = Vec::new();
     for key in keys {
-        calls.push(harness.acquire(&Ask::new(key).wait(secs(60)).lease(secs(120)))?);
+        calls.push(harness.acquire(&AcquireArgs::new(key).wait(secs(60)).lease(secs(120)))?);
     }
-    let asked = keys.iter().map(|key| harness.asked_for(key)).collect::<Result<Vec<_>, _>>()?;
+    let request = keys.iter().map(|key| harness.next_acquire_of(key)).collect::<Result<Vec<_>, _>>()?;
     let tokens: Vec<_> = keys.iter().map(|_| harness.token()).collect();
     let grants: Vec<u8> =
-        asked.iter().zip(&tokens).rev().flat_map(|(asked, &token)| acquired(asked, token)).collect();
-    harness.servers.say(asked[0].peer, &grants, "three grants, last request first");
+        request.iter().zip(&tokens).rev().flat_map(|(request, &token)| acquired(request, token)).collect();
+    harness.servers.send(request[0].peer, &grants, "three grants, last request first");
     calls.iter().zip(tokens).try_for_each(|(call, token)| harness.expect_ticket(call, token).map(drop))
 }
 
 fn fatal(harness: &mut Harness, bytes: &[u8]) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    is_fatal(harness, &call, &asked, bytes)
+    let (call, request) = sent(harness)?;
+    is_fatal(harness, &call, &request, bytes)
 }
 
-fn is_fatal(harness: &mut Harness, call: &Call, asked: &Asked, bytes: &[u8]) -> Verdict {
-    harness.servers.say(asked.peer, bytes, "an invalid frame");
-    harness.ended(asked.peer)?;
+fn is_fatal(harness: &mut Harness, call: &Call, request: &AcquireFrame, bytes: &[u8]) -> Verdict {
+    harness.servers.send(request.peer, bytes, "an invalid frame");
+    harness.wait_for_eof(request.peer)?;
     harness.expect(call, "indeterminate")?;
     harness.sentinel()
 }
 
 fn fatal_grant(harness: &mut Harness, token: u64, key: Option<&[u8]>) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    let key = key.map_or_else(|| asked.key.clone(), <[u8]>::to_vec);
-    let grant = Reply::Acquired { token, owner: asked.owner, key }.encode();
-    is_fatal(harness, &call, &asked, &grant)
+    let (call, request) = sent(harness)?;
+    let key = key.map_or_else(|| request.key.clone(), <[u8]>::to_vec);
+    let grant = Reply::Acquired { token, owner: request.owner, key }.encode();
+    is_fatal(harness, &call, &request, &grant)
 }
 
 fn nothing_behind_a_bad_one(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+    let (call, request) = sent(harness)?;
     let token = harness.token();
-    let bytes = [&[b'E'; 193], &b"\n"[..], &acquired(&asked, token)].concat();
-    is_fatal(harness, &call, &asked, &bytes)
+    let bytes = [&[b'E'; 193], &b"\n"[..], &acquired(&request, token)].concat();
+    is_fatal(harness, &call, &request, &bytes)
 }
 
 fn correlated_error(harness: &mut Harness) -> Verdict {
-    let peer = harness.open_narrow()?;
+    let peer = harness.open_single_connection()?;
     for reason in ["bad_key", "bad_lease"] {
-        let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-        harness.asked_for("k")?;
+        let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+        harness.next_acquire_of("k")?;
         harness.servers.reply(peer, &Reply::error(reason));
         harness.expect(&call, "rejected")?;
     }
     harness.sentinel()?;
-    harness.still_open(peer)
+    harness.expect_open(peer)
 }
 
 fn uncorrelated_error(harness: &mut Harness) -> Verdict {
-    let peer = harness.open_narrow()?;
-    let calls =
-        [harness.acquire(&Ask::new("a").wait(secs(60)))?, harness.acquire(&Ask::new("b").wait(secs(60)))?];
-    harness.asked_for("a")?;
-    harness.asked_for("b")?;
+    let peer = harness.open_single_connection()?;
+    let calls = [
+        harness.acquire(&AcquireArgs::new("a").wait(secs(60)))?,
+        harness.acquire(&AcquireArgs::new("b").wait(secs(60)))?,
+    ];
+    harness.next_acquire_of("a")?;
+    harness.next_acquire_of("b")?;
     harness.servers.reply(peer, &Reply::error("bad_key"));
-    harness.ended(peer)?;
+    harness.wait_for_eof(peer)?;
     calls.iter().try_for_each(|call| harness.expect(call, "indeterminate").map(drop))
 }

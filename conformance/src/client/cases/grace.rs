@@ -1,6 +1,6 @@
 //! `CA-7` and `CA-12`: replies after the deadline.
 
-use super::super::harness::{Ask, Harness, millis, secs};
+use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::servers::Greeting;
 use crate::case::{Case, Verdict};
 
@@ -17,7 +17,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-7", "CA-12", "CR-3"],
         "A grant after the deadline returns `indeterminate`, even within the grace period. The client \
          releases that token and keeps the connection open.",
-        |harness| grant_is_late(harness, &Ask::new("k").wait(secs(1)).lease(secs(60)).grace(secs(9))),
+        |harness| grant_is_late(harness, &AcquireArgs::new("k").wait(secs(1)).lease(secs(60)).grace(secs(9))),
     ),
     Case::new(
         "client/grace/late-grant-with-too-little-left",
@@ -25,7 +25,10 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A grant after the deadline returns `indeterminate` even if its remaining lease is also \
          insufficient.",
         |harness| {
-            grant_is_late(harness, &Ask::new("k").wait(secs(1)).lease(secs(2)).budget(secs(2)).grace(secs(9)))
+            grant_is_late(
+                harness,
+                &AcquireArgs::new("k").wait(secs(1)).lease(secs(2)).budget(secs(2)).grace(secs(9)),
+            )
         },
     ),
     Case::new(
@@ -51,50 +54,50 @@ pub(super) const CASES: &[Case<Harness>] = &[
 
 fn timeout_is_certain(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(1)).grace(secs(9)))?;
-    let asked = harness.asked_for("k")?;
-    harness.pass_until(call.at + millis(3_500));
-    harness.time_out(&asked);
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(1)).grace(secs(9)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep_until(call.at + millis(3_500));
+    harness.reply_timed_out(&request);
     harness.expect(&call, "timeout").map(drop)
 }
 
-fn grant_is_late(harness: &mut Harness, ask: &Ask) -> Verdict {
+fn grant_is_late(harness: &mut Harness, args: &AcquireArgs) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(ask)?;
-    let asked = harness.asked_for("k")?;
+    let call = harness.acquire(args)?;
+    let request = harness.next_acquire_of("k")?;
     // Add a margin, because the call and its deadline started slightly after `call.at`.
-    harness.pass_until(call.at + millis(3_500));
-    let token = harness.grant(&asked);
+    harness.sleep_until(call.at + millis(3_500));
+    let token = harness.grant(&request);
     harness.expect(&call, "indeterminate")?;
-    let given_back = harness.given_back(token, "k")?;
-    harness.confirm(&given_back);
+    let release_frame = harness.next_release(token, "k")?;
+    harness.reply_released(&release_frame);
     harness.sentinel()?;
-    harness.still_open(asked.peer)
+    harness.expect_open(request.peer)
 }
 
 fn ends(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(1)).grace(secs(3)))?;
-    let asked = harness.asked_for("k")?;
-    let ending = harness.expect(&call, "indeterminate")?;
-    harness.on_time("indeterminate", ending.at, call.at + secs(4))?;
-    harness.ended(asked.peer).map(drop)
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(1)).grace(secs(3)))?;
+    let request = harness.next_acquire_of("k")?;
+    let outcome = harness.expect(&call, "indeterminate")?;
+    harness.on_time("indeterminate", outcome.at, call.at + secs(4))?;
+    harness.wait_for_eof(request.peer).map(drop)
 }
 
 fn is_not_for_unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(1)).grace(secs(8)))?;
-    let ending = harness.expect(&call, "timeout")?;
-    harness.on_time("timeout", ending.at, call.at + secs(1))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(1)).grace(secs(8)))?;
+    let outcome = harness.expect(&call, "timeout")?;
+    harness.on_time("timeout", outcome.at, call.at + secs(1))?;
     harness.servers.greet(peer);
     harness.sentinel()
 }
 
 fn out_of_range(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(30)).grace(millis(10_001)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).grace(millis(10_001)))?;
     harness.expect(&call, "unsupported_duration")?;
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }

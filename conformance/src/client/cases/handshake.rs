@@ -1,7 +1,7 @@
 //! `AU`: responses to valid challenges, and the rejection of invalid ones.
 
-use super::super::harness::{Ask, Harness, SECRET, secs, to};
-use super::super::protocol::Setting;
+use super::super::harness::{AcquireArgs, Harness, SECRET, options_for, secs};
+use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
 use super::super::timeline::Event;
 use crate::case::{Case, Stop, Verdict};
@@ -94,55 +94,55 @@ const REFUSAL: &[u8] = b"Eauth_failed\n";
 fn response(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     for _ in 0..2 {
-        is_right(harness)?;
+        expect_correct_response(harness)?;
     }
     harness.sentinel()
 }
 
-fn is_right(harness: &Harness) -> Verdict {
-    let (_, is_right) = harness.take("the response to a challenge", |event| match event {
-        Event::Responded { is_right, .. } => Some(*is_right),
+fn expect_correct_response(harness: &Harness) -> Verdict {
+    let (_, is_correct) = harness.take("the response to a challenge", |event| match event {
+        Event::Responded { is_correct, .. } => Some(*is_correct),
         _ => None,
     })?;
-    if is_right { Ok(()) } else { Err(Stop::failed("an incorrect response", "the response")) }
+    if is_correct { Ok(()) } else { Err(Stop::failed("an incorrect response", "the response")) }
 }
 
 fn responds_to(harness: &mut Harness, secret: Option<&str>, nonce: &str) -> Verdict {
     let address = harness.add_node(Greeting::Bytes(format!("sha256 {nonce}\n").into_bytes()))?;
-    harness.open_as(Setting { secret: secret.map(str::to_owned), ..to(vec![address]) })?;
+    harness.open_as(ClientOptions { secret: secret.map(str::to_owned), ..options_for(vec![address]) })?;
     let (_, line) = harness.take("the response to a challenge", |event| match event {
         Event::Responded { line, .. } => Some(line.clone()),
         _ => None,
     })?;
-    let right = wire::response(secret.unwrap_or_default().as_bytes(), nonce.as_bytes());
-    match line == right.as_bytes() {
+    let expected = wire::response(secret.unwrap_or_default().as_bytes(), nonce.as_bytes());
+    match line == expected.as_bytes() {
         true => harness.sentinel(),
-        false => Err(Stop::failed(String::from_utf8_lossy(&line), right)),
+        false => Err(Stop::failed(String::from_utf8_lossy(&line), expected)),
     }
 }
 
 fn server_speaks_first(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    harness.pass(secs(1));
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    harness.sleep(secs(1));
     harness.servers.greet(peer);
-    is_right(harness)?;
-    let asked = harness.asked_for("k")?;
-    let token = harness.grant(&asked);
+    expect_correct_response(harness)?;
+    let request = harness.next_acquire_of("k")?;
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn not_answered(harness: &mut Harness, challenge: &[u8]) -> Verdict {
     harness.open(&[Greeting::Bytes(challenge.to_vec())])?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(2)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)))?;
     let peer = harness.connected()?;
-    harness.ended(peer)?;
+    harness.wait_for_eof(peer)?;
     if let Some((_, line)) = harness.seen(answer_of).into_iter().next() {
         return Err(Stop::failed(format!("the response {}", String::from_utf8_lossy(&line)), "no response"));
     }
     harness.expect_one_of(&call, &["protocol", "timeout"])?;
-    harness.is_at_work_again()
+    harness.expect_recovery()
 }
 
 fn answer_of(event: &Event) -> Option<Vec<u8>> {
@@ -156,20 +156,20 @@ fn refused_everywhere(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::CloseWith(REFUSAL.to_vec())])?;
     for _ in 0..2 {
         let refused = harness.responded()?;
-        harness.ended(refused)?;
+        harness.wait_for_eof(refused)?;
     }
-    let call = harness.acquire(&Ask::new("k").wait(secs(200)))?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(200)))?;
     harness.expect(&call, "auth")?;
-    harness.is_at_work_again()
+    harness.expect_recovery()
 }
 
 fn refused_is_not_retried_fast(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::CloseWith(REFUSAL.to_vec())])?;
     harness.connected()?;
-    harness.pass(secs(3));
+    harness.sleep(secs(3));
     let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
     match connections {
-        ..=2 => harness.is_at_work_again(),
+        ..=2 => harness.expect_recovery(),
         _ => Err(Stop::failed(format!("{connections} connections within 3 s"), "no more than the first two")),
     }
 }

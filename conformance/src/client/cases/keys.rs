@@ -1,6 +1,6 @@
 //! `CK`: keys are checked before anything is sent.
 
-use super::super::harness::{Ask, Harness, secs};
+use super::super::harness::{AcquireArgs, Harness, secs};
 use crate::case::{Case, Stop, Verdict};
 
 pub(super) const CASES: &[Case<Harness>] = &[
@@ -45,7 +45,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
 
 fn refused(harness: &mut Harness, key: &str, rule: &str) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new(key).wait(secs(30)))?;
+    let call = harness.acquire(&AcquireArgs::new(key).wait(secs(30)))?;
     let answer = harness.expect(&call, "invalid_key")?.answer;
     if answer.rule.as_deref() != Some(rule) {
         return Err(Stop::failed(format!("rule {:?}", answer.rule), format!("rule {rule:?}")));
@@ -54,7 +54,7 @@ fn refused(harness: &mut Harness, key: &str, rule: &str) -> Verdict {
         return Err(Stop::failed(format!("bytes {:?}", answer.bytes), format!("bytes {}", key.len())));
     }
     harness.sentinel()?;
-    harness.never_asked(key)
+    harness.expect_no_acquire(key)
 }
 
 fn legal_ones_are_sent_as_they_are(harness: &mut Harness) -> Verdict {
@@ -66,8 +66,8 @@ fn legal_ones_are_sent_as_they_are(harness: &mut Harness) -> Verdict {
         "\u{feff}a\u{a0}",
         "tab\tand nul\0".replace(' ', "").as_str(),
     ] {
-        harness.acquire(&Ask::new(key).wait(secs(30)))?;
-        harness.asked_for(key)?;
+        harness.acquire(&AcquireArgs::new(key).wait(secs(30)))?;
+        harness.next_acquire_of(key)?;
     }
     harness.sentinel()
 }

@@ -20,7 +20,7 @@ use crate::case::Case;
 
 /// Returns all cases in report order.
 pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
-    let rooms = [
+    let groups = [
         durations::CASES,
         keys::CASES,
         deadline::CASES,
@@ -36,5 +36,5 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         tls::CASES,
         slow::CASES,
     ];
-    rooms.into_iter().flatten().copied()
+    groups.into_iter().flatten().copied()
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::super::harness::{Ask, Harness, secs, to};
-use super::super::protocol::Setting;
+use super::super::harness::{AcquireArgs, Harness, options_for, secs};
+use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
-use super::super::timeline::{Asked, Event};
+use super::super::timeline::{AcquireFrame, Event};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
@@ -54,22 +54,22 @@ fn distinct_owners(harness: &mut Harness) -> Verdict {
     let keys: Vec<_> = (0..16).map(|number| format!("k{number}")).collect();
     let mut calls = Vec::new();
     for key in &keys {
-        calls.push(harness.acquire(&Ask::new(key).wait(secs(60)).lease(secs(120)))?);
+        calls.push(harness.acquire(&AcquireArgs::new(key).wait(secs(60)).lease(secs(120)))?);
     }
-    let asked = keys.iter().map(|key| harness.asked_for(key)).collect::<Result<Vec<_>, _>>()?;
-    owners_are_distinct(&asked)?;
-    for (call, asked) in calls.iter().zip(&asked).rev() {
-        let token = harness.grant(asked);
+    let request = keys.iter().map(|key| harness.next_acquire_of(key)).collect::<Result<Vec<_>, _>>()?;
+    owners_are_distinct(&request)?;
+    for (call, request) in calls.iter().zip(&request).rev() {
+        let token = harness.grant(request);
         harness.expect_ticket(call, token)?;
     }
     Ok(())
 }
 
-fn owners_are_distinct<'a>(asked: impl IntoIterator<Item = &'a Asked>) -> Verdict {
+fn owners_are_distinct<'a>(request: impl IntoIterator<Item = &'a AcquireFrame>) -> Verdict {
     let mut owners = BTreeSet::from([0]);
-    match asked.into_iter().find(|asked| !owners.insert(asked.owner)) {
-        Some(asked) => {
-            Err(Stop::failed(format!("duplicate or zero owner {}", asked.owner), "distinct nonzero owners"))
+    match request.into_iter().find(|request| !owners.insert(request.owner)) {
+        Some(request) => {
+            Err(Stop::failed(format!("duplicate or zero owner {}", request.owner), "distinct nonzero owners"))
         }
         None => Ok(()),
     }
@@ -78,28 +78,28 @@ fn owners_are_distinct<'a>(asked: impl IntoIterator<Item = &'a Asked>) -> Verdic
 fn owners_are_not_used_again(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     for key in ["a", "b", "c", "d", "e", "f"] {
-        let call = harness.acquire(&Ask::new(key).wait(secs(60)))?;
-        harness.asked_for(key)?;
+        let call = harness.acquire(&AcquireArgs::new(key).wait(secs(60)))?;
+        harness.next_acquire_of(key)?;
         harness.cancel(&call)?;
     }
-    harness.acquire(&Ask::new("last").wait(secs(60)))?;
-    harness.asked_for("last")?;
-    let asked = harness.seen(|event| match event {
-        Event::Asked(asked) => Some(asked.clone()),
+    harness.acquire(&AcquireArgs::new("last").wait(secs(60)))?;
+    harness.next_acquire_of("last")?;
+    let request = harness.seen(|event| match event {
+        Event::Acquire(request) => Some(request.clone()),
         _ => None,
     });
-    owners_are_distinct(asked.iter().map(|(_, asked)| asked))?;
+    owners_are_distinct(request.iter().map(|(_, request)| request))?;
     harness.sentinel()
 }
 
 fn exhausted(harness: &mut Harness) -> Verdict {
     let address = harness.add_node(Greeting::Challenge)?;
     let first_owner = Some((u64::MAX - 1).to_string());
-    harness.open_as(Setting { first_owner, ..to(vec![address]) })?;
+    harness.open_as(ClientOptions { first_owner, ..options_for(vec![address]) })?;
     let (ticket, token) = harness.hold("a")?;
     harness.hold("b")?;
     let owners = harness.seen(|event| match event {
-        Event::Asked(asked) => Some(asked.owner),
+        Event::Acquire(request) => Some(request.owner),
         _ => None,
     });
     let owners: Vec<_> = owners.into_iter().map(|(_, owner)| owner).collect();
@@ -107,17 +107,17 @@ fn exhausted(harness: &mut Harness) -> Verdict {
         return Err(Stop::failed(format!("the owners {owners:?}"), "first_owner and its successor"));
     }
     for key in ["c", "d"] {
-        let call = harness.acquire(&Ask::new(key).wait(secs(30)))?;
-        let ending = harness.expect(&call, "owners_exhausted")?;
-        harness.by("owners_exhausted", ending.at, call.at)?;
+        let call = harness.acquire(&AcquireArgs::new(key).wait(secs(30)))?;
+        let outcome = harness.expect(&call, "owners_exhausted")?;
+        harness.not_after("owners_exhausted", outcome.at, call.at)?;
     }
     // Use the release as a sentinel, to show that no acquire was sent before it.
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "a")?;
-    harness.confirm(&given_back);
+    let release_frame = harness.next_release(token, "a")?;
+    harness.reply_released(&release_frame);
     harness.expect(&release, "released")?;
-    harness.never_asked("c")?;
-    harness.never_asked("d")
+    harness.expect_no_acquire("c")?;
+    harness.expect_no_acquire("d")
 }
 
 /// Returns a key of the maximum length.
@@ -126,7 +126,7 @@ fn long_key() -> String {
 }
 
 /// Returns near misses of the long key: with its first, middle or last byte changed, and one byte shorter.
-fn like_the_long_key() -> Vec<String> {
+fn near_miss_keys() -> Vec<String> {
     let with_another = |at| {
         let mut key = long_key();
         key.replace_range(at..=at, "y");
@@ -137,14 +137,17 @@ fn like_the_long_key() -> Vec<String> {
 
 /// Sends a grant that almost matches an acquire. Checks that the client releases the token and closes the
 /// connection.
-fn grant_fits_nothing(harness: &mut Harness, change: impl FnOnce(Asked) -> Asked) -> Verdict {
+fn expect_unmatched_grant(
+    harness: &mut Harness,
+    change: impl FnOnce(AcquireFrame) -> AcquireFrame,
+) -> Verdict {
     let key = long_key();
-    let call = harness.acquire(&Ask::new(&key).wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for(&key)?;
-    let granted = change(asked.clone());
+    let call = harness.acquire(&AcquireArgs::new(&key).wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of(&key)?;
+    let granted = change(request.clone());
     let token = harness.grant(&granted);
-    harness.given_back(token, &String::from_utf8_lossy(&granted.key))?;
-    harness.ended(asked.peer)?;
+    harness.next_release(token, &String::from_utf8_lossy(&granted.key))?;
+    harness.wait_for_eof(request.peer)?;
     harness.expect(&call, "indeterminate").map(drop)
 }
 
@@ -152,16 +155,19 @@ fn each_byte_of_the_owner(harness: &mut Harness) -> Verdict {
     // Each round closes a connection. With one node per round, no round waits for a reconnect.
     harness.open_cluster(8)?;
     for byte in 0..8 {
-        grant_fits_nothing(harness, |asked| Asked { owner: asked.owner ^ 0x80 << (8 * byte), ..asked })?;
+        expect_unmatched_grant(harness, |request| AcquireFrame {
+            owner: request.owner ^ 0x80 << (8 * byte),
+            ..request
+        })?;
     }
     harness.sentinel()
 }
 
 fn each_byte_of_the_key(harness: &mut Harness) -> Verdict {
-    let others = like_the_long_key();
+    let others = near_miss_keys();
     harness.open_cluster(others.len())?;
     for key in others {
-        grant_fits_nothing(harness, |asked| Asked { key: key.into_bytes(), ..asked })?;
+        expect_unmatched_grant(harness, |request| AcquireFrame { key: key.into_bytes(), ..request })?;
     }
     harness.sentinel()
 }
@@ -170,31 +176,31 @@ fn each_byte_of_the_release(harness: &mut Harness) -> Verdict {
     let key = long_key();
     harness.open_cluster(4)?;
     for at in 0..8 {
-        confirms_nothing(harness, |token| Reply::Released {
+        expect_unmatched_release_reply(harness, |token| Reply::Released {
             token: token ^ 0x80 << (8 * at),
             key: key.clone().into(),
         })?;
     }
-    for other in like_the_long_key() {
-        confirms_nothing(harness, |token| Reply::Released { token, key: other.into_bytes() })?;
+    for other in near_miss_keys() {
+        expect_unmatched_release_reply(harness, |token| Reply::Released { token, key: other.into_bytes() })?;
     }
     Ok(())
 }
 
 /// Answers a release with an `R` that almost matches, then with `N`, and expects `not_held`. The client may
 /// close the connection after the `R` and resend the release.
-fn confirms_nothing(harness: &mut Harness, wrong: impl FnOnce(u64) -> Reply) -> Verdict {
+fn expect_unmatched_release_reply(harness: &mut Harness, wrong: impl FnOnce(u64) -> Reply) -> Verdict {
     let key = long_key();
     let (ticket, token) = harness.hold(&key)?;
     let release = harness.release(&ticket)?;
-    let mut given_back = harness.given_back(token, &key)?;
-    harness.servers.reply(given_back.peer, &wrong(token));
+    let mut release_frame = harness.next_release(token, &key)?;
+    harness.servers.reply(release_frame.peer, &wrong(token));
     loop {
-        harness.servers.reply(given_back.peer, &Reply::NotHeld { token, key: key.clone().into_bytes() });
-        match harness.ending_or_again(&release, token)? {
-            Ok(ending) if ending.answer.result == "not_held" => return Ok(()),
-            Ok(ending) => return Err(Stop::failed(ending.answer.result, "not_held")),
-            Err(again) => given_back = again,
+        harness.servers.reply(release_frame.peer, &Reply::NotHeld { token, key: key.clone().into_bytes() });
+        match harness.result_or_resend(&release, token)? {
+            Ok(outcome) if outcome.answer.result == "not_held" => return Ok(()),
+            Ok(outcome) => return Err(Stop::failed(outcome.answer.result, "not_held")),
+            Err(again) => release_frame = again,
         }
     }
 }

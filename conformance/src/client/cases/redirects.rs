@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::super::harness::{Ask, Call, Harness, millis, secs, to};
+use super::super::harness::{AcquireArgs, Call, Harness, millis, options_for, secs};
 use super::super::servers::Greeting;
-use super::super::timeline::{Asked, Event};
+use super::super::timeline::{AcquireFrame, Event};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
@@ -50,7 +50,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/redirects/not-for-ghosts",
         &["CA-10", "CA-11"],
         "A cancelled acquire is not resent after a redirect.",
-        not_for_ghosts,
+        cancelled_acquire_is_not_resent,
     ),
     Case::new(
         "client/redirects/release-too",
@@ -119,9 +119,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 /// Sends a redirect and closes the connection.
-fn redirect(harness: &Harness, asked: &Asked, reply: &Reply) {
-    harness.servers.reply(asked.peer, reply);
-    harness.servers.close(asked.peer);
+fn redirect(harness: &Harness, request: &AcquireFrame, reply: &Reply) {
+    harness.servers.reply(request.peer, reply);
+    harness.servers.close(request.peer);
 }
 
 fn moved_to(harness: &Harness, node: usize) -> Reply {
@@ -133,14 +133,14 @@ const fn other(node: usize) -> usize {
 }
 
 /// Opens a client with two nodes and waits until one of them receives an acquire.
-fn sent(harness: &mut Harness) -> Result<(Call, Asked), Stop> {
+fn sent(harness: &mut Harness) -> Result<(Call, AcquireFrame), Stop> {
     harness.open_cluster(2)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    Ok((call, asked))
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    Ok((call, request))
 }
 
-fn same_owner(first: &Asked, again: &Asked) -> Verdict {
+fn same_owner(first: &AcquireFrame, again: &AcquireFrame) -> Verdict {
     match again.owner == first.owner {
         true => Ok(()),
         false => {
@@ -150,39 +150,39 @@ fn same_owner(first: &Asked, again: &Asked) -> Verdict {
 }
 
 fn moved(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    let leader = other(asked.peer.node);
-    redirect(harness, &asked, &moved_to(harness, leader));
-    let again = harness.asked_for("k")?;
+    let (call, request) = sent(harness)?;
+    let leader = other(request.peer.node);
+    redirect(harness, &request, &moved_to(harness, leader));
+    let again = harness.next_acquire_of("k")?;
     if again.peer.node != leader {
         return Err(Stop::failed(
             format!("the acquire at node {}", again.peer.node),
             format!("at node {leader}"),
         ));
     }
-    same_owner(&asked, &again)?;
+    same_owner(&request, &again)?;
     let token = harness.grant(&again);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn tried_again(harness: &mut Harness, reason: &str) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    redirect(harness, &asked, &Reply::error(reason));
-    let again = harness.asked_for("k")?;
-    same_owner(&asked, &again)?;
+    let (call, request) = sent(harness)?;
+    redirect(harness, &request, &Reply::error(reason));
+    let again = harness.next_acquire_of("k")?;
+    same_owner(&request, &again)?;
     let token = harness.grant(&again);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 fn wait_goes_on(harness: &mut Harness) -> Verdict {
     harness.open_cluster(2)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(10)))?;
-    let asked = harness.asked_for("k")?;
-    harness.pass(millis(3_500));
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(10)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep(millis(3_500));
     let redirected_at = Instant::now();
-    redirect(harness, &asked, &moved_to(harness, other(asked.peer.node)));
-    let again = harness.asked_for("k")?;
-    harness.wait_is_what_remained(&again, &call, secs(10), redirected_at)?;
+    redirect(harness, &request, &moved_to(harness, other(request.peer.node)));
+    let again = harness.next_acquire_of("k")?;
+    harness.expect_remaining_wait(&again, &call, secs(10), redirected_at)?;
     harness.sentinel()
 }
 
@@ -191,54 +191,54 @@ fn all_of_the_connection(harness: &mut Harness) -> Verdict {
     harness.open_cluster(2)?;
     let mut calls = Vec::new();
     for key in keys {
-        calls.push(harness.acquire(&Ask::new(key).wait(secs(60)).lease(secs(120)))?);
+        calls.push(harness.acquire(&AcquireArgs::new(key).wait(secs(60)).lease(secs(120)))?);
     }
-    let asked = keys.iter().map(|key| harness.asked_for(key)).collect::<Result<Vec<_>, _>>()?;
-    let from = asked[0].peer;
+    let request = keys.iter().map(|key| harness.next_acquire_of(key)).collect::<Result<Vec<_>, _>>()?;
+    let from = request[0].peer;
     let leader = other(from.node);
-    redirect(harness, &asked[0], &moved_to(harness, leader));
-    for (call, mut asked) in calls.iter().zip(asked) {
-        if asked.peer == from {
-            asked = harness.asked_for(&String::from_utf8_lossy(&asked.key))?;
+    redirect(harness, &request[0], &moved_to(harness, leader));
+    for (call, mut request) in calls.iter().zip(request) {
+        if request.peer == from {
+            request = harness.next_acquire_of(&String::from_utf8_lossy(&request.key))?;
         }
-        let token = harness.grant(&asked);
+        let token = harness.grant(&request);
         harness.expect_ticket(call, token)?;
     }
     Ok(())
 }
 
-fn not_for_ghosts(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
+fn cancelled_acquire_is_not_resent(harness: &mut Harness) -> Verdict {
+    let (call, request) = sent(harness)?;
     harness.cancel(&call)?;
-    redirect(harness, &asked, &moved_to(harness, other(asked.peer.node)));
-    harness.ended(asked.peer)?;
+    redirect(harness, &request, &moved_to(harness, other(request.peer.node)));
+    harness.wait_for_eof(request.peer)?;
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
 fn release_too(harness: &mut Harness) -> Verdict {
     harness.open_cluster(2)?;
     let (ticket, token) = harness.hold("k")?;
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "k")?;
-    harness.servers.reply(given_back.peer, &moved_to(harness, other(given_back.peer.node)));
-    harness.servers.close(given_back.peer);
-    let again = harness.given_back(token, "k")?;
-    harness.confirm(&again);
+    let release_frame = harness.next_release(token, "k")?;
+    harness.servers.reply(release_frame.peer, &moved_to(harness, other(release_frame.peer.node)));
+    harness.servers.close(release_frame.peer);
+    let again = harness.next_release(token, "k")?;
+    harness.reply_released(&again);
     harness.expect(&release, "released").map(drop)
 }
 
 fn unknown_leader(harness: &mut Harness) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    let stranger = harness.add_node(Greeting::Challenge)?;
-    redirect(harness, &asked, &Reply::Moved { leader: stranger.into_bytes() });
-    let again = harness.asked_for("k")?;
+    let (call, request) = sent(harness)?;
+    let unconfigured = harness.add_node(Greeting::Challenge)?;
+    redirect(harness, &request, &Reply::Moved { leader: unconfigured.into_bytes() });
+    let again = harness.next_acquire_of("k")?;
     let token = harness.grant(&again);
     harness.expect_ticket(&call, token)?;
     harness.sentinel()?;
-    let strangers =
+    let connections =
         harness.seen(|event| matches!(event, Event::Connected(peer) if peer.node == 2).then_some(()));
-    match strangers.is_empty() {
+    match connections.is_empty() {
         true => Ok(()),
         false => Err(Stop::failed(
             "a connection to the unconfigured address",
@@ -253,19 +253,19 @@ fn capital_letters(harness: &mut Harness) -> Verdict {
         let address = harness.add_node(Greeting::Challenge)?;
         addresses.push(address.replace("127.0.0.1", "localhost"));
     }
-    harness.open_as(to(addresses.clone()))?;
+    harness.open_as(options_for(addresses.clone()))?;
     harness.responded_at(0)?;
     harness.responded_at(1)?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)))?;
-    let asked = harness.asked_for("k")?;
-    let leader = other(asked.peer.node);
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)))?;
+    let request = harness.next_acquire_of("k")?;
+    let leader = other(request.peer.node);
     // The reply follows the `L`, so its result proves that the client has read the `L`.
     harness.servers.reply(
-        asked.peer,
+        request.peer,
         &Reply::LeaderChanged { leader: addresses[leader].replace("localhost", "LOCALhost").into_bytes() },
     );
-    harness.refuse(&asked);
-    harness.ending(&call)?;
+    harness.reply_busy(&request);
+    harness.result_of(&call)?;
     all_go_to(harness, leader)
 }
 
@@ -274,57 +274,57 @@ fn malformed_leader(harness: &mut Harness) -> Verdict {
 }
 
 fn malformed(harness: &mut Harness, reply: &Reply) -> Verdict {
-    let (call, asked) = sent(harness)?;
-    harness.servers.reply(asked.peer, reply);
-    harness.ended(asked.peer)?;
+    let (call, request) = sent(harness)?;
+    harness.servers.reply(request.peer, reply);
+    harness.wait_for_eof(request.peer)?;
     harness.expect(&call, "indeterminate")?;
     harness.sentinel()?;
-    harness.never_asked("k")
+    harness.expect_no_acquire("k")
 }
 
 fn pauses(harness: &mut Harness) -> Verdict {
     const PAUSES: [u64; 12] = [10, 20, 40, 80, 100, 100, 100, 100, 100, 100, 100, 100];
-    let (call, mut asked) = sent(harness)?;
+    let (call, mut request) = sent(harness)?;
     for pause in PAUSES {
         let redirected_at = Instant::now();
-        redirect(harness, &asked, &moved_to(harness, other(asked.peer.node)));
-        asked = harness.asked_for("k")?;
-        harness.not_before("the retry", asked.at, redirected_at + millis(pause))?;
+        redirect(harness, &request, &moved_to(harness, other(request.peer.node)));
+        request = harness.next_acquire_of("k")?;
+        harness.not_before("the retry", request.at, redirected_at + millis(pause))?;
     }
-    let token = harness.grant(&asked);
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token).map(drop)
 }
 
 /// Opens a client with two nodes and announces a leader. Returns the leader's index.
-fn told_leader(harness: &mut Harness) -> Result<usize, Stop> {
-    let (call, asked) = sent(harness)?;
-    let leader = other(asked.peer.node);
+fn announce_leader(harness: &mut Harness) -> Result<usize, Stop> {
+    let (call, request) = sent(harness)?;
+    let leader = other(request.peer.node);
     harness
         .servers
-        .reply(asked.peer, &Reply::LeaderChanged { leader: harness.servers.address(leader).into_bytes() });
+        .reply(request.peer, &Reply::LeaderChanged { leader: harness.servers.address(leader).into_bytes() });
     // The ticket proves that the client has read the `L` and that the `L` did not complete the request.
-    let token = harness.grant(&asked);
+    let token = harness.grant(&request);
     harness.expect_ticket(&call, token)?;
-    harness.still_open(asked.peer)?;
+    harness.expect_open(request.peer)?;
     Ok(leader)
 }
 
 /// Sends four acquires and returns the nodes that received them.
-fn where_requests_go(harness: &mut Harness) -> Result<BTreeSet<usize>, Stop> {
+fn request_destinations(harness: &mut Harness) -> Result<BTreeSet<usize>, Stop> {
     let keys = ["a", "b", "c", "d"];
     keys.iter()
         .map(|key| {
-            let call = harness.acquire(&Ask::new(key).wait(secs(60)))?;
-            let asked = harness.asked_for(key)?;
-            harness.refuse(&asked);
-            harness.ending(&call)?;
-            Ok(asked.peer.node)
+            let call = harness.acquire(&AcquireArgs::new(key).wait(secs(60)))?;
+            let request = harness.next_acquire_of(key)?;
+            harness.reply_busy(&request);
+            harness.result_of(&call)?;
+            Ok(request.peer.node)
         })
         .collect()
 }
 
 fn all_go_to(harness: &mut Harness, leader: usize) -> Verdict {
-    let nodes = where_requests_go(harness)?;
+    let nodes = request_destinations(harness)?;
     match nodes == BTreeSet::from([leader]) {
         true => Ok(()),
         false => Err(Stop::failed(format!("requests at nodes {nodes:?}"), format!("only at node {leader}"))),
@@ -332,38 +332,38 @@ fn all_go_to(harness: &mut Harness, leader: usize) -> Verdict {
 }
 
 fn leader_changed(harness: &mut Harness) -> Verdict {
-    let leader = told_leader(harness)?;
+    let leader = announce_leader(harness)?;
     all_go_to(harness, leader)
 }
 
 fn leader_is_not_there(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge, Greeting::Challenge, Greeting::Silence])?;
     (0..2).try_for_each(|node| harness.responded_at(node).map(drop))?;
-    let call = harness.acquire(&Ask::new("first").wait(secs(60)))?;
-    let asked = harness.asked_for("first")?;
+    let call = harness.acquire(&AcquireArgs::new("first").wait(secs(60)))?;
+    let request = harness.next_acquire_of("first")?;
     harness
         .servers
-        .reply(asked.peer, &Reply::LeaderChanged { leader: harness.servers.address(2).into_bytes() });
-    harness.refuse(&asked);
-    harness.ending(&call)?;
-    for (key, wait, most) in [("at-once", 0, 0), ("a-tenth", 1, 100), ("a-moment", 60, 250)] {
-        let call = harness.acquire(&Ask::new(key).wait(secs(wait)))?;
-        let asked = harness.asked_for(key)?;
-        harness.by("the acquire", asked.at, call.at + millis(most))?;
-        harness.refuse(&asked);
-        harness.ending(&call)?;
+        .reply(request.peer, &Reply::LeaderChanged { leader: harness.servers.address(2).into_bytes() });
+    harness.reply_busy(&request);
+    harness.result_of(&call)?;
+    for (key, wait, max_delay) in [("at-once", 0, 0), ("a-tenth", 1, 100), ("a-moment", 60, 250)] {
+        let call = harness.acquire(&AcquireArgs::new(key).wait(secs(wait)))?;
+        let request = harness.next_acquire_of(key)?;
+        harness.not_after("the acquire", request.at, call.at + millis(max_delay))?;
+        harness.reply_busy(&request);
+        harness.result_of(&call)?;
     }
     Ok(())
 }
 
 fn leader_cleared(harness: &mut Harness, text: &[u8]) -> Verdict {
-    let leader = told_leader(harness)?;
-    let call = harness.acquire(&Ask::new("last").wait(secs(60)))?;
-    let asked = harness.asked_for("last")?;
-    harness.servers.reply(asked.peer, &Reply::LeaderChanged { leader: text.to_vec() });
-    harness.refuse(&asked);
-    harness.ending(&call)?;
-    let nodes = where_requests_go(harness)?;
+    let leader = announce_leader(harness)?;
+    let call = harness.acquire(&AcquireArgs::new("last").wait(secs(60)))?;
+    let request = harness.next_acquire_of("last")?;
+    harness.servers.reply(request.peer, &Reply::LeaderChanged { leader: text.to_vec() });
+    harness.reply_busy(&request);
+    harness.result_of(&call)?;
+    let nodes = request_destinations(harness)?;
     match nodes == BTreeSet::from([0, 1]) {
         true => Ok(()),
         false => Err(Stop::failed(

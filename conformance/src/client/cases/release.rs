@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::harness::{Ask, Call, Harness, secs};
+use super::super::harness::{AcquireArgs, Call, Harness, secs};
 use super::super::servers::Greeting;
-use super::super::timeline::{Event, GivenBack};
+use super::super::timeline::{Event, ReleaseFrame};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
@@ -14,8 +14,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CR-2", "OP-5"],
         "An `R` reply is reported as `released`.",
         |harness| {
-            let (release, given_back) = released(harness)?;
-            harness.confirm(&given_back);
+            let (release, release_frame) = released(harness)?;
+            harness.reply_released(&release_frame);
             harness.expect(&release, "released").map(drop)
         },
     ),
@@ -24,7 +24,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CR-2", "OP-5"],
         "An `N` reply is reported as `not_held`.",
         |harness| {
-            let (release, GivenBack { peer, token, key, .. }) = released(harness)?;
+            let (release, ReleaseFrame { peer, token, key, .. }) = released(harness)?;
             harness.servers.reply(peer, &Reply::NotHeld { token, key });
             harness.expect(&release, "not_held").map(drop)
         },
@@ -60,8 +60,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "An unanswered release returns `unconfirmed` after 5 s.",
         |harness| {
             let (release, _) = released(harness)?;
-            let ending = harness.expect(&release, "unconfirmed")?;
-            harness.on_time("unconfirmed", ending.at, release.at + secs(5))
+            let outcome = harness.expect(&release, "unconfirmed")?;
+            harness.on_time("unconfirmed", outcome.at, release.at + secs(5))
         },
     )
     .slow(),
@@ -76,7 +76,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         harness.open_ready()?;
         let (ticket, token) = harness.hold("k")?;
         harness.drop_ticket(&ticket)?;
-        harness.given_back(token, "k").map(drop)
+        harness.next_release(token, "k").map(drop)
     }),
     Case::new(
         "client/release/dropped-ticket-is-sent-again",
@@ -86,9 +86,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
             harness.open_ready()?;
             let (ticket, token) = harness.hold("k")?;
             harness.drop_ticket(&ticket)?;
-            let first = harness.given_back(token, "k")?;
+            let first = harness.next_release(token, "k")?;
             harness.servers.close(first.peer);
-            harness.given_back(token, "k").map(drop)
+            harness.next_release(token, "k").map(drop)
         },
     ),
     Case::new(
@@ -108,37 +108,37 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CR-3"],
         "Up to 512 background releases may be pending. Further ones are discarded until a reply frees a \
          slot.",
-        places,
+        background_release_limit,
     ),
 ];
 
 /// The maximum number of pending background releases (`CR-3`).
-const PLACES: usize = 512;
+const MAX_BACKGROUND_RELEASES: usize = 512;
 
-fn released(harness: &mut Harness) -> Result<(Call, GivenBack), Stop> {
+fn released(harness: &mut Harness) -> Result<(Call, ReleaseFrame), Stop> {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("k")?;
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "k")?;
-    Ok((release, given_back))
+    let release_frame = harness.next_release(token, "k")?;
+    Ok((release, release_frame))
 }
 
 fn whole_token(harness: &mut Harness) -> Verdict {
     const TOKEN: u64 = u64::MAX - 1;
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(60)).lease(secs(120)))?;
-    let asked = harness.asked_for("k")?;
-    harness.grant_with(&asked, TOKEN);
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(60)).lease(secs(120)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.grant_with(&request, TOKEN);
     harness.expect_ticket(&call, TOKEN)?;
     harness.release(&call)?;
-    harness.given_back(TOKEN, "k").map(drop)
+    harness.next_release(TOKEN, "k").map(drop)
 }
 
 fn sent_again(harness: &mut Harness) -> Verdict {
     let (release, first) = released(harness)?;
     harness.servers.close(first.peer);
-    let again = harness.given_back(first.token, "k")?;
-    harness.confirm(&again);
+    let again = harness.next_release(first.token, "k")?;
+    harness.reply_released(&again);
     harness.expect(&release, "released").map(drop)
 }
 
@@ -149,24 +149,24 @@ fn where_it_was_granted(harness: &mut Harness) -> Verdict {
     harness.responded()?;
     let mut held = Vec::new();
     for key in ["a", "b", "c", "d"] {
-        let call = harness.acquire(&Ask::new(key).wait(secs(30)).lease(secs(60)))?;
-        let asked = harness.asked_for(key)?;
-        let token = harness.grant(&asked);
+        let call = harness.acquire(&AcquireArgs::new(key).wait(secs(30)).lease(secs(60)))?;
+        let request = harness.next_acquire_of(key)?;
+        let token = harness.grant(&request);
         harness.expect_ticket(&call, token)?;
-        held.push((key, call, asked.peer, token));
+        held.push((key, call, request.peer, token));
     }
     // Release in an order that round-robin cannot match.
     held.swap(1, 2);
     for (key, call, peer, token) in held {
         let release = harness.release(&call)?;
-        let given_back = harness.given_back(token, key)?;
-        if given_back.peer != peer {
+        let release_frame = harness.next_release(token, key)?;
+        if release_frame.peer != peer {
             return Err(Stop::failed(
-                format!("the release over connection {}", given_back.peer.number),
+                format!("the release over connection {}", release_frame.peer.number),
                 format!("over connection {}, which delivered the grant", peer.number),
             ));
         }
-        harness.confirm(&given_back);
+        harness.reply_released(&release_frame);
         harness.expect(&release, "released")?;
     }
     Ok(())
@@ -178,8 +178,8 @@ fn over_another_too(harness: &mut Harness) -> Verdict {
     harness.responded()?;
     let (ticket, token) = harness.hold("k")?;
     let release = harness.release(&ticket)?;
-    let silent = harness.given_back(token, "k")?;
-    let other = harness.given_back(token, "k")?;
+    let silent = harness.next_release(token, "k")?;
+    let other = harness.next_release(token, "k")?;
     if other.peer == silent.peer {
         return Err(Stop::failed(
             "the release twice over one connection",
@@ -187,40 +187,40 @@ fn over_another_too(harness: &mut Harness) -> Verdict {
         ));
     }
     harness.not_before("the release over another connection", other.at, release.at + secs(1))?;
-    harness.by("the release over another connection", other.at, silent.at + secs(1))?;
-    harness.confirm(&other);
+    harness.not_after("the release over another connection", other.at, silent.at + secs(1))?;
+    harness.reply_released(&other);
     harness.expect(&release, "released")?;
     harness.servers.reply(silent.peer, &Reply::NotHeld { token, key: b"k".to_vec() });
     harness.sentinel()?;
-    harness.still_open(silent.peer)
+    harness.expect_open(silent.peer)
 }
 
 fn time_includes_retries(harness: &mut Harness) -> Verdict {
     let (release, first) = released(harness)?;
-    harness.pass_until(release.at + secs(2));
+    harness.sleep_until(release.at + secs(2));
     harness.servers.close(first.peer);
-    let second = harness.given_back(first.token, "k")?;
-    harness.pass_until(release.at + secs(4));
+    let second = harness.next_release(first.token, "k")?;
+    harness.sleep_until(release.at + secs(4));
     harness.servers.close(second.peer);
-    let ending = harness.expect(&release, "unconfirmed")?;
-    harness.on_time("unconfirmed", ending.at, release.at + secs(5))
+    let outcome = harness.expect(&release, "unconfirmed")?;
+    harness.on_time("unconfirmed", outcome.at, release.at + secs(5))
 }
 
 fn before_acquires(harness: &mut Harness) -> Verdict {
-    let first = harness.open_narrow()?;
+    let first = harness.open_single_connection()?;
     let (ticket, token) = harness.hold("k")?;
     harness.servers.close(first);
-    harness.ended(first)?;
+    harness.wait_for_eof(first)?;
     for key in ["a", "b", "c"] {
-        harness.acquire(&Ask::new(key).wait(secs(60)))?;
+        harness.acquire(&AcquireArgs::new(key).wait(secs(60)))?;
     }
     harness.release(&ticket)?;
-    harness.pass(secs(1));
+    harness.sleep(secs(1));
     let next = harness.connected()?;
     harness.servers.greet(next);
     let (_, is_release) = harness.take("a request", |event| match event {
-        Event::GivenBack(given_back) => Some(given_back.token == token),
-        Event::Asked(_) => Some(false),
+        Event::Release(release_frame) => Some(release_frame.token == token),
+        Event::Acquire(_) => Some(false),
         _ => None,
     })?;
     if is_release { Ok(()) } else { Err(Stop::failed("an acquire sent first", "the release sent first")) }
@@ -230,33 +230,33 @@ fn not_starved(harness: &mut Harness) -> Verdict {
     harness.open_with(&[Greeting::Challenge], Some(1))?;
     harness.responded()?;
     let (ticket, token) = harness.hold("k")?;
-    harness.acquire(&Ask::new("waits").wait(secs(60)))?;
-    harness.asked_for("waits")?;
+    harness.acquire(&AcquireArgs::new("waits").wait(secs(60)))?;
+    harness.next_acquire_of("waits")?;
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "k")?;
-    harness.confirm(&given_back);
+    let release_frame = harness.next_release(token, "k")?;
+    harness.reply_released(&release_frame);
     harness.expect(&release, "released").map(drop)
 }
 
-fn places(harness: &mut Harness) -> Verdict {
+fn background_release_limit(harness: &mut Harness) -> Verdict {
     // Stay below the 5 s release timeout, after which the slots become free.
     const TIME: Duration = secs(4);
-    harness.open_with(&[Greeting::Challenge], Some(2 * PLACES))?;
+    harness.open_with(&[Greeting::Challenge], Some(2 * MAX_BACKGROUND_RELEASES))?;
     harness.responded()?;
-    let tickets = harness.hold_all("k", PLACES + 2)?;
+    let tickets = harness.hold_all("k", MAX_BACKGROUND_RELEASES + 2)?;
     let start = Instant::now();
-    harness.drop_all(&tickets[..=PLACES])?;
+    harness.drop_all(&tickets[..=MAX_BACKGROUND_RELEASES])?;
     let mut first = None;
-    for (_, token, key) in &tickets[..PLACES] {
-        first = Some(harness.given_back(*token, key)?);
+    for (_, token, key) in &tickets[..MAX_BACKGROUND_RELEASES] {
+        first = Some(harness.next_release(*token, key)?);
     }
     harness.sentinel()?;
     harness.in_time(start, TIME)?;
-    harness.never_given_back(tickets[PLACES].1)?;
-    first.iter().for_each(|given_back| harness.confirm(given_back));
+    harness.expect_no_release(tickets[MAX_BACKGROUND_RELEASES].1)?;
+    first.iter().for_each(|release_frame| harness.reply_released(release_frame));
     harness.sentinel()?;
-    harness.drop_all(&tickets[PLACES + 1..])?;
+    harness.drop_all(&tickets[MAX_BACKGROUND_RELEASES + 1..])?;
     harness.in_time(start, TIME)?;
-    harness.given_back(tickets[PLACES + 1].1, &tickets[PLACES + 1].2)?;
-    harness.never_given_back(tickets[PLACES].1)
+    harness.next_release(tickets[MAX_BACKGROUND_RELEASES + 1].1, &tickets[MAX_BACKGROUND_RELEASES + 1].2)?;
+    harness.expect_no_release(tickets[MAX_BACKGROUND_RELEASES].1)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::harness::{Ask, Harness, millis, secs};
+use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::timeline::Event;
 use crate::case::{Case, Stop, Verdict};
 
@@ -30,7 +30,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
 fn quiet_connections(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     harness.responded()?;
-    harness.pass(LONG);
+    harness.sleep(LONG);
     harness.sentinel()?;
     let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
     match connections {
@@ -41,15 +41,15 @@ fn quiet_connections(harness: &mut Harness) -> Verdict {
 
 fn longest_wait_and_lease(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
-    let call = harness.acquire(&Ask::new("k").wait(secs(255)).lease(secs(250)))?;
-    let asked = harness.asked_for("k")?;
-    harness.pass(LONG);
-    harness.still_open(asked.peer)?;
-    let token = harness.grant(&asked);
-    let ending = harness.expect_ticket(&call, token)?;
-    let remaining = Duration::from_millis(ending.answer.remaining_ms.unwrap_or_default());
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(255)).lease(secs(250)))?;
+    let request = harness.next_acquire_of("k")?;
+    harness.sleep(LONG);
+    harness.expect_open(request.peer)?;
+    let token = harness.grant(&request);
+    let outcome = harness.expect_ticket(&call, token)?;
+    let remaining = Duration::from_millis(outcome.answer.remaining_ms.unwrap_or_default());
     // The lease counts from the send, which happened between the call and the request's arrival.
-    let (ends, valid) = (ending.at + remaining, secs(250) - millis(250));
+    let (ends, valid) = (outcome.at + remaining, secs(250) - millis(250));
     harness.not_before("the ticket's expiry", ends, call.at + valid)?;
-    harness.by("the ticket's expiry", ends, asked.at + valid)
+    harness.not_after("the ticket's expiry", ends, request.at + valid)
 }

@@ -1,7 +1,7 @@
 //! `TR-2`, `TR-12`: TLS clients.
 
-use super::super::harness::{Ask, Harness, secs, to};
-use super::super::protocol::Setting;
+use super::super::harness::{AcquireArgs, Harness, options_for, secs};
+use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
 use super::super::timeline::Event;
 use super::super::trust::{Certificate, Trust};
@@ -18,13 +18,13 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/tls/unknown-authority",
         &["TR-2"],
         "The client sends no response or request if the certificate is issued by an untrusted CA.",
-        |harness| refused(harness, Certificate::OfAnotherAuthority),
+        |harness| refused(harness, Certificate::UntrustedCa),
     ),
     Case::new(
         "client/tls/wrong-name",
         &["TR-2"],
         "The client sends no response or request if the certificate does not match the host.",
-        |harness| refused(harness, Certificate::ForAnotherName),
+        |harness| refused(harness, Certificate::WrongName),
     ),
     Case::new(
         "client/tls/expired",
@@ -48,12 +48,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 fn served(harness: &mut Harness) -> Verdict {
-    open(harness, &Greeting::Challenge, &[Certificate::Right])?;
+    open(harness, &Greeting::Challenge, &[Certificate::Valid])?;
     harness.responded()?;
     let (ticket, token) = harness.hold("k")?;
     let release = harness.release(&ticket)?;
-    let given_back = harness.given_back(token, "k")?;
-    harness.confirm(&given_back);
+    let release_frame = harness.next_release(token, "k")?;
+    harness.reply_released(&release_frame);
     harness.expect(&release, "released").map(drop)
 }
 
@@ -65,20 +65,20 @@ fn open(harness: &mut Harness, greeting: &Greeting, certificates: &[Certificate]
         let address = harness.add_secured_node(greeting.clone(), trust.security(*certificate)?)?;
         addresses.push(address.replace("127.0.0.1", "localhost"));
     }
-    harness.open_as(Setting { ca: Some(trust.ca()), ..to(addresses) })
+    harness.open_as(ClientOptions { ca: Some(trust.ca()), ..options_for(addresses) })
 }
 
 /// Checks that the client rejects a node with `certificate` while it uses a valid node.
 fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
-    open(harness, &Greeting::Challenge, &[certificate, Certificate::Right])?;
+    open(harness, &Greeting::Challenge, &[certificate, Certificate::Valid])?;
     harness.responded_at(1)?;
     let (_, peer) = harness.take("a connection to the untrusted node", |event| match event {
         Event::Connected(peer) if peer.node == 0 => Some(*peer),
         _ => None,
     })?;
-    harness.ended(peer)?;
+    harness.wait_for_eof(peer)?;
     // Allow time for a reconnect, which might fall back to a weaker mode.
-    harness.pass(secs(1));
+    harness.sleep(secs(1));
     harness.sentinel()?;
     let answered = harness.seen(|event| match event {
         Event::Responded { peer, .. } => (peer.node == 0).then_some(()),
@@ -91,18 +91,18 @@ fn refused(harness: &mut Harness, certificate: Certificate) -> Verdict {
 }
 
 fn end_without_close_notify(harness: &mut Harness) -> Verdict {
-    open(harness, &Greeting::Silence, &[Certificate::Right])?;
+    open(harness, &Greeting::Silence, &[Certificate::Valid])?;
     let peer = harness.connected()?;
     harness.servers.greet(peer);
     harness.responded_on(peer)?;
-    let ask = |key| Ask::new(key).wait(secs(60)).lease(secs(120));
-    let (answered, unanswered) = (harness.acquire(&ask("a"))?, harness.acquire(&ask("b"))?);
-    let asked = harness.asked_for("a")?;
-    harness.asked_for("b")?;
-    let token = harness.grant(&asked);
-    harness.servers.cut(peer);
+    let args = |key| AcquireArgs::new(key).wait(secs(60)).lease(secs(120));
+    let (answered, unanswered) = (harness.acquire(&args("a"))?, harness.acquire(&args("b"))?);
+    let request = harness.next_acquire_of("a")?;
+    harness.next_acquire_of("b")?;
+    let token = harness.grant(&request);
+    harness.servers.close_without_notify(peer);
     harness.expect_ticket(&answered, token)?;
-    let ending = harness.expect(&unanswered, "indeterminate")?;
-    harness.by("indeterminate", ending.at, unanswered.at)?;
-    harness.is_at_work_again()
+    let outcome = harness.expect(&unanswered, "indeterminate")?;
+    harness.not_after("indeterminate", outcome.at, unanswered.at)?;
+    harness.expect_recovery()
 }

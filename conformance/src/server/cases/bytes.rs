@@ -1,12 +1,12 @@
 //! Cases that detect a server that compares or copies only part of a token, owner, key or response.
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "fields/each-bit-of-a-token",
         &["OP-5", "FI-6", "TR-4"],
@@ -35,17 +35,17 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-fn each_bit_of_a_token(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("k");
-    let token = peer.take(60, 1, &key)?;
+fn each_bit_of_a_token(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("k");
+    let token = peer.lock(60, 1, &key)?;
     let others: Vec<u64> = (0..u64::BITS).map(|bit| token ^ 1 << bit).collect();
     let frames: Vec<u8> = others.iter().flat_map(|&other| wire::release(other, &key)).collect();
-    peer.send_meaning(&frames, "64 releases, each with a different token bit flipped")?;
+    peer.send_described(&frames, "64 releases, each with a different token bit flipped")?;
     let replies = others.iter().map(|&token| Reply::NotHeld { token, key: key.clone() });
     super::expect_in_any_order(&mut peer, replies)?;
-    bench.expect_held(&key, "a release with the wrong token has no effect")?;
-    peer.give_back(token, &key)
+    context.expect_held(&key, "a release with the wrong token has no effect")?;
+    peer.unlock(token, &key)
 }
 
 /// Returns an owner and eight variants that each differ in one byte. No byte is `0a`, which a separate case
@@ -56,10 +56,10 @@ fn owners() -> Vec<u64> {
     std::iter::once(OWNER).chain(others).collect()
 }
 
-fn each_byte_of_an_owner(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut peer] = [bench.peer()?, bench.peer()?];
-    let (key, owners) = (bench.key("k"), owners());
-    let token = holder.take(60, 1, &key)?;
+fn each_byte_of_an_owner(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut peer] = [context.peer()?, context.peer()?];
+    let (key, owners) = (context.key("k"), owners());
+    let token = holder.lock(60, 1, &key)?;
     // With wait 0, each owner gets its own `T`.
     for &owner in &owners {
         peer.acquire(0, 60, owner, &key)?;
@@ -68,22 +68,22 @@ fn each_byte_of_an_owner(bench: &mut Bench) -> Verdict {
     // With a wait, each owner gets its own queue position.
     let frames: Vec<u8> = owners.iter().flat_map(|&owner| wire::acquire(60, 60, owner, &key)).collect();
     peer.send(&frames)?;
-    peer.sentinel(&bench.key("queued"))?;
-    holder.give_back(token, &key)?;
+    peer.sentinel(&context.key("queued"))?;
+    holder.unlock(token, &key)?;
     for &owner in &owners {
-        let token = peer.granted(owner, &key)?;
-        peer.give_back(token, &key)?;
+        let token = peer.expect_grant(owner, &key)?;
+        peer.unlock(token, &key)?;
     }
     Ok(())
 }
 
 /// The number of keys tested per pipelined batch.
-const AT_ONCE: usize = 16;
+const BATCH: usize = 16;
 
-fn each_byte_of_a_key(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    for key in [bench.key_of_len(128), bench.key_of_len(20)] {
-        let token = peer.take(60, 1, &key)?;
+fn each_byte_of_a_key(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    for key in [context.key_of_len(128), context.key_of_len(20)] {
+        let token = peer.lock(60, 1, &key)?;
         let others: Vec<Vec<u8>> = (0..key.len())
             .map(|at| {
                 let mut other = key.clone();
@@ -91,14 +91,14 @@ fn each_byte_of_a_key(bench: &mut Bench) -> Verdict {
                 other
             })
             .collect();
-        others.chunks(AT_ONCE).try_for_each(|others| are_other_locks(&mut peer, token, others))?;
-        peer.give_back(token, &key)?;
+        others.chunks(BATCH).try_for_each(|others| expect_distinct_locks(&mut peer, token, others))?;
+        peer.unlock(token, &key)?;
     }
     Ok(())
 }
 
 /// Checks that none of `keys` is the key that `token` holds.
-fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
+fn expect_distinct_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
     let owner = |index: usize| index as u64 + 100;
     let frames: Vec<u8> = keys
         .iter()
@@ -110,16 +110,16 @@ fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
     peer.send(&frames)?;
     let mut tokens = Vec::new();
     for _ in 0..2 * keys.len() {
-        let right = "N, then A, for each free key";
-        match peer.hear(right)? {
-            Heard::Reply(Reply::NotHeld { token: echoed, key }) if echoed == token && keys.contains(&key) => {
-            }
-            Heard::Reply(Reply::Acquired { token, owner: echoed, key })
+        let expected = "N, then A, for each free key";
+        match peer.recv(expected)? {
+            Received::Reply(Reply::NotHeld { token: echoed, key })
+                if echoed == token && keys.contains(&key) => {}
+            Received::Reply(Reply::Acquired { token, owner: echoed, key })
                 if (0..keys.len()).any(|index| owner(index) == echoed && keys[index] == key) =>
             {
                 tokens.push((token, key));
             }
-            other => return Err(Stop::failed(other.to_string(), right)),
+            other => return Err(Stop::failed(other.to_string(), expected)),
         }
     }
     if tokens.len() != keys.len() {
@@ -127,19 +127,19 @@ fn are_other_locks(peer: &mut Peer, token: u64, keys: &[Vec<u8>]) -> Verdict {
             format!("{} of {} keys granted, starting at {}", tokens.len(), keys.len(), readable(&keys[0]));
         return Err(Stop::failed(got, "A for each"));
     }
-    tokens.iter().try_for_each(|(token, key)| peer.give_back(*token, key))
+    tokens.iter().try_for_each(|(token, key)| peer.unlock(*token, key))
 }
 
-fn each_character_of_the_response(bench: &mut Bench) -> Verdict {
-    super::handshake::needs_token(bench)?;
+fn each_character_of_the_response(context: &mut CaseContext) -> Verdict {
+    super::handshake::require_secret(context)?;
     for at in 0..43 {
-        let mut peer = bench.stranger()?;
+        let mut peer = context.connect()?;
         let nonce = peer.challenge()?;
         let mut response = peer.response(&nonce);
         // `A` and `Q` differ in a bit that belongs to the digest, even in the last character.
         response[at] = if response[at] == b'A' { b'Q' } else { b'A' };
-        peer.send_meaning(&response, &format!("a response that is wrong in character {}", at + 1))?;
-        super::handshake::expect_refusal(&mut peer, "auth_failed")?;
+        peer.send_described(&response, &format!("a response that is wrong in character {}", at + 1))?;
+        super::handshake::expect_rejection(&mut peer, "auth_failed")?;
     }
     Ok(())
 }

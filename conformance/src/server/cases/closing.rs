@@ -3,12 +3,12 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "closing/replies-before-the-end",
         &["TR-10", "TR-9"],
@@ -50,99 +50,99 @@ pub(super) const CASES: &[Case<Bench>] = &[
 ];
 
 /// Expects EOF. A reset is a failure.
-fn expect_end(peer: &mut Peer) -> Verdict {
-    match peer.hear("the end of the stream")? {
-        Heard::End => Ok(()),
+fn expect_eof(peer: &mut Peer) -> Verdict {
+    match peer.recv("the end of the stream")? {
+        Received::Eof => Ok(()),
         other => Err(Stop::failed(other.to_string(), "the end of the stream")),
     }
 }
 
 /// Returns `count` releases of unheld keys and their expected replies.
-fn releases_of_nothing(bench: &Bench, count: usize) -> (Vec<u8>, Vec<Reply>) {
-    let keys: Vec<_> = (0..count).map(|index| bench.key(&index.to_string())).collect();
+fn no_op_releases(context: &CaseContext, count: usize) -> (Vec<u8>, Vec<Reply>) {
+    let keys: Vec<_> = (0..count).map(|index| context.key(&index.to_string())).collect();
     let frames = keys.iter().flat_map(|key| wire::release(1, key)).collect();
     (frames, keys.into_iter().map(|key| Reply::NotHeld { token: 1, key }).collect())
 }
 
 /// F20
-fn replies_before_the_end(bench: &mut Bench) -> Verdict {
-    let (key, owner) = (bench.key("k"), bench.owner());
-    let mut peer = bench.peer()?;
+fn replies_before_the_end(context: &mut CaseContext) -> Verdict {
+    let (key, owner) = (context.key("k"), context.owner());
+    let mut peer = context.peer()?;
     peer.acquire(0, 60, owner, &key)?;
-    peer.end_writing()?;
-    let token = peer.granted(owner, &key)?;
-    expect_end(&mut peer)?;
-    bench.expect_held(&key, "a delivered grant outlives its connection")?;
-    let mut peer = bench.peer()?;
+    peer.half_close()?;
+    let token = peer.expect_grant(owner, &key)?;
+    expect_eof(&mut peer)?;
+    context.expect_held(&key, "a delivered grant outlives its connection")?;
+    let mut peer = context.peer()?;
     peer.release(token, &key)?;
-    peer.end_writing()?;
+    peer.half_close()?;
     peer.expect(&Reply::Released { token, key })?;
-    expect_end(&mut peer)
+    expect_eof(&mut peer)
 }
 
 /// F08
-fn many_replies_before_the_end(bench: &mut Bench) -> Verdict {
-    let (frames, replies) = releases_of_nothing(bench, 500);
-    let mut peer = bench.peer()?;
-    peer.send_meaning(&frames, "500 no-op releases")?;
-    peer.end_writing()?;
+fn many_replies_before_the_end(context: &mut CaseContext) -> Verdict {
+    let (frames, replies) = no_op_releases(context, 500);
+    let mut peer = context.peer()?;
+    peer.send_described(&frames, "500 no-op releases")?;
+    peer.half_close()?;
     super::expect_in_any_order(&mut peer, replies)?;
-    expect_end(&mut peer)
+    expect_eof(&mut peer)
 }
 
 /// N16
-fn unread_input(bench: &mut Bench) -> Verdict {
+fn unread_input(context: &mut CaseContext) -> Verdict {
     // The replies exceed what the socket buffers hold.
     const FRAMES: usize = 2500;
-    let key = bench.key_of_len(128);
+    let key = context.key_of_len(128);
     let frames = wire::release(1, &key).repeat(FRAMES);
     let replies = std::iter::repeat_n(Reply::NotHeld { token: 1, key }, FRAMES);
-    let mut peer = bench.peer()?;
+    let mut peer = context.peer()?;
     let bytes = [&frames[..], b"Q", &[b'x'; 100_000]].concat();
-    peer.send_meaning(&bytes, "2500 no-op releases, an unknown op, and 100 kB of garbage")?;
+    peer.send_described(&bytes, "2500 no-op releases, an unknown op, and 100 kB of garbage")?;
     // Wait out the server's linger period, so that any reset has already discarded the unread output.
     sleep(Duration::from_millis(1500));
     super::expect_in_any_order(&mut peer, replies)?;
     peer.expect_error("bad_op")?;
-    expect_end(&mut peer)
+    expect_eof(&mut peer)
 }
 
-fn end_comes_by_itself(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    peer.send_meaning(b"Q", "an unknown op")?;
+fn end_comes_by_itself(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    peer.send_described(b"Q", "an unknown op")?;
     peer.expect_error("bad_op")?;
-    expect_end(&mut peer)
+    expect_eof(&mut peer)
 }
 
-fn end_without_close_notify(bench: &mut Bench) -> Verdict {
-    let (key, owner) = (bench.key("k"), bench.owner());
-    let mut peer = bench.peer()?;
+fn end_without_close_notify(context: &mut CaseContext) -> Verdict {
+    let (key, owner) = (context.key("k"), context.owner());
+    let mut peer = context.peer()?;
     peer.acquire(0, 60, owner, &key)?;
-    peer.cut()?;
-    let token = peer.granted(owner, &key)?;
+    peer.close_without_notify()?;
+    let token = peer.expect_grant(owner, &key)?;
     peer.expect_closed()?;
-    bench.expect_held(&key, "the acquire was executed")?;
-    bench.peer()?.give_back(token, &key)
+    context.expect_held(&key, "the acquire was executed")?;
+    context.peer()?.unlock(token, &key)
 }
 
 /// N12
-fn shut_down(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut waiter, mut quiet, mut stranger] =
-        [bench.peer()?, bench.peer()?, bench.peer()?, bench.stranger()?];
-    stranger.challenge()?;
-    holder.take(60, 1, &key)?;
+fn shut_down(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut waiter, mut quiet, mut unauthenticated] =
+        [context.peer()?, context.peer()?, context.peer()?, context.connect()?];
+    unauthenticated.challenge()?;
+    holder.lock(60, 1, &key)?;
     waiter.acquire(60, 60, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
-    quiet.sentinel(&bench.key("in"))?;
-    quiet.send_meaning(&wire::acquire(0, 60, 3, &key)[..5], "half a frame")?;
-    bench.stop_server()?;
+    waiter.sentinel(&context.key("queued"))?;
+    quiet.sentinel(&context.key("in"))?;
+    quiet.send_described(&wire::acquire(0, 60, 3, &key)[..5], "half a frame")?;
+    context.stop_server()?;
     for peer in [&mut holder, &mut waiter, &mut quiet] {
         peer.expect_error("not_active")?;
-        expect_end(peer)?;
+        expect_eof(peer)?;
     }
-    stranger.expect_closed()?;
-    match bench.stranger().and_then(|mut late| late.challenge()) {
+    unauthenticated.expect_closed()?;
+    match context.connect().and_then(|mut late| late.challenge()) {
         Err(Stop::Failed(_)) => Ok(()),
         Err(stop) => Err(stop),
         Ok(_) => Err(Stop::failed(

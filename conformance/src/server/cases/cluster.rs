@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use super::super::bench::Bench;
+use super::super::context::CaseContext;
 use super::super::control::find_leader;
-use super::super::peer::{Heard, Peer};
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "cluster/redirect",
         &["RD-1"],
@@ -47,133 +47,134 @@ pub(super) const CASES: &[Case<Bench>] = &[
     .last(),
 ];
 
-fn redirect(bench: &mut Bench) -> Verdict {
-    let cluster = bench.cluster()?;
+fn redirect(context: &mut CaseContext) -> Verdict {
+    let cluster = context.cluster()?;
     let leader = cluster.nodes[cluster.leader()].address.clone().into_bytes();
     for node in cluster.followers() {
-        let (key, owner) = (bench.key(&node.to_string()), bench.owner());
-        let mut peer = bench.node(node)?;
+        let (key, owner) = (context.key(&node.to_string()), context.owner());
+        let mut peer = context.node(node)?;
         peer.acquire(0, 60, owner, &key)?;
         peer.expect(&Reply::Moved { leader: leader.clone() })?;
         peer.expect_closed()?;
-        bench.expect_free(&key, "the acquire was not executed")?;
+        context.expect_free(&key, "the acquire was not executed")?;
     }
     Ok(())
 }
 
-fn redirect_speaks_for_all(bench: &mut Bench) -> Verdict {
-    let cluster = bench.cluster()?;
-    let held = bench.key("held");
-    let mut holder = bench.peer()?;
-    let token = holder.take(60, 1, &held)?;
+fn redirect_speaks_for_all(context: &mut CaseContext) -> Verdict {
+    let cluster = context.cluster()?;
+    let held = context.key("held");
+    let mut holder = context.peer()?;
+    let token = holder.lock(60, 1, &held)?;
     for node in cluster.followers() {
-        let keys: Vec<_> = (0..20).map(|number| bench.key(&format!("{node}-{number}"))).collect();
+        let keys: Vec<_> = (0..20).map(|number| context.key(&format!("{node}-{number}"))).collect();
         let acquires = (1..).zip(&keys).flat_map(|(owner, key)| wire::acquire(60, 60, owner, key));
         let frames: Vec<u8> = wire::release(token, &held).into_iter().chain(acquires).collect();
-        let mut peer = bench.node(node)?;
-        peer.send_meaning(&frames, "a release and 20 acquires")?;
-        match peer.hear("one M")? {
-            Heard::Reply(Reply::Moved { .. }) => peer.expect_closed()?,
+        let mut peer = context.node(node)?;
+        peer.send_described(&frames, "a release and 20 acquires")?;
+        match peer.recv("one M")? {
+            Received::Reply(Reply::Moved { .. }) => peer.expect_closed()?,
             other => return Err(Stop::failed(other.to_string(), "one M")),
         }
-        bench.expect_free(&keys[0], "no acquire was executed")?;
-        bench.expect_free(&keys[19], "no acquire was executed")?;
+        context.expect_free(&keys[0], "no acquire was executed")?;
+        context.expect_free(&keys[19], "no acquire was executed")?;
     }
-    bench.expect_held(&held, "no release was executed")?;
-    holder.give_back(token, &held)
+    context.expect_held(&held, "no release was executed")?;
+    holder.unlock(token, &held)
 }
 
 /// Waits for an `L` that names `leader`.
-fn names(peer: &mut Peer, leader: &str) -> Verdict {
-    let right = format!("L, leader changed to {}", readable(leader.as_bytes()));
-    let deadline = Instant::now() + peer.patience();
+fn expect_leader(peer: &mut Peer, leader: &str) -> Verdict {
+    let expected = format!("L, leader changed to {}", readable(leader.as_bytes()));
+    let deadline = Instant::now() + peer.timeout();
     // Skip announcements of a transient leader or of no leader.
-    while peer.hear_leader_until(deadline, &right)? != leader.as_bytes() {}
+    while peer.recv_leader_until(deadline, &expected)? != leader.as_bytes() {}
     Ok(())
 }
 
 /// Connects to a node and waits until it announces the current leader.
-fn told(bench: &mut Bench, node: usize) -> Result<Peer, Stop> {
-    let (cluster, mut peer) = (bench.cluster()?, bench.node(node)?);
-    names(&mut peer, &cluster.nodes[cluster.leader()].address)?;
+fn idle_connection(context: &mut CaseContext, node: usize) -> Result<Peer, Stop> {
+    let (cluster, mut peer) = (context.cluster()?, context.node(node)?);
+    expect_leader(&mut peer, &cluster.nodes[cluster.leader()].address)?;
     Ok(peer)
 }
 
-fn leader_is_named(bench: &mut Bench) -> Verdict {
-    (0..bench.cluster()?.nodes.len()).try_for_each(|node| told(bench, node).map(drop))
+fn leader_is_named(context: &mut CaseContext) -> Verdict {
+    (0..context.cluster()?.nodes.len()).try_for_each(|node| idle_connection(context, node).map(drop))
 }
 
-fn fail_over(bench: &mut Bench) -> Verdict {
-    let cluster = bench.cluster()?;
-    let (old, held) = (cluster.leader(), bench.key("held"));
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let token = holder.take(60, 1, &held)?;
+fn fail_over(context: &mut CaseContext) -> Verdict {
+    let cluster = context.cluster()?;
+    let (old, held) = (cluster.leader(), context.key("held"));
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let token = holder.lock(60, 1, &held)?;
     waiter.acquire(60, 60, 2, &held)?;
-    waiter.sentinel(&bench.key("queued"))?;
-    let mut quiet: Vec<_> = cluster.followers().map(|node| told(bench, node)).collect::<Result<_, _>>()?;
+    waiter.sentinel(&context.key("queued"))?;
+    let mut idle: Vec<_> =
+        cluster.followers().map(|node| idle_connection(context, node)).collect::<Result<_, _>>()?;
     let mut extended = None;
-    if bench.settings().offers_extension.get() == Some(&true) {
-        let (mut peer, request) = (bench.extended()?, bench.request("extended", 0));
+    if context.settings().offers_extension.get() == Some(&true) {
+        let (mut peer, request) = (context.extended()?, context.request("extended", 0));
         let token = peer.acquire(&request)?.token()?;
         peer.renew(&request, token, 120)?.is(b'K', &[])?;
         extended = Some((request, token));
     }
-    bench.stop_node(old)?;
+    context.stop_node(old)?;
 
-    match waiter.hear("M, Enot_active, Eno_leader, or the connection is closed")? {
-        Heard::Reply(Reply::Moved { .. }) | Heard::End | Heard::Reset => {}
-        Heard::Reply(Reply::Error { reason })
+    match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
+        Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset => {}
+        Received::Reply(Reply::Error { reason })
             if [&b"not_active"[..], b"no_leader"].contains(&&reason[..]) => {}
         other => return Err(Stop::failed(other.to_string(), "no reply, because the key is held")),
     }
-    find_leader(bench)?;
+    find_leader(context)?;
     let new = &cluster.nodes[cluster.leader()].address;
-    quiet.iter_mut().try_for_each(|peer| names(peer, new))?;
-    bench.expect_held(&held, "holds survive a failover")?;
+    idle.iter_mut().try_for_each(|peer| expect_leader(peer, new))?;
+    context.expect_held(&held, "holds survive a failover")?;
     if let Some((request, token)) = extended {
-        let mut peer = bench.extended()?;
+        let mut peer = context.extended()?;
         peer.renew(&request, token, 60)?.is(b'K', &[])?;
         peer.acquire(&request.resumed())?.finds(token)?;
         peer.release(token, request.key())?;
     }
-    let (mut peer, key) = (bench.peer()?, bench.key("next"));
-    let next = peer.take(60, 3, &key)?;
+    let (mut peer, key) = (context.peer()?, context.key("next"));
+    let next = peer.lock(60, 3, &key)?;
     if next <= token {
         return Err(Stop::failed(
             format!("token {next}"),
             format!("a token greater than the earlier token {token}"),
         ));
     }
-    peer.give_back(next, &key)?;
-    peer.give_back(token, &held)
+    peer.unlock(next, &key)?;
+    peer.unlock(token, &held)
 }
 
-fn no_leader(bench: &mut Bench) -> Verdict {
-    let cluster = bench.cluster()?;
-    let mut left = cluster.left();
+fn no_leader(context: &mut CaseContext) -> Verdict {
+    let cluster = context.cluster()?;
+    let mut running = cluster.running();
     // Also exclude nodes that were already down before the run.
-    left.retain(|&node| bench.node(node).is_ok());
-    let mut quiet = Vec::new();
-    while left.len() > cluster.nodes.len() / 2 {
+    running.retain(|&node| context.node(node).is_ok());
+    let mut idle = Vec::new();
+    while running.len() > cluster.nodes.len() / 2 {
         let leader = cluster.leader();
-        left.retain(|&node| node != leader);
-        quiet = left.iter().map(|&node| told(bench, node)).collect::<Result<_, _>>()?;
-        bench.stop_node(leader)?;
-        if left.len() > cluster.nodes.len() / 2 {
-            find_leader(bench)?;
+        running.retain(|&node| node != leader);
+        idle = running.iter().map(|&node| idle_connection(context, node)).collect::<Result<_, _>>()?;
+        context.stop_node(leader)?;
+        if running.len() > cluster.nodes.len() / 2 {
+            find_leader(context)?;
         }
     }
-    for (node, quiet) in left.into_iter().zip(&mut quiet) {
-        names(quiet, "")?;
-        let deadline = Instant::now() + quiet.patience();
+    for (node, idle) in running.into_iter().zip(&mut idle) {
+        expect_leader(idle, "")?;
+        let deadline = Instant::now() + idle.timeout();
         loop {
-            let (key, owner) = (bench.key(&node.to_string()), bench.owner());
-            let mut peer = bench.node(node)?;
+            let (key, owner) = (context.key(&node.to_string()), context.owner());
+            let mut peer = context.node(node)?;
             peer.acquire(0, 60, owner, &key)?;
-            match peer.hear("E, error \"no_leader\"")? {
-                Heard::Reply(Reply::Error { reason }) if reason == b"no_leader" => break,
+            match peer.recv("E, error \"no_leader\"")? {
+                Received::Reply(Reply::Error { reason }) if reason == b"no_leader" => break,
                 // The node may briefly keep redirecting to the old leader.
-                Heard::Reply(Reply::Moved { .. }) | Heard::End | Heard::Reset
+                Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset
                     if Instant::now() < deadline => {}
                 other => return Err(Stop::failed(other.to_string(), "E, error \"no_leader\"")),
             }

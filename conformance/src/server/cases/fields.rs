@@ -1,11 +1,11 @@
 //! Frame fields: waits, leases, owners, keys and tokens.
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new("fields/waits", &["FI-1"], "The server accepts every wait from 0 to 255 s.", waits),
     Case::new("fields/leases", &["FI-2"], "The server accepts every lease from 1 to 250 s.", leases),
     Case::new(
@@ -77,103 +77,103 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-fn waits(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let mut holder = bench.peer()?;
-    let token = holder.take(60, 1, &key)?;
+fn waits(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let mut holder = context.peer()?;
+    let token = holder.lock(60, 1, &key)?;
     let waits = [60, 65, 66, 127, 128, 254, 255];
     let mut waiters = Vec::new();
     for wait in waits {
-        let mut waiter = bench.peer()?;
+        let mut waiter = context.peer()?;
         waiter.acquire(wait, 60, 2, &key)?;
-        waiter.sentinel(&bench.key("queued"))?;
+        waiter.sentinel(&context.key("queued"))?;
         waiters.push(waiter);
     }
-    holder.give_back(token, &key)?;
+    holder.unlock(token, &key)?;
     for mut waiter in waiters {
-        let token = waiter.granted(2, &key)?;
-        waiter.give_back(token, &key)?;
+        let token = waiter.expect_grant(2, &key)?;
+        waiter.unlock(token, &key)?;
     }
-    let free = bench.key("free");
+    let free = context.key("free");
     for wait in [0, 1, 255] {
         holder.acquire(wait, 20, 1, &free)?;
-        let token = holder.granted(1, &free)?;
-        holder.give_back(token, &free)?;
+        let token = holder.expect_grant(1, &free)?;
+        holder.unlock(token, &free)?;
     }
     Ok(())
 }
 
 /// T01
-fn leases(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn leases(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     for lease in [1, 2, 30, 127, 128, 249, 250] {
-        let key = bench.key(&lease.to_string());
-        let token = peer.take(lease, 1, &key)?;
+        let key = context.key(&lease.to_string());
+        let token = peer.lock(lease, 1, &key)?;
         // A short lease may already have expired.
         if lease > 2 {
-            peer.give_back(token, &key)?;
+            peer.unlock(token, &key)?;
         }
     }
     Ok(())
 }
 
 /// T01
-fn bad_leases(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn bad_leases(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     for lease in [0, 251, 254, 255] {
-        let key = bench.key(&lease.to_string());
+        let key = context.key(&lease.to_string());
         peer.acquire(0, lease, 1, &key)?;
         peer.expect_error("bad_lease")?;
-        bench.expect_free(&key, "an acquire with an invalid lease creates no hold")?;
+        context.expect_free(&key, "an acquire with an invalid lease creates no hold")?;
     }
-    peer.sentinel(&bench.key("sentinel"))
+    peer.sentinel(&context.key("sentinel"))
 }
 
 /// F22
-fn owner_0(bench: &mut Bench) -> Verdict {
-    let [key, behind] = [bench.key("k"), bench.key("behind")];
-    let mut peer = bench.peer()?;
-    peer.send(&[wire::acquire(0, 30, 0, &key), wire::acquire(0, 30, 1, &behind)].concat())?;
+fn owner_0(context: &mut CaseContext) -> Verdict {
+    let [key, after] = [context.key("k"), context.key("behind")];
+    let mut peer = context.peer()?;
+    peer.send(&[wire::acquire(0, 30, 0, &key), wire::acquire(0, 30, 1, &after)].concat())?;
     peer.expect_error("bad_request")?;
     peer.expect_closed()?;
-    bench.expect_free(&key, "owner 0 is refused")?;
-    bench.expect_free(&behind, "later frames are not executed")
+    context.expect_free(&key, "owner 0 is refused")?;
+    context.expect_free(&after, "later frames are not executed")
 }
 
-fn owners_are_echoed(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("k");
+fn owners_are_echoed(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("k");
     for owner in [1, 0x0102_0304_0506_0708, 0xff00_0000_0000_0000, u64::MAX, 1 << 63] {
-        let token = peer.take(20, owner, &key)?;
+        let token = peer.lock(20, owner, &key)?;
         let other = owner ^ 0xf0;
         peer.acquire(0, 20, other, &key)?;
         peer.expect(&Reply::TimedOut { owner: other, key: key.clone() })?;
-        peer.give_back(token, &key)?;
+        peer.unlock(token, &key)?;
     }
     Ok(())
 }
 
 /// L16
-fn same_owner_again(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
+fn same_owner_again(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let (key, owner) = (context.key("k"), context.owner());
     peer.send(&wire::acquire(60, 60, owner, &key).repeat(2))?;
-    let first = peer.granted(owner, &key)?;
-    peer.sentinel(&bench.key("one-grant-only"))?;
+    let first = peer.expect_grant(owner, &key)?;
+    peer.sentinel(&context.key("one-grant-only"))?;
     peer.acquire(0, 60, owner, &key)?;
     peer.expect(&Reply::TimedOut { owner, key: key.clone() })?;
     peer.release(first, &key)?;
     let released = Reply::Released { token: first, key: key.clone() };
     let mut second = None;
     for _ in 0..2 {
-        match peer.hear("R, and A for the second request")? {
-            Heard::Reply(reply) if reply == released => {}
-            Heard::Reply(Reply::Acquired { token, .. }) if token > first => second = Some(token),
+        match peer.recv("R, and A for the second request")? {
+            Received::Reply(reply) if reply == released => {}
+            Received::Reply(Reply::Acquired { token, .. }) if token > first => second = Some(token),
             other => return Err(Stop::failed(other.to_string(), "R, and A with a greater token")),
         }
     }
     match second {
-        Some(token) => peer.give_back(token, &key),
+        Some(token) => peer.unlock(token, &key),
         None => Err(Stop::failed("R twice", "R, and A for the second request")),
     }
 }
@@ -186,27 +186,27 @@ fn expect_bad_key(peer: &mut Peer, key: &[u8]) -> Verdict {
 }
 
 /// F19
-fn bad_keys(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("k");
-    let within = |before: &[u8], behind: &[u8]| [before, &key, behind].concat();
+fn bad_keys(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("k");
+    let within = |before: &[u8], after: &[u8]| [before, &key, after].concat();
     for key in [
         Vec::new(),
         b" ".to_vec(),
         within(b"", b" "),
         within(b" ", b""),
         within(b"", b" k"),
-        bench.key_of_len(129),
-        bench.key_of_len(181),
+        context.key_of_len(129),
+        context.key_of_len(181),
     ] {
         expect_bad_key(&mut peer, &key)?;
     }
-    peer.sentinel(&bench.key("sentinel"))
+    peer.sentinel(&context.key("sentinel"))
 }
 
 /// F13
-fn not_utf_8(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn not_utf_8(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     for bad in [
         &b"\xc0\xaf"[..],
         b"\xe0\x80\xaf",
@@ -225,14 +225,14 @@ fn not_utf_8(bench: &mut Bench) -> Verdict {
         b"\xe0\x9f\xbf",
         b"\xc3",
     ] {
-        expect_bad_key(&mut peer, &[&bench.key(""), bad].concat())?;
+        expect_bad_key(&mut peer, &[&context.key(""), bad].concat())?;
     }
-    peer.sentinel(&bench.key("sentinel"))
+    peer.sentinel(&context.key("sentinel"))
 }
 
 /// F13, F15
-fn legal_keys(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn legal_keys(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     let mut held = Vec::new();
     for text in [
         "\0",
@@ -249,36 +249,36 @@ fn legal_keys(bench: &mut Bench) -> Verdict {
         "\u{7f}",
         "\u{1b}[1m",
     ] {
-        let key = bench.key(text);
-        held.push((peer.take(30, 1, &key)?, key));
+        let key = context.key(text);
+        held.push((peer.lock(30, 1, &key)?, key));
     }
-    held.iter().try_for_each(|(token, key)| peer.give_back(*token, key))
+    held.iter().try_for_each(|(token, key)| peer.unlock(*token, key))
 }
 
-fn key_of_128_bytes(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let longest = bench.key_of_len(128);
+fn key_of_128_bytes(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let longest = context.key_of_len(128);
     // Fill the key to exactly 128 bytes with three-byte characters.
-    let padding = (128 - bench.key("").len()) % 3;
-    let mut syllables = bench.key(&"x".repeat(padding));
+    let padding = (128 - context.key("").len()) % 3;
+    let mut syllables = context.key(&"x".repeat(padding));
     while syllables.len() < 128 {
         syllables.extend("\u{ac00}".bytes());
     }
     for key in [longest, syllables.clone()] {
         peer.release(1, &key)?;
         peer.expect(&Reply::NotHeld { token: 1, key: key.clone() })?;
-        let token = peer.take(20, 1, &key)?;
-        peer.give_back(token, &key)?;
+        let token = peer.lock(20, 1, &key)?;
+        peer.unlock(token, &key)?;
     }
     syllables.push(b'x');
     expect_bad_key(&mut peer, &syllables)
 }
 
 /// F18
-fn keys_are_bytes(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn keys_are_bytes(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     let mut held = Vec::new();
-    let plain = String::from_utf8_lossy(&bench.key("k")).into_owned();
+    let plain = String::from_utf8_lossy(&context.key("k")).into_owned();
     for key in [
         plain.clone(),
         plain.to_uppercase(),
@@ -288,19 +288,19 @@ fn keys_are_bytes(bench: &mut Bench) -> Verdict {
         format!("{plain}\u{e9}"),
         format!("{plain}e\u{301}"),
     ] {
-        held.push((peer.take(30, 1, key.as_bytes())?, key));
+        held.push((peer.lock(30, 1, key.as_bytes())?, key));
     }
-    held.iter().try_for_each(|(token, key)| peer.give_back(*token, key.as_bytes()))
+    held.iter().try_for_each(|(token, key)| peer.unlock(*token, key.as_bytes()))
 }
 
 /// L21
-fn tokens_rise(bench: &mut Bench) -> Verdict {
-    let mut peers = [bench.peer()?, bench.peer()?, bench.peer()?];
+fn tokens_rise(context: &mut CaseContext) -> Verdict {
+    let mut peers = [context.peer()?, context.peer()?, context.peer()?];
     let mut last = 0;
     for round in 0..20 {
         for (index, peer) in peers.iter_mut().enumerate() {
-            let key = bench.key(if round % 2 == 0 { "same" } else { ["a", "b", "c"][index] });
-            let token = peer.take(20, 1, &key)?;
+            let key = context.key(if round % 2 == 0 { "same" } else { ["a", "b", "c"][index] });
+            let token = peer.lock(20, 1, &key)?;
             if token <= last {
                 return Err(Stop::failed(
                     format!("token {token} after {last}"),
@@ -308,18 +308,18 @@ fn tokens_rise(bench: &mut Bench) -> Verdict {
                 ));
             }
             last = token;
-            peer.give_back(token, &key)?;
+            peer.unlock(token, &key)?;
         }
     }
     Ok(())
 }
 
 /// F19
-fn first_fault_counts(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn first_fault_counts(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     peer.acquire(0, 0, 1, b"")?;
     peer.expect_error("bad_lease")?;
-    peer.acquire(0, 251, 1, &bench.key_of_len(150))?;
+    peer.acquire(0, 251, 1, &context.key_of_len(150))?;
     peer.expect_error("bad_lease")?;
     peer.acquire(0, 0, 0, b" ")?;
     peer.expect_error("bad_request")?;

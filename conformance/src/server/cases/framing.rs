@@ -3,15 +3,15 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
 /// The time allowed from a frame's op to its LF (`FR-6`).
 const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "framing/header-with-lf",
         &["FR-2", "TR-4"],
@@ -130,8 +130,8 @@ pub(super) const CASES: &[Case<Bench>] = &[
 ];
 
 /// F02
-fn header_with_lf(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn header_with_lf(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     let mut headers = vec![[b'\n'; 10]];
     for at in 0..10 {
         let mut header = [1, 30, 1, 1, 1, 1, 1, 1, 1, 1];
@@ -139,88 +139,88 @@ fn header_with_lf(bench: &mut Bench) -> Verdict {
         headers.push(header);
     }
     for (index, header) in headers.iter().enumerate() {
-        let key = bench.key(&index.to_string());
+        let key = context.key(&index.to_string());
         let owner = header[2..].iter().fold(0, |owner, &byte| owner << 8 | u64::from(byte));
         peer.acquire(header[0], header[1], owner, &key)?;
-        let token = peer.granted(owner, &key)?;
-        peer.give_back(token, &key)?;
+        let token = peer.expect_grant(owner, &key)?;
+        peer.unlock(token, &key)?;
     }
     Ok(())
 }
 
 /// F01
-fn split_frames(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let owner = bench.owner();
-    let key = bench.key("\u{e9}");
+fn split_frames(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let owner = context.owner();
+    let key = context.key("\u{e9}");
     let acquire = wire::acquire(0, 20, owner, &key);
     for cut in 1..acquire.len() {
-        send_cut(&mut peer, &acquire, cut)?;
-        let token = peer.granted(owner, &key)?;
+        send_split(&mut peer, &acquire, cut)?;
+        let token = peer.expect_grant(owner, &key)?;
         let release = wire::release(token, &key);
-        send_cut(&mut peer, &release, cut.min(release.len() - 1))?;
+        send_split(&mut peer, &release, cut.min(release.len() - 1))?;
         peer.expect(&Reply::Released { token, key: key.clone() })?;
     }
     Ok(())
 }
 
-fn send_cut(peer: &mut Peer, frame: &[u8], cut: usize) -> Verdict {
-    peer.send_meaning(&frame[..cut], "the first piece of a frame")?;
+fn send_split(peer: &mut Peer, frame: &[u8], cut: usize) -> Verdict {
+    peer.send_described(&frame[..cut], "the first piece of a frame")?;
     // Make it likely that the server reads the pieces separately.
     sleep(Duration::from_millis(5));
-    peer.send_meaning(&frame[cut..], "the rest")
+    peer.send_described(&frame[cut..], "the rest")
 }
 
 /// F04
-fn byte_by_byte(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let [key, other] = [bench.key("k"), bench.key("other")];
+fn byte_by_byte(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let [key, other] = [context.key("k"), context.key("other")];
     let [acquire, release] = [wire::acquire(10, 10, 10, &key), wire::release(10, &other)];
     for byte in [b"\n\n", &release[..], b"\n", &acquire, b"\n\n\n"].concat() {
-        peer.send_meaning(&[byte], "one byte")?;
+        peer.send_described(&[byte], "one byte")?;
     }
     peer.expect(&Reply::NotHeld { token: 10, key: other })?;
-    let token = peer.granted(10, &key)?;
-    peer.give_back(token, &key)
+    let token = peer.expect_grant(10, &key)?;
+    peer.unlock(token, &key)
 }
 
 /// F08
-fn many_in_one_segment(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let keys: Vec<_> = (0..300).map(|index| bench.key(&index.to_string())).collect();
+fn many_in_one_segment(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let keys: Vec<_> = (0..300).map(|index| context.key(&index.to_string())).collect();
     let frames: Vec<u8> =
         keys.iter().flat_map(|key| [wire::release(1, key), b"\n".to_vec()].concat()).collect();
-    peer.send_meaning(&frames, "300 no-op releases, each followed by an empty frame")?;
+    peer.send_described(&frames, "300 no-op releases, each followed by an empty frame")?;
     super::expect_in_any_order(&mut peer, keys.into_iter().map(|key| Reply::NotHeld { token: 1, key }))
 }
 
 /// F04
-fn keep_alives(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
-    peer.send_meaning(&[b'\n'; 100_000], "100 000 empty frames")?;
+fn keep_alives(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let (key, owner) = (context.key("k"), context.owner());
+    peer.send_described(&[b'\n'; 100_000], "100 000 empty frames")?;
     peer.acquire(0, 20, owner, &key)?;
-    let token = peer.granted(owner, &key)?;
-    peer.send_meaning(b"\n", "an empty frame")?;
-    peer.give_back(token, &key)
+    let token = peer.expect_grant(owner, &key)?;
+    peer.send_described(b"\n", "an empty frame")?;
+    peer.unlock(token, &key)
 }
 
 /// F11
-fn frame_of_192_bytes(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    peer.acquire(0, 5, 1, &bench.key_of_len(181))?;
+fn frame_of_192_bytes(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    peer.acquire(0, 5, 1, &context.key_of_len(181))?;
     peer.expect_error("bad_key")?;
-    peer.release(1, &bench.key_of_len(183))?;
+    peer.release(1, &context.key_of_len(183))?;
     peer.expect_error("bad_key")?;
-    peer.sentinel(&bench.key("sentinel"))
+    peer.sentinel(&context.key("sentinel"))
 }
 
 /// F09
-fn frame_of_193_bytes(bench: &mut Bench) -> Verdict {
-    let frames = [wire::acquire(0, 5, 1, bench.key_of_len(182)), wire::release(1, bench.key_of_len(184))];
+fn frame_of_193_bytes(context: &mut CaseContext) -> Verdict {
+    let frames = [wire::acquire(0, 5, 1, context.key_of_len(182)), wire::release(1, context.key_of_len(184))];
     for frame in frames {
-        let mut peer = bench.peer()?;
-        peer.send_meaning(&frame[..193], "193 bytes of a frame")?;
+        let mut peer = context.peer()?;
+        peer.send_described(&frame[..193], "193 bytes of a frame")?;
         peer.expect_error("line_too_long")?;
         peer.expect_closed()?;
     }
@@ -228,33 +228,33 @@ fn frame_of_193_bytes(bench: &mut Bench) -> Verdict {
 }
 
 /// F11
-fn frame_of_193_bytes_with_lf(bench: &mut Bench) -> Verdict {
-    let behind = bench.key("behind");
-    let frames = [wire::acquire(0, 5, 1, bench.key_of_len(182)), wire::release(1, bench.key_of_len(184))];
+fn frame_of_193_bytes_with_lf(context: &mut CaseContext) -> Verdict {
+    let after = context.key("behind");
+    let frames = [wire::acquire(0, 5, 1, context.key_of_len(182)), wire::release(1, context.key_of_len(184))];
     for frame in frames {
-        let mut peer = bench.peer()?;
-        peer.send(&[frame, wire::acquire(0, 30, 2, &behind)].concat())?;
+        let mut peer = context.peer()?;
+        peer.send(&[frame, wire::acquire(0, 30, 2, &after)].concat())?;
         peer.expect_error("line_too_long")?;
         peer.expect_closed()?;
     }
-    bench.expect_free(&behind, "the acquire after the oversized frame is not executed")
+    context.expect_free(&after, "the acquire after the oversized frame is not executed")
 }
 
 /// F11
-fn nothing_before_the_lf(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
-    let frames = [wire::acquire(0, 5, 1, bench.key_of_len(181)), wire::acquire(0, 30, owner, &key)];
+fn nothing_before_the_lf(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let (key, owner) = (context.key("k"), context.owner());
+    let frames = [wire::acquire(0, 5, 1, context.key_of_len(181)), wire::acquire(0, 30, owner, &key)];
     for (index, frame) in frames.iter().enumerate() {
-        peer.send_meaning(&frame[..frame.len() - 1], "a frame without its LF")?;
-        bench.expect_free(&key, "a frame without its LF is not executed")?;
+        peer.send_described(&frame[..frame.len() - 1], "a frame without its LF")?;
+        context.expect_free(&key, "a frame without its LF is not executed")?;
         let line_feed = Instant::now();
-        peer.send_meaning(b"\n", "its LF")?;
+        peer.send_described(b"\n", "its LF")?;
         match index {
             0 => peer.expect_error("bad_key")?,
-            _ => _ = peer.granted(owner, &key)?,
+            _ => _ = peer.expect_grant(owner, &key)?,
         }
-        if peer.heard_at() < line_feed {
+        if peer.received_at() < line_feed {
             return Err(Stop::failed("a reply before the LF", "a reply after the LF"));
         }
     }
@@ -262,159 +262,160 @@ fn nothing_before_the_lf(bench: &mut Bench) -> Verdict {
 }
 
 /// F05
-fn slow_frame(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
+fn slow_frame(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let (key, owner) = (context.key("k"), context.owner());
     let frame = wire::acquire(0, 5, owner, &key);
     let pause = Duration::from_secs(3).div_f64(frame.len() as f64);
     let start = Instant::now();
     let mut next = start;
     for byte in frame {
-        peer.send_meaning(&[byte], "one byte")?;
+        peer.send_described(&[byte], "one byte")?;
         next += pause;
         sleep(next.saturating_duration_since(Instant::now()));
     }
-    bench.not_later_than(start, Duration::from_millis(4500))?;
-    peer.granted(owner, &key).map(drop)
+    context.not_later_than(start, Duration::from_millis(4500))?;
+    peer.expect_grant(owner, &key).map(drop)
 }
 
 /// F05
-fn trickling_frame(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("a-key-that-takes-long");
+fn trickling_frame(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("a-key-that-takes-long");
     let start = Instant::now();
     for byte in wire::acquire(0, 30, 1, &key).into_iter().take(18) {
-        peer.send_meaning(&[byte], "one byte")?;
+        peer.send_described(&[byte], "one byte")?;
         sleep(Duration::from_millis(500));
     }
-    expect_stall(bench, &mut peer, start)?;
-    bench.expect_free(&key, "a frame that timed out is not executed")
+    expect_stall(context, &mut peer, start)?;
+    context.expect_free(&key, "a frame that timed out is not executed")
 }
 
 /// F09
-fn stalled_frame(bench: &mut Bench) -> Verdict {
+fn stalled_frame(context: &mut CaseContext) -> Verdict {
     let start = Instant::now();
     let mut stalled = Vec::new();
-    for bytes in [&wire::acquire(0, 5, 1, b"k")[..5], &wire::acquire(0, 5, 1, bench.key_of_len(181))[..192]] {
-        let mut peer = bench.peer()?;
-        peer.send_meaning(bytes, "a partial frame")?;
+    for bytes in [&wire::acquire(0, 5, 1, b"k")[..5], &wire::acquire(0, 5, 1, context.key_of_len(181))[..192]]
+    {
+        let mut peer = context.peer()?;
+        peer.send_described(bytes, "a partial frame")?;
         stalled.push(peer);
     }
-    stalled.iter_mut().try_for_each(|peer| expect_stall(bench, peer, start))
+    stalled.iter_mut().try_for_each(|peer| expect_stall(context, peer, start))
 }
 
-fn expect_stall(bench: &Bench, peer: &mut Peer, start: Instant) -> Verdict {
-    const RIGHT: &str = "E, error \"bad_request\", after 5 s";
-    match peer.hear_within(FRAME_PROGRESS_TIMEOUT + bench.settings().timeout, RIGHT)? {
-        Heard::Reply(reply) if reply == Reply::error("bad_request") => {}
-        other => return Err(Stop::failed(other.to_string(), RIGHT)),
+fn expect_stall(context: &CaseContext, peer: &mut Peer, start: Instant) -> Verdict {
+    const EXPECTED: &str = "E, error \"bad_request\", after 5 s";
+    match peer.recv_within(FRAME_PROGRESS_TIMEOUT + context.settings().timeout, EXPECTED)? {
+        Received::Reply(reply) if reply == Reply::error("bad_request") => {}
+        other => return Err(Stop::failed(other.to_string(), EXPECTED)),
     }
-    bench.in_time("`Ebad_request`", start, FRAME_PROGRESS_TIMEOUT, peer.heard_at())?;
+    context.expect_on_time("`Ebad_request`", start, FRAME_PROGRESS_TIMEOUT, peer.received_at())?;
     peer.expect_closed()
 }
 
 /// F07
-fn finished_frame_has_no_timer(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let mut other = bench.peer()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
+fn finished_frame_has_no_timer(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let mut other = context.peer()?;
+    let (key, owner) = (context.key("k"), context.owner());
     let frame = wire::acquire(0, 60, owner, &key);
     let start = Instant::now();
-    peer.send_meaning(&frame[..7], "the first half of a frame")?;
-    other.send_meaning(b"\n\n\n", "three empty frames")?;
+    peer.send_described(&frame[..7], "the first half of a frame")?;
+    other.send_described(b"\n\n\n", "three empty frames")?;
     sleep(Duration::from_secs(2));
-    peer.send_meaning(&frame[7..], "the second half")?;
-    bench.not_later_than(start, FRAME_PROGRESS_TIMEOUT - Duration::from_millis(500))?;
-    let token = peer.granted(owner, &key)?;
+    peer.send_described(&frame[7..], "the second half")?;
+    context.not_later_than(start, FRAME_PROGRESS_TIMEOUT - Duration::from_millis(500))?;
+    let token = peer.expect_grant(owner, &key)?;
     sleep(FRAME_PROGRESS_TIMEOUT + Duration::from_secs(1));
-    peer.give_back(token, &key)?;
-    other.sentinel(&bench.key("sentinel"))
+    peer.unlock(token, &key)?;
+    other.sentinel(&context.key("sentinel"))
 }
 
 /// F22
-fn unknown_op(bench: &mut Bench) -> Verdict {
-    let victim = bench.key("victim");
+fn unknown_op(context: &mut CaseContext) -> Verdict {
+    let victim = context.key("victim");
     for op in [0x00, 0x61, 0x42, 0x4d, 0x4e, 0x54, 0x16, 0xff] {
         for lf in [&b""[..], b"\n"] {
-            let mut peer = bench.peer()?;
-            let before = bench.key("before");
+            let mut peer = context.peer()?;
+            let before = context.key("before");
             let bytes =
                 [&wire::release(1, &before), &[op][..], lf, &wire::acquire(0, 30, 1, &victim)].concat();
-            peer.send_meaning(&bytes, &format!("a release, op {op:02x}, then an acquire"))?;
+            peer.send_described(&bytes, &format!("a release, op {op:02x}, then an acquire"))?;
             peer.expect(&Reply::NotHeld { token: 1, key: before })?;
             peer.expect_error("bad_op")?;
             peer.expect_closed()?;
         }
     }
-    bench.expect_free(&victim, "frames after an unknown op are not executed")
+    context.expect_free(&victim, "frames after an unknown op are not executed")
 }
 
-fn unknown_op_at_once(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    peer.send_meaning(b"Q", "an unknown op")?;
+fn unknown_op_at_once(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    peer.send_described(b"Q", "an unknown op")?;
     peer.expect_error("bad_op")?;
     peer.expect_closed()
 }
 
-fn end_inside_a_frame(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
+fn end_inside_a_frame(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
     let frame = wire::acquire(0, 30, 1, &key);
     for len in [1, 5, frame.len() - 1] {
-        let mut peer = bench.peer()?;
-        peer.send_meaning(&frame[..len], "a partial frame")?;
-        peer.end_writing()?;
+        let mut peer = context.peer()?;
+        peer.send_described(&frame[..len], "a partial frame")?;
+        peer.half_close()?;
         peer.expect_error("bad_request")?;
         peer.expect_closed()?;
     }
-    bench.expect_free(&key, "a frame without its LF is not executed")
+    context.expect_free(&key, "a frame without its LF is not executed")
 }
 
-fn waiters_leave_unanswered(bench: &mut Bench) -> Verdict {
-    let (key, owners) = (bench.key("k"), [(); 3].map(|()| bench.owner()));
-    let [mut holder, mut leaver, mut next] = [bench.peer()?, bench.peer()?, bench.peer()?];
-    let token = holder.take(60, owners[0], &key)?;
+fn waiters_leave_unanswered(context: &mut CaseContext) -> Verdict {
+    let (key, owners) = (context.key("k"), [(); 3].map(|()| context.owner()));
+    let [mut holder, mut leaver, mut next] = [context.peer()?, context.peer()?, context.peer()?];
+    let token = holder.lock(60, owners[0], &key)?;
     leaver.acquire(60, 60, owners[1], &key)?;
-    leaver.sentinel(&bench.key("queued"))?;
+    leaver.sentinel(&context.key("queued"))?;
     next.acquire(60, 60, owners[2], &key)?;
-    next.sentinel(&bench.key("queued"))?;
-    leaver.send_meaning(b"Q", "an unknown op")?;
+    next.sentinel(&context.key("queued"))?;
+    leaver.send_described(b"Q", "an unknown op")?;
     leaver.expect_error("bad_op")?;
     leaver.expect_closed()?;
-    holder.give_back(token, &key)?;
-    let token = next.granted(owners[2], &key)?;
-    next.give_back(token, &key)
+    holder.unlock(token, &key)?;
+    let token = next.expect_grant(owners[2], &key)?;
+    next.unlock(token, &key)
 }
 
 /// F16
-fn carriage_return(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let plain = bench.key("k");
+fn carriage_return(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let plain = context.key("k");
     let ends_in_cr = [&plain[..], b"\r"].concat();
     let is_cr_within = [&b"\r"[..], &plain].concat();
-    let token = peer.take(20, 1, &ends_in_cr)?;
-    peer.take(20, 2, &plain)?;
-    peer.take(20, 3, &is_cr_within)?;
+    let token = peer.lock(20, 1, &ends_in_cr)?;
+    peer.lock(20, 2, &plain)?;
+    peer.lock(20, 3, &is_cr_within)?;
     peer.release(token, &plain)?;
     peer.expect(&Reply::NotHeld { token, key: plain })?;
-    bench.expect_held(&ends_in_cr, "the key with CR is still held")
+    context.expect_held(&ends_in_cr, "the key with CR is still held")
 }
 
 /// F25
-fn half_a_frame_while_a_reply_goes_out(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let (contended, other) = (bench.key("contended"), bench.key("other"));
+fn half_a_frame_while_a_reply_goes_out(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let (contended, other) = (context.key("contended"), context.key("other"));
     let frame = wire::acquire(0, 20, 3, &other);
     for cut in 1..frame.len() {
-        let token = holder.take(60, 1, &contended)?;
+        let token = holder.lock(60, 1, &contended)?;
         waiter.acquire(60, 60, 2, &contended)?;
-        waiter.sentinel(&bench.key("queued"))?;
-        waiter.send_meaning(&frame[..cut], "a partial frame")?;
-        holder.give_back(token, &contended)?;
-        let token = waiter.granted(2, &contended)?;
-        waiter.send_meaning(&frame[cut..], "the rest of the frame")?;
-        let other_token = waiter.granted(3, &other)?;
-        waiter.give_back(token, &contended)?;
-        waiter.give_back(other_token, &other)?;
+        waiter.sentinel(&context.key("queued"))?;
+        waiter.send_described(&frame[..cut], "a partial frame")?;
+        holder.unlock(token, &contended)?;
+        let token = waiter.expect_grant(2, &contended)?;
+        waiter.send_described(&frame[cut..], "the rest of the frame")?;
+        let other_token = waiter.expect_grant(3, &other)?;
+        waiter.unlock(token, &contended)?;
+        waiter.unlock(other_token, &other)?;
     }
     Ok(())
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire;
@@ -13,7 +13,7 @@ use crate::wire;
 /// The time allowed from accept to successful authentication (`TR-7`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "handshake/challenge",
         &["AU-1", "TR-3"],
@@ -123,8 +123,8 @@ pub(super) const CASES: &[Case<Bench>] = &[
     .slow(),
 ];
 
-fn challenge(bench: &mut Bench) -> Verdict {
-    let line = bench.stranger()?.challenge_line()?;
+fn challenge(context: &mut CaseContext) -> Verdict {
+    let line = context.connect()?.challenge_line()?;
     let nonce = line.strip_prefix(b"sha256 ");
     if nonce.is_some_and(|nonce| nonce.len() == 43 && wire::is_base64url(nonce)) {
         return Ok(());
@@ -132,10 +132,10 @@ fn challenge(bench: &mut Bench) -> Verdict {
     Err(Stop::failed(readable(&line), "`sha256 ` and 43 base64url characters"))
 }
 
-fn fresh_nonces(bench: &mut Bench) -> Verdict {
+fn fresh_nonces(context: &mut CaseContext) -> Verdict {
     let mut nonces = BTreeSet::new();
     for _ in 0..20 {
-        let nonce = bench.stranger()?.challenge()?;
+        let nonce = context.connect()?.challenge()?;
         if !nonces.insert(nonce.clone()) {
             return Err(Stop::failed(format!("the nonce {} twice", readable(&nonce)), "20 different nonces"));
         }
@@ -144,93 +144,93 @@ fn fresh_nonces(bench: &mut Bench) -> Verdict {
 }
 
 /// A06
-fn frame_behind_response(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
+fn frame_behind_response(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
+    let (key, owner) = (context.key("k"), context.owner());
     let nonce = peer.challenge()?;
     let bytes = [peer.response(&nonce), wire::acquire(0, 60, owner, &key)].concat();
-    peer.send_meaning(&bytes, "the response, then an acquire")?;
-    let token = peer.granted(owner, &key)?;
-    peer.give_back(token, &key)
+    peer.send_described(&bytes, "the response, then an acquire")?;
+    let token = peer.expect_grant(owner, &key)?;
+    peer.unlock(token, &key)
 }
 
 /// F01
-fn response_in_pieces(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
+fn response_in_pieces(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
     let nonce = peer.challenge()?;
     for byte in peer.response(&nonce) {
-        peer.send_meaning(&[byte], "one byte of the response")?;
+        peer.send_described(&[byte], "one byte of the response")?;
     }
-    peer.sentinel(&bench.key("sentinel"))
+    peer.sentinel(&context.key("sentinel"))
 }
 
-fn any_response_without_secret(bench: &mut Bench) -> Verdict {
-    if !bench.settings().secret.is_empty() {
+fn any_response_without_secret(context: &mut CaseContext) -> Verdict {
+    if !context.settings().secret.is_empty() {
         return Err(Stop::not_run("requires a server without a secret"));
     }
-    let mut peer = bench.stranger()?;
+    let mut peer = context.connect()?;
     peer.challenge()?;
-    peer.send_meaning(&[&[b'A'; 43][..], b"\n"].concat(), "43 characters")?;
-    peer.sentinel(&bench.key("sentinel"))
+    peer.send_described(&[&[b'A'; 43][..], b"\n"].concat(), "43 characters")?;
+    peer.sentinel(&context.key("sentinel"))
 }
 
-pub(super) fn needs_token(bench: &Bench) -> Verdict {
-    match bench.settings().secret.is_empty() {
+pub(super) fn require_secret(context: &CaseContext) -> Verdict {
+    match context.settings().secret.is_empty() {
         true => Err(Stop::not_run("requires a server with a secret (--secret-file)")),
         false => Ok(()),
     }
 }
 
 /// Returns a well-formed but incorrect response.
-fn wrong(right: &[u8]) -> Vec<u8> {
-    let mut wrong = right.to_vec();
+fn wrong(correct: &[u8]) -> Vec<u8> {
+    let mut wrong = correct.to_vec();
     wrong[0] = if wrong[0] == b'A' { b'B' } else { b'A' };
     wrong
 }
 
-pub(super) fn expect_refusal(peer: &mut Peer, reason: &str) -> Verdict {
+pub(super) fn expect_rejection(peer: &mut Peer, reason: &str) -> Verdict {
     peer.expect_error(reason)?;
     peer.expect_closed()
 }
 
 /// A06
-fn wrong_response(bench: &mut Bench) -> Verdict {
-    needs_token(bench)?;
-    let mut peer = bench.stranger()?;
-    let (key, owner) = (bench.key("k"), bench.owner());
+fn wrong_response(context: &mut CaseContext) -> Verdict {
+    require_secret(context)?;
+    let mut peer = context.connect()?;
+    let (key, owner) = (context.key("k"), context.owner());
     let nonce = peer.challenge()?;
     let bytes = [wrong(&peer.response(&nonce)), wire::acquire(0, 30, owner, &key)].concat();
-    peer.send_meaning(&bytes, "a wrong response, then an acquire")?;
-    expect_refusal(&mut peer, "auth_failed")?;
-    bench.expect_free(&key, "the acquire after the wrong response is not executed")
+    peer.send_described(&bytes, "a wrong response, then an acquire")?;
+    expect_rejection(&mut peer, "auth_failed")?;
+    context.expect_free(&key, "the acquire after the wrong response is not executed")
 }
 
-fn no_second_try(bench: &mut Bench) -> Verdict {
-    needs_token(bench)?;
-    let mut peer = bench.stranger()?;
+fn no_second_try(context: &mut CaseContext) -> Verdict {
+    require_secret(context)?;
+    let mut peer = context.connect()?;
     let nonce = peer.challenge()?;
-    let right = peer.response(&nonce);
-    peer.send_meaning(&[wrong(&right), right].concat(), "a wrong response, then the correct one")?;
-    expect_refusal(&mut peer, "auth_failed")
+    let correct = peer.response(&nonce);
+    peer.send_described(&[wrong(&correct), correct].concat(), "a wrong response, then the correct one")?;
+    expect_rejection(&mut peer, "auth_failed")
 }
 
 /// A04
-fn replayed_response(bench: &mut Bench) -> Verdict {
-    needs_token(bench)?;
-    let mut first = bench.stranger()?;
+fn replayed_response(context: &mut CaseContext) -> Verdict {
+    require_secret(context)?;
+    let mut first = context.connect()?;
     let nonce = first.challenge()?;
     let response = first.response(&nonce);
-    first.send_meaning(&response, "the response")?;
-    first.sentinel(&bench.key("sentinel"))?;
-    let mut second = bench.stranger()?;
+    first.send_described(&response, "the response")?;
+    first.sentinel(&context.key("sentinel"))?;
+    let mut second = context.connect()?;
     second.challenge()?;
-    second.send_meaning(&response, "the response of another connection")?;
-    expect_refusal(&mut second, "auth_failed")
+    second.send_described(&response, "the response of another connection")?;
+    expect_rejection(&mut second, "auth_failed")
 }
 
-fn spare_bits(bench: &mut Bench) -> Verdict {
-    needs_token(bench)?;
-    let mut peer = bench.stranger()?;
+fn spare_bits(context: &mut CaseContext) -> Verdict {
+    require_secret(context)?;
+    let mut peer = context.connect()?;
     let nonce = peer.challenge()?;
     let mut response = peer.response(&nonce);
     // The last character holds four digest bits and two zero padding bits, so its successor in the alphabet
@@ -238,98 +238,100 @@ fn spare_bits(bench: &mut Bench) -> Verdict {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let next = ALPHABET.iter().position(|&character| character == response[42]).map(|at| ALPHABET[at + 1]);
     response[42] = next.unwrap_or(b'B');
-    peer.send_meaning(&response, "the response, with a bit set that decoders ignore")?;
-    expect_refusal(&mut peer, "auth_failed")
+    peer.send_described(&response, "the response, with a bit set that decoders ignore")?;
+    expect_rejection(&mut peer, "auth_failed")
 }
 
-fn malformed_response(bench: &mut Bench) -> Verdict {
-    type Spoil = fn(&[u8]) -> Vec<u8>;
-    let spoilt: [Spoil; 8] = [
+fn malformed_response(context: &mut CaseContext) -> Verdict {
+    type Corrupt = fn(&[u8]) -> Vec<u8>;
+    let corruptions: [Corrupt; 8] = [
         |_| Vec::new(),
-        |right| right[..42].to_vec(),
-        |right| [right, b"A"].concat(),
-        |right| [right, b"\r"].concat(),
-        |right| [right, b"="].concat(),
-        |right| [&right[..42], b"+"].concat(),
-        |right| [b" ", right].concat(),
+        |correct| correct[..42].to_vec(),
+        |correct| [correct, b"A"].concat(),
+        |correct| [correct, b"\r"].concat(),
+        |correct| [correct, b"="].concat(),
+        |correct| [&correct[..42], b"+"].concat(),
+        |correct| [b" ", correct].concat(),
         |_| b"GET / HTTP/1.1\r".to_vec(),
     ];
-    for spoil in spoilt {
-        let mut peer = bench.stranger()?;
+    for corrupt in corruptions {
+        let mut peer = context.connect()?;
         let nonce = peer.challenge()?;
-        let right = peer.response(&nonce);
-        let line = spoil(&right[..43]);
-        peer.send_meaning(&[&line[..], b"\n"].concat(), &format!("the line {}", readable(&line)))?;
-        expect_refusal(&mut peer, "bad_request")?;
+        let correct = peer.response(&nonce);
+        let line = corrupt(&correct[..43]);
+        peer.send_described(&[&line[..], b"\n"].concat(), &format!("the line {}", readable(&line)))?;
+        expect_rejection(&mut peer, "bad_request")?;
     }
     Ok(())
 }
 
-fn response_of_192_bytes(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
+fn response_of_192_bytes(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
     peer.challenge()?;
-    peer.send_meaning(&[&[b'x'; 192][..], b"\n"].concat(), "a line of 192 bytes")?;
-    expect_refusal(&mut peer, "bad_request")
+    peer.send_described(&[&[b'x'; 192][..], b"\n"].concat(), "a line of 192 bytes")?;
+    expect_rejection(&mut peer, "bad_request")
 }
 
-fn response_of_193_bytes(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
+fn response_of_193_bytes(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
     peer.challenge()?;
-    peer.send_meaning(&[b'x'; 193], "193 bytes of a line")?;
-    expect_refusal(&mut peer, "line_too_long")
+    peer.send_described(&[b'x'; 193], "193 bytes of a line")?;
+    expect_rejection(&mut peer, "line_too_long")
 }
 
 /// A06
-fn frame_before_response(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
-    let key = bench.key("k");
+fn frame_before_response(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
+    let key = context.key("k");
     let nonce = peer.challenge()?;
     let bytes = [wire::acquire(0, 30, 1, &key), peer.response(&nonce)].concat();
-    peer.send_meaning(&bytes, "an acquire, then the response")?;
-    expect_refusal(&mut peer, "bad_request")?;
-    bench.expect_free(&key, "the acquire before the response is not executed")
+    peer.send_described(&bytes, "an acquire, then the response")?;
+    expect_rejection(&mut peer, "bad_request")?;
+    context.expect_free(&key, "the acquire before the response is not executed")
 }
 
-fn end_inside(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.stranger()?;
+fn end_inside(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.connect()?;
     let nonce = peer.challenge()?;
     let response = peer.response(&nonce);
-    peer.send_meaning(&response[..20], "the beginning of the response")?;
-    peer.end_writing()?;
+    peer.send_described(&response[..20], "the beginning of the response")?;
+    peer.half_close()?;
     peer.expect_closed()
 }
 
 /// A09
-fn silence(bench: &mut Bench) -> Verdict {
+fn silence(context: &mut CaseContext) -> Verdict {
     let start = Instant::now();
-    let mut peer = bench.stranger()?;
+    let mut peer = context.connect()?;
     peer.challenge()?;
-    expect_timeout(bench, &mut peer, start)
+    expect_timeout(context, &mut peer, start)
 }
 
 /// A09
-fn trickle(bench: &mut Bench) -> Verdict {
+fn trickle(context: &mut CaseContext) -> Verdict {
     let start = Instant::now();
-    let mut peer = bench.stranger()?;
+    let mut peer = context.connect()?;
     let nonce = peer.challenge()?;
     for byte in &peer.response(&nonce)[..9] {
-        peer.send_meaning(&[*byte], "one byte of the response")?;
+        peer.send_described(&[*byte], "one byte of the response")?;
         sleep(Duration::from_secs(1));
     }
-    expect_timeout(bench, &mut peer, start)
+    expect_timeout(context, &mut peer, start)
 }
 
-fn expect_timeout(bench: &Bench, peer: &mut Peer, start: Instant) -> Verdict {
-    let patience = HANDSHAKE_TIMEOUT + bench.settings().timeout;
-    match peer.hear_within(patience, "a silent close after 10 s")? {
-        Heard::End | Heard::Reset => bench.in_time("a close", start, HANDSHAKE_TIMEOUT, peer.heard_at()),
-        Heard::Reply(reply) => Err(Stop::failed(reply.to_string(), "a silent close after 10 s")),
+fn expect_timeout(context: &CaseContext, peer: &mut Peer, start: Instant) -> Verdict {
+    let timeout = HANDSHAKE_TIMEOUT + context.settings().timeout;
+    match peer.recv_within(timeout, "a silent close after 10 s")? {
+        Received::Eof | Received::Reset => {
+            context.expect_on_time("a close", start, HANDSHAKE_TIMEOUT, peer.received_at())
+        }
+        Received::Reply(reply) => Err(Stop::failed(reply.to_string(), "a silent close after 10 s")),
     }
 }
 
-fn quiet_afterwards(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    peer.sentinel(&bench.key("before"))?;
+fn quiet_afterwards(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    peer.sentinel(&context.key("before"))?;
     sleep(HANDSHAKE_TIMEOUT + Duration::from_secs(2));
-    peer.sentinel(&bench.key("after"))
+    peer.sentinel(&context.key("after"))
 }

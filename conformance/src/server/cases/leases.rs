@@ -3,8 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire::Reply;
@@ -12,7 +12,7 @@ use crate::wire::Reply;
 /// The interval between probes of a key that should become free.
 const POLL: Duration = Duration::from_millis(100);
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "leases/end-for-waiters",
         &["OP-6", "EX-2", "OP-1"],
@@ -80,62 +80,62 @@ pub(super) const CASES: &[Case<Bench>] = &[
 const PHASES: u64 = 4;
 
 /// T13
-fn end_for_waiters(bench: &mut Bench) -> Verdict {
+fn end_for_waiters(context: &mut CaseContext) -> Verdict {
     const LEASE: Duration = Duration::from_secs(2);
     let mut rows = Vec::new();
     for phase in 0..PHASES {
-        let key = bench.key(&phase.to_string());
-        let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
+        let key = context.key(&phase.to_string());
+        let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
         let start = Instant::now();
-        holder.take(2, 1, &key)?;
+        holder.lock(2, 1, &key)?;
         waiter.acquire(30, 30, 2, &key)?;
         rows.push((holder, waiter, key, start));
         sleep(Duration::from_millis(1250));
     }
     for (_holder, mut waiter, key, start) in rows {
-        let token = waiter.granted(2, &key)?;
-        bench.in_time("the waiter's grant", start, LEASE, waiter.heard_at())?;
-        waiter.give_back(token, &key)?;
+        let token = waiter.expect_grant(2, &key)?;
+        context.expect_on_time("the waiter's grant", start, LEASE, waiter.received_at())?;
+        waiter.unlock(token, &key)?;
     }
     Ok(())
 }
 
-fn end_when_touched(bench: &mut Bench) -> Verdict {
+fn end_when_touched(context: &mut CaseContext) -> Verdict {
     const LEASE: Duration = Duration::from_secs(2);
-    let mut holder = bench.peer()?;
-    let mut asker = bench.peer()?;
+    let mut holder = context.peer()?;
+    let mut prober = context.peer()?;
     let mut held = Vec::new();
     for phase in 0..PHASES {
-        let key = bench.key(&phase.to_string());
+        let key = context.key(&phase.to_string());
         let start = Instant::now();
-        holder.take(2, 1, &key)?;
+        holder.lock(2, 1, &key)?;
         held.push((key, start));
         let until = Instant::now() + Duration::from_millis(1250);
         while Instant::now() < until {
-            ask_all(bench, &mut asker, &mut held, LEASE)?;
+            probe_all(context, &mut prober, &mut held, LEASE)?;
             sleep(POLL);
         }
     }
     while !held.is_empty() {
-        ask_all(bench, &mut asker, &mut held, LEASE)?;
+        probe_all(context, &mut prober, &mut held, LEASE)?;
         sleep(POLL);
     }
     Ok(())
 }
 
 /// Probes each key in `held`. Checks the expiry time of those that are free, and removes them from the list.
-fn ask_all(
-    bench: &mut Bench,
-    asker: &mut Peer,
+fn probe_all(
+    context: &mut CaseContext,
+    prober: &mut Peer,
     held: &mut Vec<(Vec<u8>, Instant)>,
     lease: Duration,
 ) -> Verdict {
     let mut kept = Vec::new();
     for (key, start) in held.drain(..) {
-        if try_take(asker, &key)? {
-            bench.in_time("the lease's expiry", start, lease, asker.heard_at())?;
+        if try_lock(prober, &key)? {
+            context.expect_on_time("the lease's expiry", start, lease, prober.received_at())?;
         } else {
-            bench.not_overdue(start, lease)?;
+            context.not_overdue(start, lease)?;
             kept.push((key, start));
         }
     }
@@ -144,127 +144,127 @@ fn ask_all(
 }
 
 /// Acquires `key` with wait 0 and releases it again. Returns whether it was granted.
-fn try_take(peer: &mut Peer, key: &[u8]) -> Result<bool, Stop> {
+fn try_lock(peer: &mut Peer, key: &[u8]) -> Result<bool, Stop> {
     peer.acquire(0, 60, 9, key)?;
-    match peer.hear("A or T for owner 9")? {
-        Heard::Reply(Reply::Acquired { token, owner: 9, key: name }) if name == key => {
-            let at = peer.heard_at();
-            peer.give_back(token, key)?;
-            peer.set_heard_at(at);
+    match peer.recv("A or T for owner 9")? {
+        Received::Reply(Reply::Acquired { token, owner: 9, key: name }) if name == key => {
+            let at = peer.received_at();
+            peer.unlock(token, key)?;
+            peer.set_received_at(at);
             Ok(true)
         }
-        Heard::Reply(Reply::TimedOut { owner: 9, key: name }) if name == key => Ok(false),
+        Received::Reply(Reply::TimedOut { owner: 9, key: name }) if name == key => Ok(false),
         other => Err(Stop::failed(other.to_string(), "A or T for owner 9")),
     }
 }
 
-fn run_from_the_grant(bench: &mut Bench) -> Verdict {
+fn run_from_the_grant(context: &mut CaseContext) -> Verdict {
     const LEASE: Duration = Duration::from_secs(4);
-    let key = bench.key("k");
-    let [mut first, mut second, mut third] = [bench.peer()?, bench.peer()?, bench.peer()?];
-    let token = first.take(60, 1, &key)?;
+    let key = context.key("k");
+    let [mut first, mut second, mut third] = [context.peer()?, context.peer()?, context.peer()?];
+    let token = first.lock(60, 1, &key)?;
     second.acquire(60, 4, 2, &key)?;
-    second.sentinel(&bench.key("queued"))?;
+    second.sentinel(&context.key("queued"))?;
     third.acquire(60, 60, 3, &key)?;
-    third.sentinel(&bench.key("queued"))?;
+    third.sentinel(&context.key("queued"))?;
     sleep(Duration::from_secs(3));
     let released = Instant::now();
-    first.give_back(token, &key)?;
-    second.granted(2, &key)?;
-    let token = third.granted(3, &key)?;
-    bench.in_time("the next waiter's grant", released, LEASE, third.heard_at())?;
-    third.give_back(token, &key)
+    first.unlock(token, &key)?;
+    second.expect_grant(2, &key)?;
+    let token = third.expect_grant(3, &key)?;
+    context.expect_on_time("the next waiter's grant", released, LEASE, third.received_at())?;
+    third.unlock(token, &key)
 }
 
-fn no_renewal(bench: &mut Bench) -> Verdict {
+fn no_renewal(context: &mut CaseContext) -> Verdict {
     const LEASE: Duration = Duration::from_secs(6);
-    let key = bench.key("k");
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let owner = bench.owner();
+    let key = context.key("k");
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let owner = context.owner();
     let start = Instant::now();
-    holder.take(6, owner, &key)?;
+    holder.lock(6, owner, &key)?;
     sleep(Duration::from_secs(4));
-    bench.not_later_than(start, Duration::from_millis(5500))?;
+    context.not_later_than(start, Duration::from_millis(5500))?;
     holder.acquire(0, 6, owner, &key)?;
     let answer = holder.expect(&Reply::TimedOut { owner, key: key.clone() });
-    bench.seen_within(start, Duration::from_millis(5900), answer)?;
+    context.checked_within(start, Duration::from_millis(5900), answer)?;
     waiter.acquire(60, 60, owner, &key)?;
-    let token = waiter.granted(owner, &key)?;
-    bench.in_time("the waiter's grant", start, LEASE, waiter.heard_at())?;
-    waiter.give_back(token, &key)
+    let token = waiter.expect_grant(owner, &key)?;
+    context.expect_on_time("the waiter's grant", start, LEASE, waiter.received_at())?;
+    waiter.unlock(token, &key)
 }
 
 /// L06, L19
-fn release_too_late(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut next] = [bench.peer()?, bench.peer()?];
-    let old = holder.take(3, 1, &key)?;
+fn release_too_late(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut next] = [context.peer()?, context.peer()?];
+    let old = holder.lock(3, 1, &key)?;
     next.acquire(30, 60, 1, &key)?;
-    let new = next.granted(1, &key)?;
+    let new = next.expect_grant(1, &key)?;
     holder.release(old, &key)?;
     holder.expect(&Reply::NotHeld { token: old, key: key.clone() })?;
-    bench.expect_held(&key, "a late release does not end the next hold")?;
-    next.give_back(new, &key)?;
+    context.expect_held(&key, "a late release does not end the next hold")?;
+    next.unlock(new, &key)?;
     // Repeat with no waiter, so that nothing touches the key between expiry and release.
-    let old = holder.take(1, 1, &key)?;
+    let old = holder.lock(1, 1, &key)?;
     sleep(Duration::from_millis(1200));
     holder.release(old, &key)?;
     holder.expect(&Reply::NotHeld { token: old, key })
 }
 
 /// T14
-fn earlier_deadline_is_forgotten(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let mut holder = bench.peer()?;
+fn earlier_deadline_is_forgotten(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let mut holder = context.peer()?;
     let start = Instant::now();
-    let token = holder.take(3, 1, &key)?;
-    let given_back = holder.give_back(token, &key);
-    bench.seen_within(start, Duration::from_millis(2900), given_back)?;
-    let token = holder.take(60, 1, &key)?;
+    let token = holder.lock(3, 1, &key)?;
+    let released = holder.unlock(token, &key);
+    context.checked_within(start, Duration::from_millis(2900), released)?;
+    let token = holder.lock(60, 1, &key)?;
     // Wait past the first deadline and one 5 s sweep.
     sleep(Duration::from_secs(9));
-    bench.expect_held(&key, "only the current lease can expire the hold")?;
-    holder.give_back(token, &key)
+    context.expect_held(&key, "only the current lease can expire the hold")?;
+    holder.unlock(token, &key)
 }
 
-fn outlive_their_connection(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let mut holder = bench.peer()?;
-    let token = holder.take(60, 1, &key)?;
-    holder.end_writing()?;
+fn outlive_their_connection(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let mut holder = context.peer()?;
+    let token = holder.lock(60, 1, &key)?;
+    holder.half_close()?;
     holder.expect_closed()?;
-    bench.expect_held(&key, "a delivered grant outlives its connection")?;
-    bench.peer()?.give_back(token, &key)
+    context.expect_held(&key, "a delivered grant outlives its connection")?;
+    context.peer()?.unlock(token, &key)
 }
 
-fn not_ended_by_a_close(bench: &mut Bench) -> Verdict {
+fn not_ended_by_a_close(context: &mut CaseContext) -> Verdict {
     const LEASE: Duration = Duration::from_secs(5);
-    let key = bench.key("k");
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
+    let key = context.key("k");
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
     let start = Instant::now();
-    holder.take(5, 1, &key)?;
+    holder.lock(5, 1, &key)?;
     waiter.acquire(60, 60, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
+    waiter.sentinel(&context.key("queued"))?;
     drop(holder);
-    let token = waiter.granted(2, &key)?;
-    bench.in_time("the waiter's grant", start, LEASE, waiter.heard_at())?;
-    waiter.give_back(token, &key)
+    let token = waiter.expect_grant(2, &key)?;
+    context.expect_on_time("the waiter's grant", start, LEASE, waiter.received_at())?;
+    waiter.unlock(token, &key)
 }
 
 /// T12
-fn end_together_with_a_wait(bench: &mut Bench) -> Verdict {
+fn end_together_with_a_wait(context: &mut CaseContext) -> Verdict {
     const ROUNDS: usize = 20;
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let keys: Vec<_> = (0..ROUNDS).map(|round| bench.key(&round.to_string())).collect();
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let keys: Vec<_> = (0..ROUNDS).map(|round| context.key(&round.to_string())).collect();
     for key in &keys {
-        holder.take(2, 1, key)?;
+        holder.lock(2, 1, key)?;
         waiter.acquire(2, 60, 2, key)?;
     }
     let mut answers: Vec<(Vec<u8>, Option<u64>)> = Vec::new();
     for _ in &keys {
-        let (key, token) = match waiter.hear("A or T for each key")? {
-            Heard::Reply(Reply::Acquired { token, owner: 2, key }) => (key, Some(token)),
-            Heard::Reply(Reply::TimedOut { owner: 2, key }) => (key, None),
+        let (key, token) = match waiter.recv("A or T for each key")? {
+            Received::Reply(Reply::Acquired { token, owner: 2, key }) => (key, Some(token)),
+            Received::Reply(Reply::TimedOut { owner: 2, key }) => (key, None),
             other => return Err(Stop::failed(other.to_string(), "A or T for each key")),
         };
         if !keys.contains(&key) || answers.iter().any(|(known, _)| *known == key) {
@@ -275,11 +275,11 @@ fn end_together_with_a_wait(bench: &mut Bench) -> Verdict {
         }
         answers.push((key, token));
     }
-    waiter.sentinel(&bench.key("nothing-more"))?;
+    waiter.sentinel(&context.key("nothing-more"))?;
     for (key, token) in &answers {
         match token {
-            Some(token) => waiter.give_back(*token, key)?,
-            None => bench.expect_free(key, "after `T` the key is free")?,
+            Some(token) => waiter.unlock(*token, key)?,
+            None => context.expect_free(key, "after `T` the key is free")?,
         }
     }
     Ok(())

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
-use super::super::peer::Heard;
+use super::super::context::CaseContext;
+use super::super::peer::Received;
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new("locks/free-key", &["OP-1"], "An acquire of a free key creates a hold and gets `A`.", free_key),
     Case::new(
         "locks/held-key-wait-0",
@@ -72,95 +72,95 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-fn free_key(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
+fn free_key(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
     for (wait, name) in [(0, "now"), (30, "with-a-wait")] {
-        let (key, owner) = (bench.key(name), bench.owner());
+        let (key, owner) = (context.key(name), context.owner());
         peer.acquire(wait, 30, owner, &key)?;
-        let token = peer.granted(owner, &key)?;
-        bench.expect_held(&key, "a grant creates a hold")?;
-        peer.give_back(token, &key)?;
+        let token = peer.expect_grant(owner, &key)?;
+        context.expect_held(&key, "a grant creates a hold")?;
+        peer.unlock(token, &key)?;
     }
     Ok(())
 }
 
-fn held_key_wait_0(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut peer] = [bench.peer()?, bench.peer()?];
-    let (key, owner) = (bench.key("k"), bench.owner());
-    let token = holder.take(60, 1, &key)?;
+fn held_key_wait_0(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut peer] = [context.peer()?, context.peer()?];
+    let (key, owner) = (context.key("k"), context.owner());
+    let token = holder.lock(60, 1, &key)?;
     peer.acquire(0, 60, owner, &key)?;
     // Replies may be reordered, but the sentinel's reply proves that the acquire has taken effect.
     let timed_out = Reply::TimedOut { owner, key: key.clone() };
-    let sentinel = Reply::NotHeld { token: 1, key: bench.key("sentinel") };
-    peer.release(1, &bench.key("sentinel"))?;
+    let sentinel = Reply::NotHeld { token: 1, key: context.key("sentinel") };
+    peer.release(1, &context.key("sentinel"))?;
     let mut is_answered = false;
     loop {
-        match peer.hear("T, and N for the following release")? {
-            Heard::Reply(reply) if reply == sentinel => break,
-            Heard::Reply(reply) if reply == timed_out && !is_answered => is_answered = true,
+        match peer.recv("T, and N for the following release")? {
+            Received::Reply(reply) if reply == sentinel => break,
+            Received::Reply(reply) if reply == timed_out && !is_answered => is_answered = true,
             other => return Err(Stop::failed(other.to_string(), "T, and N for the following release")),
         }
     }
-    holder.give_back(token, &key)?;
+    holder.unlock(token, &key)?;
     if !is_answered {
         peer.expect(&timed_out)?;
     }
-    bench.expect_free(&key, "an acquire with wait 0 is not queued")
+    context.expect_free(&key, "an acquire with wait 0 is not queued")
 }
 
-fn release(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("k");
-    let token = peer.take(60, 1, &key)?;
-    peer.give_back(token, &key)?;
-    bench.expect_free(&key, "a release ends the hold")?;
+fn release(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("k");
+    let token = peer.lock(60, 1, &key)?;
+    peer.unlock(token, &key)?;
+    context.expect_free(&key, "a release ends the hold")?;
     peer.release(token, &key)?;
     peer.expect(&Reply::NotHeld { token, key })
 }
 
-fn grant_on_release(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
-    let first = holder.take(60, 1, &key)?;
+fn grant_on_release(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
+    let first = holder.lock(60, 1, &key)?;
     waiter.acquire(60, 60, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
-    holder.give_back(first, &key)?;
-    let second = waiter.granted(2, &key)?;
+    waiter.sentinel(&context.key("queued"))?;
+    holder.unlock(first, &key)?;
+    let second = waiter.expect_grant(2, &key)?;
     if second <= first {
         return Err(Stop::failed(format!("token {second} after {first}"), "a greater token"));
     }
-    bench.expect_held(&key, "the waiter holds the key")?;
-    waiter.give_back(second, &key)
+    context.expect_held(&key, "the waiter holds the key")?;
+    waiter.unlock(second, &key)
 }
 
-fn wait_runs_out(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let (key, owner) = (bench.key("k"), bench.owner());
-    holder.take(60, 1, &key)?;
+fn wait_runs_out(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let (key, owner) = (context.key("k"), context.owner());
+    holder.lock(60, 1, &key)?;
     let start = Instant::now();
     waiter.acquire(2, 60, owner, &key)?;
     waiter.expect(&Reply::TimedOut { owner, key })?;
-    bench.in_time("`T`", start, Duration::from_secs(2), waiter.heard_at())
+    context.expect_on_time("`T`", start, Duration::from_secs(2), waiter.received_at())
 }
 
 /// L13
-fn nothing_after_t(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let (key, owner) = (bench.key("k"), bench.owner());
-    let token = holder.take(60, 1, &key)?;
+fn nothing_after_t(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let (key, owner) = (context.key("k"), context.owner());
+    let token = holder.lock(60, 1, &key)?;
     waiter.acquire(1, 60, owner, &key)?;
     waiter.expect(&Reply::TimedOut { owner, key: key.clone() })?;
-    holder.give_back(token, &key)?;
-    waiter.sentinel(&bench.key("nothing-more"))?;
-    bench.expect_free(&key, "the key is not granted to a request that has timed out")
+    holder.unlock(token, &key)?;
+    waiter.sentinel(&context.key("nothing-more"))?;
+    context.expect_free(&key, "the key is not granted to a request that has timed out")
 }
 
 /// L08
-fn wrong_releases(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let [a, b, unknown] = [bench.key("a"), bench.key("b"), bench.key("unknown")];
-    let token_a = peer.take(60, 1, &a)?;
-    let token_b = peer.take(60, 2, &b)?;
+fn wrong_releases(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let [a, b, unknown] = [context.key("a"), context.key("b"), context.key("unknown")];
+    let token_a = peer.lock(60, 1, &a)?;
+    let token_b = peer.lock(60, 2, &b)?;
     for (token, key) in [
         (token_a, &b),
         (token_b, &a),
@@ -174,41 +174,41 @@ fn wrong_releases(bench: &mut Bench) -> Verdict {
         peer.expect(&Reply::NotHeld { token, key: key.clone() })?;
     }
     for (token, key) in [(token_a, &a), (token_b, &b)] {
-        bench.expect_held(key, "a release with the wrong token has no effect")?;
-        peer.give_back(token, key)?;
+        context.expect_held(key, "a release with the wrong token has no effect")?;
+        peer.unlock(token, key)?;
     }
     Ok(())
 }
 
-fn release_elsewhere(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut other] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
-    let token = holder.take(60, 1, &key)?;
-    other.give_back(token, &key)?;
-    bench.expect_free(&key, "the token alone authorizes a release")
+fn release_elsewhere(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut other] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
+    let token = holder.lock(60, 1, &key)?;
+    other.unlock(token, &key)?;
+    context.expect_free(&key, "the token alone authorizes a release")
 }
 
 /// L05
-fn release_twice_in_one_write(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
-    let token = holder.take(60, 1, &key)?;
+fn release_twice_in_one_write(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
+    let token = holder.lock(60, 1, &key)?;
     waiter.acquire(60, 60, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
+    waiter.sentinel(&context.key("queued"))?;
     holder.send(&wire::release(token, &key).repeat(2))?;
     super::expect_in_any_order(
         &mut holder,
         [Reply::Released { token, key: key.clone() }, Reply::NotHeld { token, key: key.clone() }],
     )?;
-    let token = waiter.granted(2, &key)?;
-    bench.expect_held(&key, "the second release does not end the next hold")?;
-    waiter.give_back(token, &key)
+    let token = waiter.expect_grant(2, &key)?;
+    context.expect_held(&key, "the second release does not end the next hold")?;
+    waiter.unlock(token, &key)
 }
 
-fn in_order(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let key = bench.key("k");
-    let old = peer.take(60, 1, &key)?;
+fn in_order(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let key = context.key("k");
+    let old = peer.lock(60, 1, &key)?;
     // The replies may arrive in any order, but only in-order execution produces this set of replies.
     let frames = [
         wire::acquire(0, 60, 2, &key),
@@ -220,54 +220,54 @@ fn in_order(bench: &mut Bench) -> Verdict {
     let mut token = None;
     let mut others = Vec::new();
     for _ in 0..4 {
-        match peer.hear("T for owner 2, R, A for owner 3, T for owner 4")? {
-            Heard::Reply(Reply::Acquired { token: new, owner: 3, key: name }) if name == key => {
+        match peer.recv("T for owner 2, R, A for owner 3, T for owner 4")? {
+            Received::Reply(Reply::Acquired { token: new, owner: 3, key: name }) if name == key => {
                 token = Some(new);
             }
-            Heard::Reply(reply) => others.push(reply),
-            over => return Err(Stop::failed(over.to_string(), "four replies")),
+            Received::Reply(reply) => others.push(reply),
+            closed => return Err(Stop::failed(closed.to_string(), "four replies")),
         }
     }
-    for right in [
+    for expected in [
         Reply::TimedOut { owner: 2, key: key.clone() },
         Reply::Released { token: old, key: key.clone() },
         Reply::TimedOut { owner: 4, key: key.clone() },
     ] {
-        if !others.contains(&right) {
+        if !others.contains(&expected) {
             return Err(Stop::failed(
-                format!("no {right}"),
+                format!("no {expected}"),
                 "T for owner 2, R, A for owner 3, T for owner 4",
             ));
         }
     }
     match token {
-        Some(token) => peer.give_back(token, &key),
+        Some(token) => peer.unlock(token, &key),
         None => Err(Stop::failed("no A for owner 3", "T for owner 2, R, A for owner 3, T for owner 4")),
     }
 }
 
-fn waiting_blocks_nobody(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut peer] = [bench.peer()?, bench.peer()?];
-    let [contended, free] = [bench.key("contended"), bench.key("free")];
-    let token = holder.take(60, 1, &contended)?;
+fn waiting_blocks_nobody(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut peer] = [context.peer()?, context.peer()?];
+    let [contended, free] = [context.key("contended"), context.key("free")];
+    let token = holder.lock(60, 1, &contended)?;
     peer.send(&[wire::acquire(60, 60, 2, &contended), wire::acquire(60, 60, 3, &free)].concat())?;
-    let other = peer.granted(3, &free)?;
-    peer.give_back(other, &free)?;
-    holder.give_back(token, &contended)?;
-    let token = peer.granted(2, &contended)?;
-    peer.give_back(token, &contended)
+    let other = peer.expect_grant(3, &free)?;
+    peer.unlock(other, &free)?;
+    holder.unlock(token, &contended)?;
+    let token = peer.expect_grant(2, &contended)?;
+    peer.unlock(token, &contended)
 }
 
-fn two_owners_two_answers(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.peer()?;
-    let owners: Vec<u64> = (0..8).map(|_| bench.owner()).collect();
-    let key = |owner: &u64| bench.key(&format!("{owner:x}"));
+fn two_owners_two_answers(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.peer()?;
+    let owners: Vec<u64> = (0..8).map(|_| context.owner()).collect();
+    let key = |owner: &u64| context.key(&format!("{owner:x}"));
     let frames: Vec<u8> = owners.iter().flat_map(|owner| wire::acquire(0, 30, *owner, key(owner))).collect();
     peer.send(&frames)?;
     let mut tokens = Vec::new();
     for _ in &owners {
-        match peer.hear("one A for each request")? {
-            Heard::Reply(Reply::Acquired { token, owner, key: name })
+        match peer.recv("one A for each request")? {
+            Received::Reply(Reply::Acquired { token, owner, key: name })
                 if owners.contains(&owner)
                     && name == key(&owner)
                     && !tokens.iter().any(|&(other, known)| other == owner || known == token) =>
@@ -282,5 +282,5 @@ fn two_owners_two_answers(bench: &mut Bench) -> Verdict {
             }
         }
     }
-    tokens.iter().try_for_each(|(owner, token)| peer.give_back(*token, &key(owner)))
+    tokens.iter().try_for_each(|(owner, token)| peer.unlock(*token, &key(owner)))
 }

@@ -19,13 +19,13 @@ mod tls;
 mod v3;
 mod vectors;
 
-use super::bench::Bench;
-use super::peer::{Heard, Peer};
+use super::context::CaseContext;
+use super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::Reply;
 
 /// Returns all cases in report order.
-pub(super) fn all() -> impl Iterator<Item = Case<Bench>> {
+pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
     [
         handshake::CASES,
         framing::CASES,
@@ -57,14 +57,14 @@ pub(super) fn all() -> impl Iterator<Item = Case<Bench>> {
 fn expect_in_any_order(peer: &mut Peer, replies: impl IntoIterator<Item = Reply>) -> Verdict {
     let mut due: Vec<Reply> = replies.into_iter().collect();
     while let Some(one) = due.last() {
-        let right = format!("{one}, and {} more", due.len() - 1);
-        match peer.hear(&right)? {
+        let expected = format!("{one}, and {} more", due.len() - 1);
+        match peer.recv(&expected)? {
             // Search from the front, because replies usually arrive in order.
-            Heard::Reply(reply) => match due.iter().position(|due| *due == reply) {
+            Received::Reply(reply) => match due.iter().position(|due| *due == reply) {
                 Some(at) => _ = due.remove(at),
-                None => return Err(Stop::failed(reply.to_string(), right)),
+                None => return Err(Stop::failed(reply.to_string(), expected)),
             },
-            over => return Err(Stop::failed(over.to_string(), right)),
+            closed => return Err(Stop::failed(closed.to_string(), expected)),
         }
     }
     Ok(())

@@ -3,14 +3,14 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
+use super::super::context::CaseContext;
 use crate::case::{Case, Verdict};
 use crate::wire::Reply;
 
 /// Long enough to trigger any 60 s timeout.
 const LONG: Duration = Duration::from_secs(65);
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "slow/quiet-connections",
         &["TR-5"],
@@ -42,49 +42,49 @@ pub(super) const CASES: &[Case<Bench>] = &[
     .long(),
 ];
 
-fn quiet_connections(bench: &mut Bench) -> Verdict {
-    let [mut fresh, mut used] = [bench.peer()?, bench.peer()?];
-    used.sentinel(&bench.key("before"))?;
+fn quiet_connections(context: &mut CaseContext) -> Verdict {
+    let [mut fresh, mut used] = [context.peer()?, context.peer()?];
+    used.sentinel(&context.key("before"))?;
     sleep(LONG);
-    fresh.sentinel(&bench.key("fresh"))?;
-    used.sentinel(&bench.key("used"))
+    fresh.sentinel(&context.key("fresh"))?;
+    used.sentinel(&context.key("used"))
 }
 
-fn longest_wait_and_lease(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
-    let token = holder.take(250, 1, &key)?;
+fn longest_wait_and_lease(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
+    let token = holder.lock(250, 1, &key)?;
     waiter.acquire(255, 250, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
+    waiter.sentinel(&context.key("queued"))?;
     sleep(LONG);
-    holder.give_back(token, &key)?;
-    let token = waiter.granted(2, &key)?;
-    waiter.give_back(token, &key)
+    holder.unlock(token, &key)?;
+    let token = waiter.expect_grant(2, &key)?;
+    waiter.unlock(token, &key)
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn lease_of_a_minute(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
+fn lease_of_a_minute(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
     let start = Instant::now();
-    holder.take(60, 1, &key)?;
+    holder.lock(60, 1, &key)?;
     waiter.acquire(255, 60, 2, &key)?;
-    waiter.sentinel(&bench.key("queued"))?;
-    let patience = MINUTE + bench.settings().timeout;
-    let token = waiter.granted_within(patience, 2, &key)?;
-    bench.in_time("the waiter's grant", start, MINUTE, waiter.heard_at())?;
-    waiter.give_back(token, &key)
+    waiter.sentinel(&context.key("queued"))?;
+    let timeout = MINUTE + context.settings().timeout;
+    let token = waiter.expect_grant_within(timeout, 2, &key)?;
+    context.expect_on_time("the waiter's grant", start, MINUTE, waiter.received_at())?;
+    waiter.unlock(token, &key)
 }
 
-fn wait_of_a_minute(bench: &mut Bench) -> Verdict {
-    let [mut holder, mut waiter] = [bench.peer()?, bench.peer()?];
-    let key = bench.key("k");
-    let token = holder.take(250, 1, &key)?;
+fn wait_of_a_minute(context: &mut CaseContext) -> Verdict {
+    let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
+    let key = context.key("k");
+    let token = holder.lock(250, 1, &key)?;
     let start = Instant::now();
     waiter.acquire(60, 60, 2, &key)?;
-    let patience = MINUTE + bench.settings().timeout;
-    waiter.expect_within(patience, &Reply::TimedOut { owner: 2, key: key.clone() })?;
-    bench.in_time("`T`", start, MINUTE, waiter.heard_at())?;
-    bench.peer()?.give_back(token, &key)
+    let timeout = MINUTE + context.settings().timeout;
+    waiter.expect_within(timeout, &Reply::TimedOut { owner: 2, key: key.clone() })?;
+    context.expect_on_time("`T`", start, MINUTE, waiter.received_at())?;
+    context.peer()?.unlock(token, &key)
 }

@@ -3,14 +3,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
+use super::super::context::CaseContext;
 use super::super::peer::Peer;
 use super::super::wires::Wire;
 use crate::case::{Case, Stop, Verdict};
 use crate::transcript::readable;
 use crate::wire::{Reply, acquire_t2, release};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "t2/wrong-response",
         &["W2-6"],
@@ -66,125 +66,126 @@ pub(super) const CASES: &[Case<Bench>] = &[
 ];
 
 fn acquire(peer: &mut Peer, wait: u16, lease: u16, owner: u64, key: &[u8]) -> Verdict {
-    let meaning = format!("acquire {}: wait {wait} s, lease {lease} s, owner {owner}", readable(key));
-    peer.send_meaning(&acquire_t2(wait, lease, owner, key), &meaning)
+    let description = format!("acquire {}: wait {wait} s, lease {lease} s, owner {owner}", readable(key));
+    peer.send_described(&acquire_t2(wait, lease, owner, key), &description)
 }
 
 /// Acquires a key, waiting indefinitely, and returns the token.
-fn take(peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
+fn lock(peer: &mut Peer, owner: u64, key: &[u8]) -> Result<u64, Stop> {
     acquire(peer, 0, 60, owner, key)?;
-    peer.granted(owner, key)
+    peer.expect_grant(owner, key)
 }
 
-fn wrong_response(bench: &mut Bench) -> Verdict {
-    if bench.settings().secret.is_empty() {
+fn wrong_response(context: &mut CaseContext) -> Verdict {
+    if context.settings().secret.is_empty() {
         return Err(Stop::not_run("requires a server with a secret (--secret-file)"));
     }
-    let mut peer = bench.stranger_over(Wire::T2)?;
+    let mut peer = context.connect_over(Wire::T2)?;
     peer.challenge()?;
-    peer.send_meaning(&[&[b'A'; 43][..], b"\n"].concat(), "a wrong response")?;
+    peer.send_described(&[&[b'A'; 43][..], b"\n"].concat(), "a wrong response")?;
     peer.expect_closed()
 }
 
-fn grant_and_release(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let mut peer = bench.t2()?;
+fn grant_and_release(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let mut peer = context.t2()?;
     for owner in [0x0a0a_0a0a_0a0a_0a0a, 0] {
         acquire(&mut peer, 0x0a0a, 10, owner, &key)?;
-        let token = peer.granted(owner, &key)?;
-        peer.give_back(token, &key)?;
+        let token = peer.expect_grant(owner, &key)?;
+        peer.unlock(token, &key)?;
         peer.release(token, &key)?;
         peer.expect(&Reply::NotHeld { token, key: key.clone() })?;
     }
     Ok(())
 }
 
-fn wait_ends(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut peer] = [bench.t2()?, bench.t2()?];
-    take(&mut holder, 1, &key)?;
+fn wait_ends(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut peer] = [context.t2()?, context.t2()?];
+    lock(&mut holder, 1, &key)?;
     let start = Instant::now();
     acquire(&mut peer, 1, 60, 2, &key)?;
     peer.expect(&Reply::TimedOut { owner: 2, key })?;
-    bench.in_time("`T`", start, Duration::from_secs(1), peer.heard_at())
+    context.expect_on_time("`T`", start, Duration::from_secs(1), peer.received_at())
 }
 
-fn endless_wait(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut peer] = [bench.t2()?, bench.t2()?];
-    let token = take(&mut holder, 1, &key)?;
+fn endless_wait(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut peer] = [context.t2()?, context.t2()?];
+    let token = lock(&mut holder, 1, &key)?;
     acquire(&mut peer, 0, 60, 2, &key)?;
-    peer.sentinel(&bench.key("queued"))?;
-    holder.give_back(token, &key)?;
-    let token = peer.granted(2, &key)?;
-    peer.give_back(token, &key)
+    peer.sentinel(&context.key("queued"))?;
+    holder.unlock(token, &key)?;
+    let token = peer.expect_grant(2, &key)?;
+    peer.unlock(token, &key)
 }
 
 /// 257 is encoded as `01 01`, so a server that reads only one byte grants a 1 s lease.
-fn lease_is_not_shortened(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut peer] = [bench.t2()?, bench.t2()?];
+fn lease_is_not_shortened(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut peer] = [context.t2()?, context.t2()?];
     acquire(&mut holder, 1, 257, 1, &key)?;
-    let right = "A, or T";
-    let token = match holder.hear(right)? {
-        super::Heard::Reply(Reply::Acquired { token, owner: 1, .. }) => token,
-        super::Heard::Reply(Reply::TimedOut { owner: 1, .. }) => return Ok(()),
-        other => return Err(Stop::failed(other.to_string(), right)),
+    let expected = "A, or T";
+    let token = match holder.recv(expected)? {
+        super::Received::Reply(Reply::Acquired { token, owner: 1, .. }) => token,
+        super::Received::Reply(Reply::TimedOut { owner: 1, .. }) => return Ok(()),
+        other => return Err(Stop::failed(other.to_string(), expected)),
     };
     acquire(&mut peer, 2, 60, 2, &key)?;
     peer.expect(&Reply::TimedOut { owner: 2, key: key.clone() })?;
-    holder.give_back(token, &key)
+    holder.unlock(token, &key)
 }
 
-fn each_request_is_answered(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.t2()?;
-    for (lease, key) in [(60, &b"with space"[..]), (60, b""), (0, &bench.key("k"))] {
+fn each_request_is_answered(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.t2()?;
+    for (lease, key) in [(60, &b"with space"[..]), (60, b""), (0, &context.key("k"))] {
         acquire(&mut peer, 0, lease, 1, key)?;
         peer.expect(&Reply::TimedOut { owner: 1, key: key.to_vec() })?;
     }
     peer.send(&release(7, b"with space"))?;
     peer.expect(&Reply::NotHeld { token: 7, key: b"with space".to_vec() })?;
-    peer.sentinel(&bench.key("still-open"))
+    peer.sentinel(&context.key("still-open"))
 }
 
-fn same_acquire_that_waits(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut holder, mut lost, mut next, mut again] = [bench.t2()?, bench.t2()?, bench.t2()?, bench.t2()?];
-    let owner = bench.owner();
-    let token = take(&mut holder, 1, &key)?;
+fn same_acquire_that_waits(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut holder, mut lost, mut next, mut again] =
+        [context.t2()?, context.t2()?, context.t2()?, context.t2()?];
+    let owner = context.owner();
+    let token = lock(&mut holder, 1, &key)?;
     acquire(&mut lost, 0, 60, owner, &key)?;
-    lost.sentinel(&bench.key("queued"))?;
+    lost.sentinel(&context.key("queued"))?;
     acquire(&mut next, 0, 60, 3, &key)?;
-    next.sentinel(&bench.key("queued"))?;
+    next.sentinel(&context.key("queued"))?;
     acquire(&mut again, 0, 60, owner, &key)?;
-    again.sentinel(&bench.key("queued"))?;
-    holder.give_back(token, &key)?;
-    let token = again.granted(owner, &key)?;
-    again.give_back(token, &key)?;
-    let token = next.granted(3, &key)?;
-    next.give_back(token, &key)?;
+    again.sentinel(&context.key("queued"))?;
+    holder.unlock(token, &key)?;
+    let token = again.expect_grant(owner, &key)?;
+    again.unlock(token, &key)?;
+    let token = next.expect_grant(3, &key)?;
+    next.unlock(token, &key)?;
     lost.expect(&Reply::Busy { owner, key })
 }
 
-fn same_acquire_that_holds(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut lost, mut next, mut again] = [bench.t2()?, bench.t2()?, bench.t2()?];
-    let owner = bench.owner();
-    let old = take(&mut lost, owner, &key)?;
+fn same_acquire_that_holds(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut lost, mut next, mut again] = [context.t2()?, context.t2()?, context.t2()?];
+    let owner = context.owner();
+    let old = lock(&mut lost, owner, &key)?;
     acquire(&mut next, 0, 60, 3, &key)?;
-    next.sentinel(&bench.key("queued"))?;
+    next.sentinel(&context.key("queued"))?;
     acquire(&mut again, 0, 60, owner, &key)?;
     again.expect(&Reply::Busy { owner, key: key.clone() })?;
-    lost.end_writing()?;
+    lost.half_close()?;
     lost.expect_closed()?;
     let start = Instant::now();
     let token = loop {
         acquire(&mut again, 0, 60, owner, &key)?;
-        let right = "A, or B until the server detects the disconnect";
-        match again.hear(right)? {
-            super::Heard::Reply(Reply::Acquired { token, .. }) => break token,
-            super::Heard::Reply(Reply::Busy { .. }) => bench.not_overdue(start, Duration::ZERO)?,
-            other => return Err(Stop::failed(other.to_string(), right)),
+        let expected = "A, or B until the server detects the disconnect";
+        match again.recv(expected)? {
+            super::Received::Reply(Reply::Acquired { token, .. }) => break token,
+            super::Received::Reply(Reply::Busy { .. }) => context.not_overdue(start, Duration::ZERO)?,
+            other => return Err(Stop::failed(other.to_string(), expected)),
         }
         thread::sleep(Duration::from_millis(10));
     };
@@ -193,25 +194,25 @@ fn same_acquire_that_holds(bench: &mut Bench) -> Verdict {
     }
     again.release(old, &key)?;
     again.expect(&Reply::NotHeld { token: old, key: key.clone() })?;
-    next.sentinel(&bench.key("not-granted-yet"))?;
-    again.give_back(token, &key)?;
-    let token = next.granted(3, &key)?;
-    next.give_back(token, &key)
+    next.sentinel(&context.key("not-granted-yet"))?;
+    again.unlock(token, &key)?;
+    let token = next.expect_grant(3, &key)?;
+    next.unlock(token, &key)
 }
 
-fn token_is_good_elsewhere(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut peer, mut other] = [bench.t2()?, bench.peer()?];
-    let token = take(&mut peer, 1, &key)?;
+fn token_is_good_elsewhere(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut peer, mut other] = [context.t2()?, context.peer()?];
+    let token = lock(&mut peer, 1, &key)?;
     other.acquire(0, 5, 2, &key)?;
     other.expect(&Reply::TimedOut { owner: 2, key: key.clone() })?;
-    other.give_back(token, &key)?;
-    let next = other.take(60, 2, &key)?;
+    other.unlock(token, &key)?;
+    let next = other.lock(60, 2, &key)?;
     if next <= token {
         return Err(Stop::failed(
             format!("token {next} after {token}"),
             "tokens increase across all protocol variants",
         ));
     }
-    peer.give_back(next, &key)
+    peer.unlock(next, &key)
 }

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
-use super::super::peer::{Heard, Peer};
+use super::super::context::CaseContext;
+use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
 
 /// The time allowed from accept to successful authentication, including the TLS handshake (`TR-7`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "tls/plain-text",
         &["TR-2", "TR-3"],
@@ -27,31 +27,31 @@ pub(super) const CASES: &[Case<Bench>] = &[
 ];
 
 /// N06
-fn plain_text(bench: &mut Bench) -> Verdict {
+fn plain_text(context: &mut CaseContext) -> Verdict {
     for text in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n"] {
         let start = Instant::now();
-        let mut peer = bench.beneath_tls()?;
-        peer.send_meaning(text, "plaintext")?;
-        expect_disconnected(bench, &mut peer)?;
-        bench.not_overdue(start, HANDSHAKE_TIMEOUT)?;
+        let mut peer = context.connect_plaintext()?;
+        peer.send_described(text, "plaintext")?;
+        expect_disconnected(context, &mut peer)?;
+        context.not_overdue(start, HANDSHAKE_TIMEOUT)?;
     }
     Ok(())
 }
 
 /// N04
-fn silence(bench: &mut Bench) -> Verdict {
+fn silence(context: &mut CaseContext) -> Verdict {
     let start = Instant::now();
-    let mut peer = bench.beneath_tls()?;
-    expect_disconnected(bench, &mut peer)?;
-    bench.in_time("a close", start, HANDSHAKE_TIMEOUT, peer.heard_at())
+    let mut peer = context.connect_plaintext()?;
+    expect_disconnected(context, &mut peer)?;
+    context.expect_on_time("a close", start, HANDSHAKE_TIMEOUT, peer.received_at())
 }
 
 /// Expects a close, preceded by nothing but an optional TLS alert.
-fn expect_disconnected(bench: &Bench, peer: &mut Peer) -> Verdict {
+fn expect_disconnected(context: &CaseContext, peer: &mut Peer) -> Verdict {
     const ALERT: u8 = 0x15;
-    const RIGHT: &str = "a close, optionally preceded by a TLS alert";
-    match peer.hear_raw(HANDSHAKE_TIMEOUT + bench.settings().timeout, RIGHT)? {
-        (bytes, Heard::End | Heard::Reset) if bytes.first().is_none_or(|&byte| byte == ALERT) => Ok(()),
-        (bytes, _) => Err(Stop::failed(crate::transcript::readable(&bytes), RIGHT)),
+    const EXPECTED: &str = "a close, optionally preceded by a TLS alert";
+    match peer.recv_raw(HANDSHAKE_TIMEOUT + context.settings().timeout, EXPECTED)? {
+        (bytes, Received::Eof | Received::Reset) if bytes.first().is_none_or(|&byte| byte == ALERT) => Ok(()),
+        (bytes, _) => Err(Stop::failed(crate::transcript::readable(&bytes), EXPECTED)),
     }
 }

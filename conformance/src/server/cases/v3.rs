@@ -3,14 +3,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::super::bench::Bench;
+use super::super::context::CaseContext;
 use super::super::v3::Peer;
 use super::super::wires::Wire;
 use crate::case::{Case, Stop, Verdict};
 use crate::wire::v3::{Frame, acquire, release, set};
 use crate::wire::{self, Reply};
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "v3/fresh-nonces",
         &["W3-1"],
@@ -100,10 +100,10 @@ pub(super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-fn fresh_nonces(bench: &mut Bench) -> Verdict {
+fn fresh_nonces(context: &mut CaseContext) -> Verdict {
     let mut nonces = Vec::new();
     for _ in 0..4 {
-        let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
+        let mut peer = Peer::new(context.connect_over(Wire::V3)?);
         let nonce = peer.hello()?.nonce;
         if nonces.contains(&nonce) {
             return Err(Stop::failed("the same nonce twice", "a unique nonce"));
@@ -113,95 +113,95 @@ fn fresh_nonces(bench: &mut Bench) -> Verdict {
     Ok(())
 }
 
-fn wrong_proof(bench: &mut Bench) -> Verdict {
-    let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
+fn wrong_proof(context: &mut CaseContext) -> Verdict {
+    let mut peer = Peer::new(context.connect_over(Wire::V3)?);
     let hello = peer.hello()?;
     let wrong = hello.proof(b"certainly not the secret");
     // A request pipelined after the wrong proof must not be executed.
-    let key = bench.key("k");
-    let behind = Frame::new(b'A', 1, acquire(0, 60, &key)).encode();
-    peer.stream.send_meaning(&[wrong, behind].concat(), "a wrong proof, and an acquire")?;
+    let key = context.key("k");
+    let later = Frame::new(b'A', 1, acquire(0, 60, &key)).encode();
+    peer.stream.send_described(&[wrong, later].concat(), "a wrong proof, and an acquire")?;
     peer.expect_byte(0, "00, rejected")?;
     peer.expect_silent_close()?;
-    let mut peer = bench.v3()?;
-    let token = peer.take(60, &key)?;
-    peer.give_back(token, &key)
+    let mut peer = context.v3()?;
+    let token = peer.lock(60, &key)?;
+    peer.unlock(token, &key)
 }
 
-fn end_inside_the_proof(bench: &mut Bench) -> Verdict {
-    let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
+fn end_inside_the_proof(context: &mut CaseContext) -> Verdict {
+    let mut peer = Peer::new(context.connect_over(Wire::V3)?);
     let proof = peer.hello()?.proof(b"whatever");
-    peer.stream.send_meaning(&proof[..31], "a proof without its last byte")?;
-    peer.stream.end_writing()?;
+    peer.stream.send_described(&proof[..31], "a proof without its last byte")?;
+    peer.stream.half_close()?;
     peer.expect_silent_close()
 }
 
-fn silence(bench: &mut Bench) -> Verdict {
+fn silence(context: &mut CaseContext) -> Verdict {
     let start = Instant::now();
-    let mut peer = Peer::new(bench.stranger_over(Wire::V3)?);
+    let mut peer = Peer::new(context.connect_over(Wire::V3)?);
     peer.hello()?;
-    peer.stream.be_patient(Duration::from_secs(10));
+    peer.stream.extend_timeout(Duration::from_secs(10));
     peer.expect_silent_close()?;
-    bench.in_time("a close", start, Duration::from_secs(10), peer.heard_at())
+    context.expect_on_time("a close", start, Duration::from_secs(10), peer.received_at())
 }
 
-fn grant_and_release(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let [mut peer, mut other] = [bench.v3()?, bench.v3()?];
-    let token = peer.take(60, &key)?;
-    other.expect_taken(&key)?;
+fn grant_and_release(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let [mut peer, mut other] = [context.v3()?, context.v3()?];
+    let token = peer.lock(60, &key)?;
+    other.expect_held(&key)?;
     // The token alone authorizes a release, on any connection.
-    other.give_back(token, &key)?;
-    let id = peer.ask(b'R', release(token, &key))?;
+    other.unlock(token, &key)?;
+    let id = peer.send_request(b'R', release(token, &key))?;
     peer.expect(b'N', id, &[])?;
-    let next = peer.take(60, &key)?;
+    let next = peer.lock(60, &key)?;
     if next <= token {
         return Err(Stop::failed(format!("token {next} after {token}"), "increasing tokens"));
     }
-    peer.give_back(next, &key)
+    peer.unlock(next, &key)
 }
 
-fn byte_by_byte(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.v3()?;
-    let mut key = bench.key("k\0\t");
+fn byte_by_byte(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.v3()?;
+    let mut key = context.key("k\0\t");
     key.resize(128, b'x');
     let id = 0x0a0a_000a_ff0a_0a0a;
     for (at, byte) in Frame::new(b'A', id, acquire(10, 60, &key)).encode().into_iter().enumerate() {
-        peer.stream.send_meaning(&[byte], "one byte")?;
+        peer.stream.send_described(&[byte], "one byte")?;
         if at == 0 {
             // Let the server read the op byte on its own.
             thread::sleep(Duration::from_millis(500));
         }
     }
-    let token = peer.granted(b'A', id)?;
-    peer.give_back(token, &key)
+    let token = peer.expect_grant(b'A', id)?;
+    peer.unlock(token, &key)
 }
 
-fn each_reply_its_id(bench: &mut Bench) -> Verdict {
-    let keys = ["a", "b", "c"].map(|name| bench.key(name));
-    let [mut holder, mut peer] = [bench.v3()?, bench.v3()?];
+fn each_reply_its_id(context: &mut CaseContext) -> Verdict {
+    let keys = ["a", "b", "c"].map(|name| context.key(name));
+    let [mut holder, mut peer] = [context.v3()?, context.v3()?];
     let mut tokens = Vec::new();
     for key in &keys {
-        tokens.push(holder.take(60, key)?);
+        tokens.push(holder.lock(60, key)?);
     }
     let mut ids = Vec::new();
     for key in &keys {
-        ids.push(peer.ask(b'A', acquire(60, 60, key))?);
+        ids.push(peer.send_request(b'A', acquire(60, 60, key))?);
     }
-    peer.sentinel(&bench.key("queued"))?;
+    peer.sentinel(&context.key("queued"))?;
     for at in [1, 2, 0] {
-        holder.give_back(tokens[at], &keys[at])?;
-        let token = peer.granted(b'A', ids[at])?;
-        peer.give_back(token, &keys[at])?;
+        holder.unlock(tokens[at], &keys[at])?;
+        let token = peer.expect_grant(b'A', ids[at])?;
+        peer.unlock(token, &keys[at])?;
     }
     Ok(())
 }
 
-fn refused_requests(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.v3()?;
-    let [a, b] = ["a", "b"].map(|name| bench.key(name));
-    let long = bench.key_of_len(129);
-    let many: Vec<Vec<u8>> = (0..17).map(|at| bench.key(&format!("{at:02}"))).collect();
+fn refused_requests(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.v3()?;
+    let [a, b] = ["a", "b"].map(|name| context.key(name));
+    let long = context.key_of_len(129);
+    let many: Vec<Vec<u8>> = (0..17).map(|at| context.key(&format!("{at:02}"))).collect();
     let many: Vec<&[u8]> = many.iter().map(Vec::as_slice).collect();
     let refused = [
         (b'A', acquire(0, 5, b"with space"), 1),
@@ -219,15 +219,15 @@ fn refused_requests(bench: &mut Bench) -> Verdict {
         (b'R', release(0, &a), 7),
     ];
     for (op, fields, code) in refused {
-        let id = peer.ask(op, fields)?;
+        let id = peer.send_request(op, fields)?;
         peer.expect(b'E', id, &[code])?;
     }
-    let token = peer.take(60, &a)?;
-    peer.give_back(token, &a)
+    let token = peer.lock(60, &a)?;
+    peer.unlock(token, &a)
 }
 
-fn no_requests(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
+fn no_requests(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
     let frames = [
         ("an unknown op", b"Z\0\x08".to_vec()),
         ("an acquire without a lease", Frame::new(b'A', 1, [5]).encode()),
@@ -235,128 +235,129 @@ fn no_requests(bench: &mut Bench) -> Verdict {
         ("id 0", Frame::new(b'A', 0, acquire(0, 5, &key)).encode()),
     ];
     for (what, bytes) in frames {
-        let mut peer = bench.v3()?;
-        peer.stream.send_meaning(&bytes, what)?;
+        let mut peer = context.v3()?;
+        peer.stream.send_described(&bytes, what)?;
         peer.expect_silent_close()?;
     }
     Ok(())
 }
 
-fn early_timeout(bench: &mut Bench) -> Verdict {
+fn early_timeout(context: &mut CaseContext) -> Verdict {
     const WAIT: Duration = Duration::from_secs(2);
     /// The minimum margin that counts as early. Smaller differences are round-trip jitter.
     const EARLY: Duration = Duration::from_millis(5);
-    let key = bench.key("k");
-    let mut holder = bench.v3()?;
-    holder.take(60, &key)?;
+    let key = context.key("k");
+    let mut holder = context.v3()?;
+    holder.lock(60, &key)?;
     // Use the minimum of several samples, so that a scheduling delay on this machine neither hides nor causes
     // a failure.
-    let mut trip = Duration::MAX;
+    let mut round_trip = Duration::MAX;
     for _ in 0..5 {
         let start = Instant::now();
-        holder.expect_taken(&key)?;
-        trip = trip.min(holder.heard_at().saturating_duration_since(start));
+        holder.expect_held(&key)?;
+        round_trip = round_trip.min(holder.received_at().saturating_duration_since(start));
     }
     let mut waiters = Vec::new();
     for _ in 0..5 {
-        let mut peer = bench.v3()?;
+        let mut peer = context.v3()?;
         let start = Instant::now();
-        waiters.push((peer.ask(b'A', acquire(2, 5, &key))?, start, peer));
+        waiters.push((peer.send_request(b'A', acquire(2, 5, &key))?, start, peer));
         thread::sleep(Duration::from_millis(100));
     }
-    let mut least = Duration::MAX;
+    let mut earliest = Duration::MAX;
     for (id, start, peer) in &mut waiters {
         peer.expect(b'T', *id, &[])?;
-        least = least.min(peer.heard_at().saturating_duration_since(*start));
+        earliest = earliest.min(peer.received_at().saturating_duration_since(*start));
     }
-    let (got, right) = (format!("`T` after {:.3} s", least.as_secs_f64()), "`T` after 1 to 2 s");
-    match least {
-        early if early <= WAIT - Duration::from_secs(1) => Err(Stop::failed(got, right)),
-        late if late >= WAIT - EARLY + trip => Err(Stop::late(got, right)),
+    let (got, expected) = (format!("`T` after {:.3} s", earliest.as_secs_f64()), "`T` after 1 to 2 s");
+    match earliest {
+        early if early <= WAIT - Duration::from_secs(1) => Err(Stop::failed(got, expected)),
+        late if late >= WAIT - EARLY + round_trip => Err(Stop::late(got, expected)),
         _ => Ok(()),
     }
 }
 
-fn set_has_one_token(bench: &mut Bench) -> Verdict {
-    let [a, b, c] = ["a", "b", "c"].map(|name| bench.key(name));
-    let mut peer = bench.v3()?;
-    let id = peer.ask(b'S', acquire(0, 60, &set(&[&a, &b, &c])))?;
-    let token = peer.granted(b'S', id)?;
+fn set_has_one_token(context: &mut CaseContext) -> Verdict {
+    let [a, b, c] = ["a", "b", "c"].map(|name| context.key(name));
+    let mut peer = context.v3()?;
+    let id = peer.send_request(b'S', acquire(0, 60, &set(&[&a, &b, &c])))?;
+    let token = peer.expect_grant(b'S', id)?;
     let others = [
         (b'R', release(token, &a)),
         (b'G', release(token, &set(&[&a, &b]))),
-        (b'G', release(token, &set(&[&a, &b, &c, &bench.key("d")]))),
+        (b'G', release(token, &set(&[&a, &b, &c, &context.key("d")]))),
     ];
     for (op, fields) in others {
-        let id = peer.ask(op, fields)?;
+        let id = peer.send_request(op, fields)?;
         peer.expect(b'E', id, &[6])?;
     }
     for key in [&a, &b, &c] {
-        peer.expect_taken(key)?;
+        peer.expect_held(key)?;
     }
-    let id = peer.ask(b'G', release(token, &set(&[&a, &b, &c])))?;
+    let id = peer.send_request(b'G', release(token, &set(&[&a, &b, &c])))?;
     peer.expect(b'G', id, &[])?;
     for key in [&a, &b, &c] {
-        let token = peer.take(60, key)?;
-        peer.give_back(token, key)?;
+        let token = peer.lock(60, key)?;
+        peer.unlock(token, key)?;
     }
-    let id = peer.ask(b'G', release(token, &set(&[&a, &b, &c])))?;
+    let id = peer.send_request(b'G', release(token, &set(&[&a, &b, &c])))?;
     peer.expect(b'N', id, &[])
 }
 
-fn set_all_or_none(bench: &mut Bench) -> Verdict {
-    let [a, b] = ["a", "b"].map(|name| bench.key(name));
-    let [mut holder, mut peer] = [bench.v3()?, bench.v3()?];
-    let held = holder.take(60, &b)?;
-    let id = peer.ask(b'S', acquire(0, 60, &set(&[&a, &b])))?;
+fn set_all_or_none(context: &mut CaseContext) -> Verdict {
+    let [a, b] = ["a", "b"].map(|name| context.key(name));
+    let [mut holder, mut peer] = [context.v3()?, context.v3()?];
+    let held = holder.lock(60, &b)?;
+    let id = peer.send_request(b'S', acquire(0, 60, &set(&[&a, &b])))?;
     peer.expect(b'T', id, &[])?;
-    let token = peer.take(60, &a)?;
-    peer.give_back(token, &a)?;
-    holder.give_back(held, &b)
+    let token = peer.lock(60, &a)?;
+    peer.unlock(token, &a)?;
+    holder.unlock(held, &b)
 }
 
-fn set_is_not_overtaken(bench: &mut Bench) -> Verdict {
-    let [a, b] = ["a", "b"].map(|name| bench.key(name));
-    let [mut holder, mut peer, mut newcomer] = [bench.v3()?, bench.v3()?, bench.v3()?];
-    let held = holder.take(60, &a)?;
-    let id = peer.ask(b'S', acquire(60, 60, &set(&[&a, &b])))?;
-    peer.sentinel(&bench.key("queued"))?;
-    newcomer.expect_taken(&b)?;
-    let behind = newcomer.ask(b'A', acquire(60, 60, &b))?;
-    newcomer.sentinel(&bench.key("queued"))?;
-    holder.give_back(held, &a)?;
-    let token = peer.granted(b'S', id)?;
-    newcomer.sentinel(&bench.key("not-granted-yet"))?;
-    let id = peer.ask(b'G', release(token, &set(&[&a, &b])))?;
+fn set_is_not_overtaken(context: &mut CaseContext) -> Verdict {
+    let [a, b] = ["a", "b"].map(|name| context.key(name));
+    let [mut holder, mut peer, mut newcomer] = [context.v3()?, context.v3()?, context.v3()?];
+    let held = holder.lock(60, &a)?;
+    let id = peer.send_request(b'S', acquire(60, 60, &set(&[&a, &b])))?;
+    peer.sentinel(&context.key("queued"))?;
+    newcomer.expect_held(&b)?;
+    let later = newcomer.send_request(b'A', acquire(60, 60, &b))?;
+    newcomer.sentinel(&context.key("queued"))?;
+    holder.unlock(held, &a)?;
+    let token = peer.expect_grant(b'S', id)?;
+    newcomer.sentinel(&context.key("not-granted-yet"))?;
+    let id = peer.send_request(b'G', release(token, &set(&[&a, &b])))?;
     peer.expect(b'G', id, &[])?;
-    let token = newcomer.granted(b'A', behind)?;
-    newcomer.give_back(token, &b)
+    let token = newcomer.expect_grant(b'A', later)?;
+    newcomer.unlock(token, &b)
 }
 
-fn sets_end_as_a_whole(bench: &mut Bench) -> Verdict {
-    let [a, b] = ["a", "b"].map(|name| bench.key(name));
-    let [mut holder, mut peer] = [bench.v3()?, bench.v3()?];
-    let id = holder.ask(b'S', acquire(0, 3, &set(&[&a, &b])))?;
-    holder.granted(b'S', id)?;
-    let ids = [peer.ask(b'A', acquire(60, 60, &b))?, peer.ask(b'A', acquire(60, 60, &a))?];
-    let mut heard = [peer.hear("two grants")?, peer.hear("another grant")?].map(|frame| (frame.op, frame.id));
-    heard.sort_unstable();
-    match heard == ids.map(|id| (b'A', Some(id))) {
+fn sets_end_as_a_whole(context: &mut CaseContext) -> Verdict {
+    let [a, b] = ["a", "b"].map(|name| context.key(name));
+    let [mut holder, mut peer] = [context.v3()?, context.v3()?];
+    let id = holder.send_request(b'S', acquire(0, 3, &set(&[&a, &b])))?;
+    holder.expect_grant(b'S', id)?;
+    let ids = [peer.send_request(b'A', acquire(60, 60, &b))?, peer.send_request(b'A', acquire(60, 60, &a))?];
+    let mut received =
+        [peer.recv("two grants")?, peer.recv("another grant")?].map(|frame| (frame.op, frame.id));
+    received.sort_unstable();
+    match received == ids.map(|id| (b'A', Some(id))) {
         true => Ok(()),
-        false => Err(Stop::failed(format!("{heard:?}"), "a grant of each key")),
+        false => Err(Stop::failed(format!("{received:?}"), "a grant of each key")),
     }
 }
 
-fn token_is_good_elsewhere(bench: &mut Bench) -> Verdict {
-    let key = bench.key("k");
-    let mut peer = bench.v3()?;
-    let mut other = bench.other_than_v3()?;
-    let token = peer.take(60, &key)?;
+fn token_is_good_elsewhere(context: &mut CaseContext) -> Verdict {
+    let key = context.key("k");
+    let mut peer = context.v3()?;
+    let mut other = context.text_peer()?;
+    let token = peer.lock(60, &key)?;
     let wrong = token ^ 1 << 63;
     other.release(wrong, &key)?;
     other.expect(&Reply::NotHeld { token: wrong, key: key.clone() })?;
     other.send(&wire::release(token, &key))?;
     other.expect(&Reply::Released { token, key: key.clone() })?;
-    let next = peer.take(60, &key)?;
-    peer.give_back(next, &key)
+    let next = peer.lock(60, &key)?;
+    peer.unlock(next, &key)
 }

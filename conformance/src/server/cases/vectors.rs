@@ -1,12 +1,12 @@
 //! Replays the test vectors that a server must reject. Valid vectors are skipped, because they would lock
 //! fixed keys.
 
-use super::super::bench::Bench;
+use super::super::context::CaseContext;
 use crate::case::{Case, Failure, Stop, Verdict};
 use crate::vectors::Vector;
 use crate::wire::Reply;
 
-pub(super) const CASES: &[Case<Bench>] = &[
+pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "vectors/requests",
         &["FR-5", "FR-8", "FI-2", "FI-3", "FI-4", "ER-2", "ER-3", "ER-4", "ER-5", "ER-6"],
@@ -24,31 +24,39 @@ pub(super) const CASES: &[Case<Bench>] = &[
 const REQUESTS: &str = include_str!("../../../vectors/requests.txt");
 const HANDSHAKE: &str = include_str!("../../../vectors/handshake.txt");
 
-fn requests(bench: &mut Bench) -> Verdict {
+fn requests(context: &mut CaseContext) -> Verdict {
     let mut count = 0;
     for vector in Vector::parse(REQUESTS) {
-        let mut refusals = Vec::new();
+        let mut reasons = Vec::new();
         let mut is_executed = false;
         for frame in vector.all("frame") {
             match frame.strip_prefix("refused ") {
-                Some(reason) => refusals.push(reason),
+                Some(reason) => reasons.push(reason),
                 None => is_executed = true,
             }
         }
         let end = vector.one("end");
-        if is_executed || end == "inside" || (refusals.is_empty() && end == "between") {
+        if is_executed || end == "inside" || (reasons.is_empty() && end == "between") {
             continue;
         }
         count += 1;
-        named(&vector, refuse(bench, &vector.stream(), &refusals, end.strip_prefix("fatal ")))?;
+        with_vector_name(
+            &vector,
+            expect_rejected(context, &vector.stream(), &reasons, end.strip_prefix("fatal ")),
+        )?;
     }
-    is_some(count)
+    expect_any_tested(count)
 }
 
-fn refuse(bench: &mut Bench, stream: &[u8], refusals: &[&str], fatal: Option<&str>) -> Verdict {
-    let mut peer = bench.peer()?;
-    peer.send_meaning(stream, "the vector's bytes")?;
-    for reason in refusals {
+fn expect_rejected(
+    context: &mut CaseContext,
+    stream: &[u8],
+    reasons: &[&str],
+    fatal: Option<&str>,
+) -> Verdict {
+    let mut peer = context.peer()?;
+    peer.send_described(stream, "the vector's bytes")?;
+    for reason in reasons {
         peer.expect(&Reply::error(reason))?;
     }
     match fatal {
@@ -56,31 +64,31 @@ fn refuse(bench: &mut Bench, stream: &[u8], refusals: &[&str], fatal: Option<&st
             peer.expect_error(reason)?;
             peer.expect_closed()
         }
-        None => peer.sentinel(&bench.key("sentinel")),
+        None => peer.sentinel(&context.key("sentinel")),
     }
 }
 
-fn responses(bench: &mut Bench) -> Verdict {
+fn responses(context: &mut CaseContext) -> Verdict {
     let mut count = 0;
     for vector in Vector::parse(HANDSHAKE) {
         let verdict = vector.one("verdict");
         if vector.one("side") == "server" && matches!(verdict, "bad_request" | "line_too_long") {
             count += 1;
             let refused = (|| {
-                let mut peer = bench.stranger()?;
+                let mut peer = context.connect()?;
                 peer.challenge()?;
-                peer.send_meaning(&vector.stream(), "the vector's bytes")?;
+                peer.send_described(&vector.stream(), "the vector's bytes")?;
                 peer.expect_error(verdict)?;
                 peer.expect_closed()
             })();
-            named(&vector, refused)?;
+            with_vector_name(&vector, refused)?;
         }
     }
-    is_some(count)
+    expect_any_tested(count)
 }
 
 /// Adds the vector's name to a failure.
-fn named(vector: &Vector<'_>, verdict: Verdict) -> Verdict {
+fn with_vector_name(vector: &Vector<'_>, verdict: Verdict) -> Verdict {
     verdict.map_err(|stop| match stop {
         Stop::Failed(Failure { got, right }) => {
             Stop::Failed(Failure { got: format!("{got}, for the vector `{}`", vector.one("case")), right })
@@ -90,6 +98,6 @@ fn named(vector: &Vector<'_>, verdict: Verdict) -> Verdict {
 }
 
 /// Checks that at least one vector was tested.
-fn is_some(count: usize) -> Verdict {
+fn expect_any_tested(count: usize) -> Verdict {
     if count > 0 { Ok(()) } else { Err(Stop::failed("no vector", "vectors in the file")) }
 }

@@ -2,33 +2,37 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Heard, Peer};
+use super::{Peer, Received};
 use crate::case::Stop;
 
 impl Peer {
-    /// Reads exactly `len` bytes, or returns `None` if the stream ends first. `right` describes the expected
-    /// bytes for the failure message.
-    pub(in crate::server) fn take_bytes(&mut self, len: usize, right: &str) -> Result<Option<Vec<u8>>, Stop> {
-        let deadline = Instant::now() + self.patience;
+    /// Reads exactly `len` bytes, or returns `None` if the stream ends first. `expected` describes them
+    /// for the failure message.
+    pub(in crate::server) fn read_exact(
+        &mut self,
+        len: usize,
+        expected: &str,
+    ) -> Result<Option<Vec<u8>>, Stop> {
+        let deadline = Instant::now() + self.timeout;
         loop {
             if let Some(bytes) = self.decoder.take(len) {
                 return Ok(Some(bytes));
             }
-            if self.over.is_some() {
+            if self.closed.is_some() {
                 return Ok(None);
             }
-            self.read(deadline, right)?;
+            self.read(deadline, expected)?;
         }
     }
 
-    /// Records bytes from [`take_bytes`](Self::take_bytes) in the transcript.
-    pub(in crate::server) fn understood(&self, bytes: &[u8], meaning: impl Into<String>) {
-        self.transcript.received(self.last_at, &self.name, bytes, meaning);
+    /// Records bytes from [`read_exact`](Self::read_exact) in the transcript.
+    pub(in crate::server) fn record_received(&self, bytes: &[u8], description: impl Into<String>) {
+        self.transcript.received(self.last_at, &self.name, bytes, description);
     }
 
     /// Extends the timeout by `more`.
-    pub(in crate::server) fn be_patient(&mut self, more: Duration) {
-        self.patience += more;
+    pub(in crate::server) fn extend_timeout(&mut self, more: Duration) {
+        self.timeout += more;
     }
 
     /// Returns the configured secret.
@@ -42,13 +46,17 @@ impl Peer {
     }
 
     /// Reads until the connection closes. Returns the bytes and how the connection ended.
-    pub(crate) fn hear_raw(&mut self, patience: Duration, right: &str) -> Result<(Vec<u8>, Heard), Stop> {
-        let deadline = Instant::now() + patience;
+    pub(crate) fn recv_raw(
+        &mut self,
+        timeout: Duration,
+        expected: &str,
+    ) -> Result<(Vec<u8>, Received), Stop> {
+        let deadline = Instant::now() + timeout;
         loop {
-            if let Some(over) = &self.over {
-                return Ok((self.decoder.rest().to_vec(), over.clone()));
+            if let Some(closed) = &self.closed {
+                return Ok((self.decoder.rest().to_vec(), closed.clone()));
             }
-            self.read(deadline, right)?;
+            self.read(deadline, expected)?;
         }
     }
 }

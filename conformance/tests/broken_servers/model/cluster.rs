@@ -17,7 +17,7 @@ use crate::fault::Fault;
 struct View {
     leader: Option<usize>,
     /// The old leader's table, until the new leader takes it.
-    legacy: Option<Table>,
+    inherited: Option<Table>,
     /// Acquires that a faulty follower forwarded to the leader despite redirecting the client.
     forwarded: Vec<Acquire>,
 }
@@ -35,7 +35,7 @@ impl Member {
     pub(super) fn leader(&self) -> String {
         let leader = self.view.lock().unwrap().leader;
         match self.fault {
-            Some(Fault::NamesItself) if leader.is_some() => self.addresses[self.at].clone(),
+            Some(Fault::AnnouncesItself) if leader.is_some() => self.addresses[self.at].clone(),
             _ => leader.map_or_else(String::new, |leader| self.addresses[leader].clone()),
         }
     }
@@ -52,8 +52,8 @@ impl Member {
     pub(super) fn lead(&self, table: &mut Table) {
         let mut view = self.view.lock().unwrap();
         if view.leader == Some(self.at) {
-            if let Some(legacy) = view.legacy.take() {
-                *table = legacy;
+            if let Some(inherited) = view.inherited.take() {
+                *table = inherited;
             }
             for acquire in view.forwarded.drain(..) {
                 table.acquire(Instant::now(), acquire, 0);
@@ -92,13 +92,13 @@ impl Cluster {
         let at = self.addresses.iter().position(|other| other == address);
         let mut nodes = self.nodes.lock().unwrap();
         let node = at.and_then(|at| nodes.remove(&at)).ok_or_else(|| io::Error::other("no such node"))?;
-        let table = node.end().left_behind();
+        let table = node.stop().after_failover();
         let is_majority =
             nodes.len() > self.addresses.len() / 2 || self.fault == Some(Fault::ServesWithoutMajority);
         let mut view = self.view.lock().unwrap();
         if view.leader == at {
             view.leader = nodes.keys().next().copied().filter(|_| is_majority);
-            view.legacy = Some(table);
+            view.inherited = Some(table);
         } else if !is_majority {
             view.leader = None;
         }

@@ -8,10 +8,10 @@ use ticketing_conformance::wire::{self, Message as _, Reply};
 
 use super::cluster::Member;
 use super::table::Acquire;
-use super::{Rules, error, judge, would_block};
-use crate::fault::{Fault, Instead};
+use super::{Config, error, validate, would_block};
+use crate::fault::{Fault, Unserved};
 
-const MAX_OWED: usize = 64 * 1024;
+const MAX_PENDING_OUTPUT: usize = 64 * 1024;
 
 /// A request to the lock table.
 pub(super) enum Request {
@@ -38,10 +38,10 @@ enum Phase {
 }
 
 pub(super) struct Connection {
-    rules: Rules,
+    config: Config,
     stream: TcpStream,
     nonce: String,
-    instead: Option<Instead>,
+    unserved: Option<Unserved>,
     phase: Phase,
     accepted: Instant,
     last_input: Instant,
@@ -59,19 +59,19 @@ pub(super) struct Connection {
     has_left: bool,
     /// Whether frames are executed despite a wrong response.
     executes_anyway: bool,
-    peer_ended: bool,
+    has_eof: bool,
     has_failed: bool,
     lingers_since: Option<Instant>,
     /// The leader most recently announced on this connection.
-    named: Option<String>,
+    announced_leader: Option<String>,
 }
 
 impl Connection {
     pub(super) fn new(
-        rules: Rules,
+        config: Config,
         stream: TcpStream,
         id: usize,
-        instead: Option<Instead>,
+        unserved: Option<Unserved>,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
@@ -79,10 +79,10 @@ impl Connection {
         socket2::SockRef::from(&stream).set_send_buffer_size(32 * 1024)?;
         let now = Instant::now();
         let mut connection = Self {
-            rules,
+            config,
             stream,
-            nonce: nonce(rules, id),
-            instead,
+            nonce: nonce(config, id),
+            unserved,
             phase: Phase::Handshake,
             accepted: now,
             last_input: now,
@@ -97,12 +97,12 @@ impl Connection {
             is_paused: false,
             has_left: false,
             executes_anyway: false,
-            peer_ended: false,
+            has_eof: false,
             has_failed: false,
             lingers_since: None,
-            named: None,
+            announced_leader: None,
         };
-        connection.say(format!("sha256 {}\n", connection.nonce).as_bytes());
+        connection.send(format!("sha256 {}\n", connection.nonce).as_bytes());
         Ok(connection)
     }
 
@@ -116,32 +116,32 @@ impl Connection {
     }
 
     pub(super) fn reply(&mut self, reply: &Reply) {
-        self.say(&reply.encode());
+        self.send(&reply.encode());
     }
 
     /// Announces the leader if it has changed (`RD-3`).
-    pub(super) fn name_leader(&mut self, leader: &str) {
-        if self.phase != Phase::Open || self.named.as_deref() == Some(leader) {
+    pub(super) fn announce_leader(&mut self, leader: &str) {
+        if self.phase != Phase::Open || self.announced_leader.as_deref() == Some(leader) {
             return;
         }
-        let is_known = self.named.replace(leader.to_owned()).is_some();
-        let is_kept = match self.rules.fault {
-            Some(Fault::NamesNoLeader) => true,
-            Some(Fault::NamesOnlyTheFirstLeader) => is_known,
+        let is_known = self.announced_leader.replace(leader.to_owned()).is_some();
+        let is_suppressed = match self.config.fault {
+            Some(Fault::NeverAnnouncesLeader) => true,
+            Some(Fault::AnnouncesOnlyFirstLeader) => is_known,
             _ => !is_known && leader.is_empty(),
         };
-        if !is_kept {
+        if !is_suppressed {
             self.reply(&Reply::LeaderChanged { leader: leader.into() });
         }
     }
 
     /// Redirects the client without executing its request (`RD-1`).
-    pub(super) fn send_away(&mut self, member: &Member, request: Request) {
+    pub(super) fn redirect(&mut self, member: &Member, request: Request) {
         if matches!(request, Request::Leave) {
             return;
         }
         let leader = member.leader();
-        let mut next = Some(request).filter(|_| self.rules.has(Fault::FollowersForward));
+        let mut next = Some(request).filter(|_| self.config.has(Fault::FollowersForward));
         while let Some(request) = next {
             if let Request::Acquire { lease, owner, key, .. } = request {
                 let (lock, lease) = (key.clone(), Duration::from_secs(lease.into()));
@@ -149,14 +149,14 @@ impl Connection {
             }
             next = self.frame(Instant::now());
         }
-        if leader.is_empty() && self.rules.has(Fault::SilentWithoutLeader) {
+        if leader.is_empty() && self.config.has(Fault::SilentWithoutLeader) {
             return;
         }
-        self.say(&match leader.is_empty() {
+        self.send(&match leader.is_empty() {
             true => error("no_leader"),
             false => Reply::Moved { leader: leader.into() }.encode(),
         });
-        if !self.rules.has(Fault::RedirectsEachRequest) || self.input.is_empty() {
+        if !self.config.has(Fault::RedirectsEachRequest) || self.input.is_empty() {
             self.input.clear();
             self.phase = Phase::Closing;
             self.has_left = true;
@@ -177,21 +177,21 @@ impl Connection {
     /// Reads from the socket and returns whether it made progress.
     pub(super) fn read(&mut self, now: Instant) -> bool {
         self.pause_or_resume(now);
-        let is_deaf = self.phase == Phase::Closing && self.rules.has(Fault::ClosesWithUnreadInput);
-        if self.is_paused || self.peer_ended || self.has_failed || is_deaf {
+        let ignores_input = self.phase == Phase::Closing && self.config.has(Fault::ClosesWithUnreadInput);
+        if self.is_paused || self.has_eof || self.has_failed || ignores_input {
             return false;
         }
         let mut buffer = [0; 4096];
         match self.stream.read(&mut buffer) {
-            Ok(0) => self.peer_ended = true,
+            Ok(0) => self.has_eof = true,
             Ok(len) if self.phase == Phase::Closing && !self.executes_anyway => return len > 0,
             Ok(len) => {
                 self.input.extend(&buffer[..len]);
                 self.last_input = now;
-                if self.rules.has(Fault::FrameTimeoutPerByte) {
+                if self.config.has(Fault::FrameTimeoutPerByte) {
                     self.frame_since = None;
                 }
-                if self.rules.has(Fault::HandshakeTimeoutPerByte) {
+                if self.config.has(Fault::HandshakeTimeoutPerByte) {
                     self.accepted = now;
                 }
             }
@@ -203,10 +203,11 @@ impl Connection {
 
     fn pause_or_resume(&mut self, now: Instant) {
         // Trigger below the pause threshold, because the amount that the kernel buffers varies.
-        self.has_failed |= self.rules.has(Fault::CutsSlowReaders) && self.output.len() >= MAX_OWED / 4;
-        if self.output.len() >= MAX_OWED {
+        self.has_failed |=
+            self.config.has(Fault::DisconnectsSlowReaders) && self.output.len() >= MAX_PENDING_OUTPUT / 4;
+        if self.output.len() >= MAX_PENDING_OUTPUT {
             self.is_paused = true;
-        } else if self.output.len() < MAX_OWED / 2 {
+        } else if self.output.len() < MAX_PENDING_OUTPUT / 2 {
             self.is_paused = false;
         }
         if self.is_paused && self.frame_since.is_some() {
@@ -219,18 +220,18 @@ impl Connection {
         if self.phase == Phase::Handshake {
             self.handshake(now);
         }
-        if self.has_failed || self.output.len() >= MAX_OWED {
+        if self.has_failed || self.output.len() >= MAX_PENDING_OUTPUT {
             return None;
         }
         match self.phase {
             Phase::Handshake => None,
-            Phase::Open if self.instead == Some(Instead::DeafEar) => None,
+            Phase::Open if self.unserved == Some(Unserved::NoReplies) => None,
             Phase::Closing if !self.has_left && !self.executes_anyway => {
                 self.has_left = true;
                 Some(Request::Leave)
             }
             Phase::Closing if !self.executes_anyway => None,
-            _ if self.rules.has(Fault::AnswersInOrderOnly) && self.in_flight > 0 && !self.peer_ended => None,
+            _ if self.config.has(Fault::AnswersInOrderOnly) && self.in_flight > 0 && !self.has_eof => None,
             _ => self.frame(now),
         }
     }
@@ -239,56 +240,57 @@ impl Connection {
         let lf = self.input.iter().take(193).position(|&byte| byte == b'\n');
         if let Some(lf) = lf {
             let line: Vec<u8> = self.input.drain(..=lf).collect();
-            match self.judge_line(&line[..lf]) {
+            match self.check_response(&line[..lf]) {
                 Ok(()) => {
                     self.phase = Phase::Open;
-                    if self.rules.has(Fault::PushesLeader) {
-                        self.say(&Reply::LeaderChanged { leader: Vec::new() }.encode());
+                    if self.config.has(Fault::PushesLeader) {
+                        self.send(&Reply::LeaderChanged { leader: Vec::new() }.encode());
                     }
                 }
                 Err(reason) => {
                     self.executes_anyway =
-                        reason == "auth_failed" && self.rules.has(Fault::ExecutesBehindWrongResponse);
-                    self.refuse(reason);
+                        reason == "auth_failed" && self.config.has(Fault::ExecutesAfterWrongResponse);
+                    self.reject(reason);
                 }
             }
-        } else if self.input.len() > 192 && !self.rules.has(Fault::UnboundedHandshakeLine) {
-            self.refuse("line_too_long");
-        } else if self.peer_ended {
+        } else if self.input.len() > 192 && !self.config.has(Fault::UnboundedHandshakeLine) {
+            self.reject("line_too_long");
+        } else if self.has_eof {
             self.phase = Phase::Closing;
-        } else if now - self.accepted >= Duration::from_secs(10) && !self.rules.has(Fault::NoHandshakeTimeout)
+        } else if now - self.accepted >= Duration::from_secs(10)
+            && !self.config.has(Fault::NoHandshakeTimeout)
         {
-            if self.rules.has(Fault::HandshakeTimeoutSaysSo) {
-                self.say(&error("bad_request"));
+            if self.config.has(Fault::HandshakeTimeoutSendsError) {
+                self.send(&error("bad_request"));
             }
             self.phase = Phase::Closing;
         }
     }
 
-    fn judge_line(&self, line: &[u8]) -> Result<(), &'static str> {
-        match self.instead {
-            Some(Instead::Refusal(reason)) => Err(reason),
-            _ => judge::line(self.rules, line, &self.nonce),
+    fn check_response(&self, line: &[u8]) -> Result<(), &'static str> {
+        match self.unserved {
+            Some(Unserved::Rejection(reason)) => Err(reason),
+            _ => validate::line(self.config, line, &self.nonce),
         }
     }
 
-    fn refuse(&mut self, reason: &str) {
-        if !self.rules.has(Fault::RefusesSilently) {
-            self.say(&error(reason));
+    fn reject(&mut self, reason: &str) {
+        if !self.config.has(Fault::RejectsSilently) {
+            self.send(&error(reason));
         }
         self.phase = Phase::Closing;
     }
 
     fn frame(&mut self, now: Instant) -> Option<Request> {
         while self.input.first() == Some(&b'\n') {
-            if self.rules.has(Fault::KeepAliveIsUnknownOp) {
+            if self.config.has(Fault::KeepAliveIsUnknownOp) {
                 return self.fatal("bad_op");
             }
             self.input.remove(0);
             self.skip_line_feeds();
         }
         let Some(&op) = self.input.first() else {
-            if self.peer_ended && self.phase == Phase::Open {
+            if self.has_eof && self.phase == Phase::Open {
                 self.phase = Phase::Closing;
                 return self.next_request(now);
             }
@@ -296,24 +298,24 @@ impl Connection {
         };
         let body_at = match wire::Request::header_len(op) {
             Some(header_len) => 1 + header_len,
-            None if self.rules.has(Fault::SkipsUnknownOps) => {
+            None if self.config.has(Fault::SkipsUnknownOps) => {
                 let end = self.input.iter().position(|&byte| byte == b'\n');
                 self.input.drain(..end.unwrap_or(self.input.len() - 1).saturating_add(1));
-                self.say(&error("bad_op"));
+                self.send(&error("bad_op"));
                 return self.frame(now);
             }
             None => return self.fatal("bad_op"),
         };
-        let from = if self.rules.has(Fault::LineFeedInHeader) { 0 } else { body_at };
+        let from = if self.config.has(Fault::LineFeedInHeader) { 0 } else { body_at };
         let body = self.input.get(from..).unwrap_or_default();
         let lf = body.iter().position(|&byte| byte == b'\n').map(|at| from + at);
-        let max = match self.rules.fault {
+        let max = match self.config.fault {
             Some(Fault::FramesOf192TooLong) => 191,
             Some(Fault::FramesOf193Fit) => 193,
             _ => 192,
         };
         let len = match lf {
-            None if self.rules.has(Fault::TooLongOnlyAtLineFeed) => 0,
+            None if self.config.has(Fault::TooLongOnlyAtLineFeed) => 0,
             lf => lf.unwrap_or(self.input.len()),
         };
         if len > max {
@@ -321,10 +323,10 @@ impl Connection {
         }
         let Some(lf) = lf else { return self.incomplete(now) };
         let frame: Vec<u8> = self.input.drain(..=lf).collect();
-        if !self.rules.has(Fault::FrameTimerOutlivesFrame) {
+        if !self.config.has(Fault::FrameTimerOutlivesFrame) {
             self.frame_since = None;
         }
-        self.judge(&frame[..lf], now)
+        self.parse_frame(&frame[..lf], now)
     }
 
     fn skip_line_feeds(&mut self) {
@@ -332,23 +334,23 @@ impl Connection {
         self.input.drain(..count);
     }
 
-    fn judge(&mut self, frame: &[u8], now: Instant) -> Option<Request> {
-        match judge::frame(self.rules, frame) {
+    fn parse_frame(&mut self, frame: &[u8], now: Instant) -> Option<Request> {
+        match validate::frame(self.config, frame) {
             Ok(request) => Some(request),
             Err((reason, true)) => self.fatal(reason),
             Err((reason, false)) => {
-                self.say(&error(reason));
+                self.send(&error(reason));
                 self.frame(now)
             }
         }
     }
 
     fn incomplete(&mut self, now: Instant) -> Option<Request> {
-        if self.peer_ended && self.rules.has(Fault::ExecutesFrameAtEnd) {
+        if self.has_eof && self.config.has(Fault::ExecutesPartialFrameAtEof) {
             let frame = std::mem::take(&mut self.input);
-            return self.judge(&frame, now);
+            return self.parse_frame(&frame, now);
         }
-        if self.peer_ended {
+        if self.has_eof {
             return self.fatal("bad_request");
         }
         self.frame_since.get_or_insert(now);
@@ -357,10 +359,10 @@ impl Connection {
 
     fn timed_out(&mut self, now: Instant) -> Option<Request> {
         let is_stalled = self.frame_since.is_some_and(|since| now - since >= Duration::from_secs(5));
-        if is_stalled && !self.rules.has(Fault::NoFrameTimeout) {
+        if is_stalled && !self.config.has(Fault::NoFrameTimeout) {
             return self.fatal("bad_request");
         }
-        if let Some(Fault::IdleTimeout(limit)) = self.rules.fault
+        if let Some(Fault::IdleTimeout(limit)) = self.config.fault
             && now - self.last_input >= Duration::from_secs(limit)
         {
             self.phase = Phase::Closing;
@@ -371,10 +373,10 @@ impl Connection {
     fn fatal(&mut self, reason: &str) -> Option<Request> {
         self.input.clear();
         self.frame_since = None;
-        if !self.rules.has(Fault::ClosesWithoutError) {
-            self.say(&error(reason));
+        if !self.config.has(Fault::ClosesWithoutError) {
+            self.send(&error(reason));
         }
-        if self.rules.has(Fault::ErrorWithoutClose) {
+        if self.config.has(Fault::ErrorWithoutClose) {
             return None;
         }
         self.phase = Phase::Closing;
@@ -382,7 +384,7 @@ impl Connection {
         Some(Request::Leave)
     }
 
-    fn say(&mut self, bytes: &[u8]) {
+    fn send(&mut self, bytes: &[u8]) {
         if self.output.is_empty() {
             self.stalled_since = Instant::now();
         }
@@ -396,7 +398,7 @@ impl Connection {
             return false;
         }
         if self.output.is_empty() {
-            self.end_writing(now);
+            self.half_close(now);
             return false;
         }
         match self.stream.write(&self.output) {
@@ -408,7 +410,7 @@ impl Connection {
             }
             Err(error) if would_block(&error) => {
                 let is_stalled = now - self.stalled_since >= Duration::from_secs(10);
-                self.has_failed |= is_stalled && !self.rules.has(Fault::KeepsThoseWhoDoNotRead);
+                self.has_failed |= is_stalled && !self.config.has(Fault::NoWriteTimeout);
             }
             Err(_) => self.has_failed = true,
         }
@@ -416,32 +418,32 @@ impl Connection {
     }
 
     /// Shuts down writing on a closing connection and starts the linger period (`TR-9`).
-    fn end_writing(&mut self, now: Instant) {
+    fn half_close(&mut self, now: Instant) {
         if self.phase != Phase::Closing || self.lingers_since.is_some() {
             return;
         }
         self.lingers_since = Some(now);
-        let fault = self.rules.fault;
+        let fault = self.config.fault;
         self.has_failed |= fault == Some(Fault::ClosesWithUnreadInput)
-            || (fault != Some(Fault::WaitsForPeersEnd) && self.stream.shutdown(Shutdown::Write).is_err());
+            || (fault != Some(Fault::WaitsForPeerEof) && self.stream.shutdown(Shutdown::Write).is_err());
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         let lingered = |since: Instant| {
-            let limit = if self.rules.has(Fault::WaitsForPeersEnd) { 60 } else { 1 };
-            self.peer_ended || since.elapsed() >= Duration::from_secs(limit)
+            let limit = if self.config.has(Fault::WaitsForPeerEof) { 60 } else { 1 };
+            self.has_eof || since.elapsed() >= Duration::from_secs(limit)
         };
         self.has_failed || self.lingers_since.is_some_and(lingered)
     }
 }
 
 /// Returns 43 base64url characters that are unique to the connection.
-fn nonce(rules: Rules, id: usize) -> String {
-    let id = if rules.has(Fault::FixedNonce) { 0 } else { id };
+fn nonce(config: Config, id: usize) -> String {
+    let id = if config.has(Fault::FixedNonce) { 0 } else { id };
     let nonce = format!("{id:_>30}{:_>13}", fastrand::u32(1000..));
-    match rules.has(Fault::ShortNonce) {
+    match config.has(Fault::ShortNonce) {
         true => nonce[21..].to_owned(),
-        false if rules.has(Fault::FixedNonce) => format!("{id:_>43}"),
+        false if config.has(Fault::FixedNonce) => format!("{id:_>43}"),
         false => nonce,
     }
 }

@@ -2,8 +2,8 @@
 
 mod cluster;
 mod connection;
-mod judge;
 mod table;
+mod validate;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,18 +20,18 @@ use table::{Acquire, Answer, Table};
 use ticketing_conformance::server::Limits;
 use ticketing_conformance::wire::{Message as _, Reply};
 
-use crate::fault::{Fault, Instead};
+use crate::fault::{Fault, Unserved};
 
 /// The shared secret.
 pub(crate) const SECRET: &[u8] = b"the secret of the model";
 
 /// The longest sleep of an idle event loop.
-const LONGEST_NAP: Duration = Duration::from_millis(16);
+const MAX_IDLE_SLEEP: Duration = Duration::from_millis(16);
 
 /// A server on its own thread. Dropping it stops the server.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<Table>>,
 }
 
@@ -42,29 +42,29 @@ impl Running {
 
     fn on(listener: TcpListener, mut model: Model) -> Self {
         let address = listener.local_addr().unwrap();
-        let is_over = Arc::new(AtomicBool::new(false));
-        let ending = Arc::clone(&is_over);
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&is_stopped);
         let thread = thread::spawn(move || {
-            let mut nap = Duration::ZERO;
-            while !ending.load(Ordering::Relaxed) {
+            let mut idle_sleep = Duration::ZERO;
+            while !stopped.load(Ordering::Relaxed) {
                 while let Ok((stream, _)) = listener.accept() {
                     model.accept(stream);
                 }
-                nap = match model.turn() {
+                idle_sleep = match model.poll() {
                     true => Duration::ZERO,
-                    false => LONGEST_NAP.min(nap + Duration::from_millis(1)),
+                    false => MAX_IDLE_SLEEP.min(idle_sleep + Duration::from_millis(1)),
                 };
-                thread::sleep(nap);
+                thread::sleep(idle_sleep);
             }
-            model.end()
+            model.stop()
         });
-        Self { address, is_over, thread: Some(thread) }
+        Self { address, is_stopped, thread: Some(thread) }
     }
 
     /// Stops the server and returns its lock table.
-    fn end(mut self) -> Table {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.thread.take().expect("it is joined once").join().unwrap()
+    fn stop(mut self) -> Table {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.thread.take().expect("the thread is joined only once").join().unwrap()
     }
 }
 
@@ -76,7 +76,7 @@ fn listen() -> TcpListener {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.is_stopped.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();
         }
@@ -85,12 +85,12 @@ impl Drop for Running {
 
 /// The server's configuration.
 #[derive(Clone, Copy)]
-pub(crate) struct Rules {
+pub(crate) struct Config {
     pub(crate) fault: Option<Fault>,
     pub(crate) limits: Limits,
 }
 
-impl Rules {
+impl Config {
     pub(crate) fn has(&self, fault: Fault) -> bool {
         self.fault == Some(fault)
     }
@@ -107,7 +107,7 @@ impl Rules {
 }
 
 struct Model {
-    rules: Rules,
+    config: Config,
     table: Table,
     connections: BTreeMap<usize, Connection>,
     accepted: usize,
@@ -120,7 +120,7 @@ struct Model {
 impl Model {
     fn new(fault: Option<Fault>, limits: Limits) -> Self {
         Self {
-            rules: Rules { fault, limits },
+            config: Config { fault, limits },
             table: Table::new(fault, limits),
             connections: BTreeMap::new(),
             accepted: 0,
@@ -130,37 +130,38 @@ impl Model {
     }
 
     fn accept(&mut self, stream: TcpStream) {
-        let Rules { limits, .. } = self.rules;
-        let extra = usize::from(self.rules.has(Fault::OneConnectionTooMany));
-        let strangers = self.connections.values().filter(|connection| !connection.is_authenticated()).count();
+        let Config { limits, .. } = self.config;
+        let extra = usize::from(self.config.has(Fault::OneConnectionTooMany));
+        let unauthenticated =
+            self.connections.values().filter(|connection| !connection.is_authenticated()).count();
         let is_full =
             limits.connections.is_some_and(|limit| self.connections.len() >= limit as usize + extra);
-        let is_crowded = limits.unauthenticated.is_some_and(|limit| strangers >= limit as usize);
-        if is_full || (is_crowded && !self.rules.has(Fault::UnauthenticatedUnlimited)) {
+        let is_crowded = limits.unauthenticated.is_some_and(|limit| unauthenticated >= limit as usize);
+        if is_full || (is_crowded && !self.config.has(Fault::UnauthenticatedUnlimited)) {
             return;
         }
         self.accepted += 1;
-        let instead = self.instead(self.accepted);
-        match instead {
-            Some(Instead::Close) => return,
-            Some(Instead::Silence) => return self.ignored.push(stream),
+        let unserved = self.unserved(self.accepted);
+        match unserved {
+            Some(Unserved::Close) => return,
+            Some(Unserved::Silence) => return self.ignored.push(stream),
             _ => {}
         }
-        if let Ok(connection) = Connection::new(self.rules, stream, self.accepted, instead) {
+        if let Ok(connection) = Connection::new(self.config, stream, self.accepted, unserved) {
             self.connections.insert(self.accepted, connection);
         }
     }
 
     /// Returns how this connection is treated if it is not served.
-    fn instead(&self, id: usize) -> Option<Instead> {
-        match self.rules.fault {
-            Some(Fault::ServesOnlyTheFirst(instead)) if id > 1 => Some(instead),
+    fn unserved(&self, id: usize) -> Option<Unserved> {
+        match self.config.fault {
+            Some(Fault::ServesOnlyTheFirst(unserved)) if id > 1 => Some(unserved),
             _ => None,
         }
     }
 
     /// Runs one iteration of the event loop and returns whether it made progress.
-    fn turn(&mut self) -> bool {
+    fn poll(&mut self) -> bool {
         let mut is_busy = false;
         if let Some(member) = &self.member {
             member.lead(&mut self.table);
@@ -172,7 +173,7 @@ impl Model {
             is_busy |= self.read(now, id);
             self.deliver(now);
             self.connections.get_mut(&id).into_iter().for_each(|connection| is_busy |= connection.write(now));
-            self.bury(now, id);
+            self.remove_if_closed(now, id);
         }
         let now = Instant::now();
         if self.table.next_deadline().is_some_and(|deadline| deadline <= now) {
@@ -183,39 +184,39 @@ impl Model {
     }
 
     fn read(&mut self, now: Instant, id: usize) -> bool {
-        let instead = self.instead(id);
+        let unserved = self.unserved(id);
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let is_busy = connection.read(now);
         while let Some(connection) = self.connections.get_mut(&id)
             && let Some(request) = connection.next_request(now)
         {
-            if let Some(Instead::Error(reason)) = instead {
+            if let Some(Unserved::Error(reason)) = unserved {
                 connection.reply(&Reply::error(reason));
                 continue;
             }
             if let Some(member) = &self.member {
-                connection.name_leader(&member.leader());
+                connection.announce_leader(&member.leader());
                 if !member.serves() {
-                    connection.send_away(member, request);
+                    connection.redirect(member, request);
                     continue;
                 }
             }
             match request {
                 connection::Request::Acquire { wait, lease, owner, key } => {
                     let [wait, lease] = [wait, lease].map(|secs| Duration::from_secs(secs.into()));
-                    let [wait, lease] = match self.rules.fault {
-                        Some(Fault::LeasesUpTo(most)) => [wait, lease.min(Duration::from_secs(most))],
-                        Some(Fault::WaitsUpTo(most)) => [wait.min(Duration::from_secs(most)), lease],
+                    let [wait, lease] = match self.config.fault {
+                        Some(Fault::LeasesUpTo(max)) => [wait, lease.min(Duration::from_secs(max))],
+                        Some(Fault::WaitsUpTo(max)) => [wait.min(Duration::from_secs(max)), lease],
                         _ => [wait, lease],
                     };
                     let in_flight = connection.in_flight;
                     connection.in_flight += 1;
-                    let lock = self.rules.lock(&key);
+                    let lock = self.config.lock(&key);
                     let acquire = Acquire { connection: id, owner, key, lock, wait, lease };
                     self.table.acquire(now, acquire, in_flight);
                 }
                 connection::Request::Release { token, key } => {
-                    let is_released = self.table.release(now, id, token, &self.rules.lock(&key));
+                    let is_released = self.table.release(now, id, token, &self.config.lock(&key));
                     let reply = match is_released {
                         true => Reply::Released { token, key },
                         false => Reply::NotHeld { token, key },
@@ -227,14 +228,14 @@ impl Model {
             self.deliver(now);
         }
         if let (Some(member), Some(connection)) = (&self.member, self.connections.get_mut(&id)) {
-            connection.name_leader(&member.leader());
+            connection.announce_leader(&member.leader());
         }
         is_busy
     }
 
     /// Returns the lock table and closes the connections silently.
-    fn end(mut self) -> Table {
-        if self.rules.has(Fault::GrantsAtTheEnd) {
+    fn stop(mut self) -> Table {
+        if self.config.has(Fault::GrantsOnShutdown) {
             let now = Instant::now();
             self.table.expire(now + Duration::from_secs(100), None);
             self.deliver(now);
@@ -251,7 +252,7 @@ impl Model {
                 (Some(connection), answer) => {
                     // Some mutants reply twice.
                     connection.in_flight = connection.in_flight.saturating_sub(1);
-                    let owner = match self.rules.fault {
+                    let owner = match self.config.fault {
                         Some(Fault::EchoesOwnersBy(mask)) => owner & mask,
                         _ => owner,
                     };
@@ -261,7 +262,7 @@ impl Model {
                         Answer::Busy => connection.reply(&Reply::Busy { owner, key }),
                     }
                 }
-                (None, Answer::Acquired(token)) if !self.rules.has(Fault::KeepsClosedWaiters) => {
+                (None, Answer::Acquired(token)) if !self.config.has(Fault::KeepsClosedWaiters) => {
                     self.table.disconnect(now, id, &[(lock, token)]);
                 }
                 (None, _) => {}
@@ -270,11 +271,11 @@ impl Model {
     }
 
     /// Removes the connection if it is closed.
-    fn bury(&mut self, now: Instant, id: usize) {
-        if self.connections.get(&id).is_some_and(Connection::is_over)
+    fn remove_if_closed(&mut self, now: Instant, id: usize) {
+        if self.connections.get(&id).is_some_and(Connection::is_closed)
             && let Some(connection) = self.connections.remove(&id)
         {
-            let undelivered = match self.rules.has(Fault::KeepsUndeliveredGrants) {
+            let undelivered = match self.config.has(Fault::KeepsUndeliveredGrants) {
                 true => Vec::new(),
                 false => connection.undelivered(),
             };

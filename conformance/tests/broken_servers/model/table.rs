@@ -35,7 +35,7 @@ struct Hold {
     connection: Id,
     deadline: Instant,
     /// The hold was released, and a new acquire may take it ahead of the queue.
-    is_up_for_grabs: bool,
+    can_be_overtaken: bool,
     queue: VecDeque<Waiter>,
 }
 
@@ -54,14 +54,14 @@ struct Gate {
 }
 
 impl Gate {
-    fn look(&mut self, usage: usize, limit: Option<u32>, fault: Option<Fault>) -> bool {
+    fn update(&mut self, usage: usize, limit: Option<u32>, fault: Option<Fault>) -> bool {
         let Some(limit) = limit.map(|limit| limit as usize) else { return false };
         if fault == Some(Fault::NoGateBeforeLimit) {
             return usage >= limit;
         }
         if usage * 10 >= limit * 9 {
             self.is_closed = true;
-        } else if fault == Some(Fault::GateOpensAtOnce)
+        } else if fault == Some(Fault::NoHysteresis)
             || (usage * 4 < limit * 3 && (fault != Some(Fault::GateStaysClosed) || usage == 0))
         {
             self.is_closed = false;
@@ -103,13 +103,13 @@ impl Table {
     }
 
     /// Returns the table that the next leader inherits. Waiters do not survive a failover.
-    pub(crate) fn left_behind(mut self) -> Self {
+    pub(crate) fn after_failover(mut self) -> Self {
         self.holds.values_mut().for_each(|hold| hold.queue.clear());
         self.answers.clear();
         self.waiters = 0;
         match self.fault {
             Some(Fault::ForgetsHolds) => self.holds.clear(),
-            Some(Fault::TokensBeginAnew) => self.next_token = 1,
+            Some(Fault::ResetsTokens) => self.next_token = 1,
             _ => {}
         }
         self
@@ -123,7 +123,7 @@ impl Table {
     /// Executes an acquire. `in_flight` is the number of acquires already pending on its connection.
     pub(crate) fn acquire(&mut self, now: Instant, acquire: Acquire, in_flight: usize) {
         self.expire(now, Some(&acquire.lock));
-        let answer = self.judge(now, &acquire, in_flight);
+        let answer = self.try_acquire(now, &acquire, in_flight);
         if let Some(answer) = answer {
             self.answers.push((acquire, answer));
             return;
@@ -134,28 +134,28 @@ impl Table {
             _ => acquire.wait,
         };
         if let Some(hold) = self.holds.get_mut(&acquire.lock) {
-            let is_taken_for = |waiter: &Waiter| match self.fault {
-                Some(Fault::TellsWaitersApartBy(mask)) => {
+            let is_duplicate = |waiter: &Waiter| match self.fault {
+                Some(Fault::DistinguishesWaitersBy(mask)) => {
                     waiter.acquire.connection == acquire.connection
                         && waiter.acquire.owner & mask == acquire.owner & mask
                 }
                 _ => false,
             };
-            if hold.queue.iter().any(is_taken_for) {
+            if hold.queue.iter().any(is_duplicate) {
                 return;
             }
             hold.queue.push_back(Waiter { acquire, since: now, deadline: now + wait, is_answered: false });
             self.waiters += 1;
         }
-        self.look_at_gates();
+        self.update_gates();
     }
 
-    fn judge(&mut self, now: Instant, acquire: &Acquire, in_flight: usize) -> Option<Answer> {
+    fn try_acquire(&mut self, now: Instant, acquire: &Acquire, in_flight: usize) -> Option<Answer> {
         let is_full = self.limits.per_connection.is_some_and(|limit| in_flight >= limit as usize);
         if is_full && self.fault != Some(Fault::NoLimitPerConnection) {
             return Some(Answer::Busy);
         }
-        let [keys, waiters, acquires] = self.look_at_gates();
+        let [keys, waiters, acquires] = self.update_gates();
         if acquires {
             return Some(Answer::Busy);
         }
@@ -166,7 +166,7 @@ impl Table {
             let token = self.hold(acquire, now);
             return Some(Answer::Acquired(token));
         };
-        if hold.is_up_for_grabs {
+        if hold.can_be_overtaken {
             let token = self.hold(acquire, now);
             return Some(Answer::Acquired(token));
         }
@@ -187,12 +187,12 @@ impl Table {
     }
 
     /// Updates the gates for keys, waiters and acquires, and returns whether each is closed.
-    fn look_at_gates(&mut self) -> [bool; 3] {
+    fn update_gates(&mut self) -> [bool; 3] {
         let Limits { keys, waiters, in_flight, .. } = self.limits;
         [
-            self.keys_gate.look(self.holds.len(), keys, self.fault),
-            self.waiters_gate.look(self.waiters, waiters, self.fault),
-            self.acquires_gate.look(self.waiters, in_flight, self.fault),
+            self.keys_gate.update(self.holds.len(), keys, self.fault),
+            self.waiters_gate.update(self.waiters, waiters, self.fault),
+            self.acquires_gate.update(self.waiters, in_flight, self.fault),
         ]
     }
 
@@ -214,11 +214,11 @@ impl Table {
             owner: acquire.owner,
             connection: acquire.connection,
             deadline,
-            is_up_for_grabs: false,
+            can_be_overtaken: false,
             queue,
         };
         self.holds.insert(acquire.lock.clone(), hold);
-        self.look_at_gates();
+        self.update_gates();
         token
     }
 
@@ -250,11 +250,11 @@ impl Table {
         if !is_allowed {
             return false;
         }
-        if self.fault == Some(Fault::ForgetsNoDeadline) {
+        if self.fault == Some(Fault::KeepsStaleDeadlines) {
             self.stale_deadlines.push((hold.deadline, key.to_vec()));
         }
         if self.fault == Some(Fault::LetsOthersOvertake) && !hold.queue.is_empty() {
-            hold.is_up_for_grabs = true;
+            hold.can_be_overtaken = true;
             hold.deadline = now + Duration::from_millis(20);
         } else {
             self.end_hold(now, key);
@@ -271,7 +271,7 @@ impl Table {
         };
         let Some(Waiter { acquire, since, .. }) = next else {
             self.holds.remove(key);
-            self.look_at_gates();
+            self.update_gates();
             return;
         };
         self.waiters -= 1;
@@ -324,7 +324,7 @@ impl Table {
             }
         }
         hold.queue = left;
-        self.look_at_gates();
+        self.update_gates();
     }
 
     /// Returns the earliest lease or wait deadline.
@@ -361,6 +361,6 @@ impl Table {
                 self.end_hold(now, &key);
             }
         }
-        self.look_at_gates();
+        self.update_gates();
     }
 }

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Acquire, Ask, Client, Done, Outcome, Release};
+use super::{Acquire, AcquireArgs, Client, Done, Outcome, Release};
 use crate::fault::Fault;
 
 impl Client {
-    pub(crate) fn acquire(&mut self, ask: &Ask, done: Done) -> Option<u64> {
-        if let Fault::EndsEachAs(result) = self.fault {
+    pub(crate) fn acquire(&mut self, args: &AcquireArgs, done: Done) -> Option<u64> {
+        if let Fault::AlwaysReturns(result) = self.fault {
             done(result.into());
             return None;
         }
-        match self.begin(ask) {
+        match self.begin(args) {
             Ok(mut acquire) => {
                 acquire.done = Some(done);
                 let Some(owner) = self.next_owner else {
@@ -32,41 +32,41 @@ impl Client {
         }
     }
 
-    fn begin(&self, ask: &Ask) -> Result<Acquire, Outcome> {
-        let key = self.check_key(&ask.key)?;
-        let wait = self.span("wait", ask.wait, 0, 255)?;
+    fn begin(&self, args: &AcquireArgs) -> Result<Acquire, Outcome> {
+        let key = self.check_key(&args.key)?;
+        let wait = self.span("wait", args.wait, 0, 255)?;
         let wait = if self.is(Fault::WaitsForAMinute) { wait.min(60) } else { wait };
-        let lease = self.span("lease", ask.lease, 1, 250)?;
-        if ask.budget > 250_000 {
+        let lease = self.span("lease", args.lease, 1, 250)?;
+        if args.budget > 250_000 {
             return Err(Outcome {
                 field: Some(("min_work_budget", 250_000)),
                 .."unsupported_duration".into()
             });
         }
-        if ask.grace > 10_000 {
+        if args.grace > 10_000 {
             return Err(Outcome { field: Some(("response_grace", 10_000)), .."unsupported_duration".into() });
         }
-        if ask.budget > lease * 1000 {
+        if args.budget > lease * 1000 {
             return Err("insufficient_lease".into());
         }
-        if self.closing_until.is_some() && !self.is(Fault::AcquiresBehindTheClose) {
+        if self.closing_until.is_some() && !self.is(Fault::AcquiresAfterClose) {
             return Err("closed".into());
         }
         if self.is_refused() {
             return Err("auth".into());
         }
-        if !ask.may_wait && self.acquires.len() >= self.max_in_flight {
+        if !args.may_wait && self.acquires.len() >= self.max_in_flight {
             return Err("client_capacity".into());
         }
         let budget =
-            if self.is(Fault::RoundsTheBudget) { ask.budget.next_multiple_of(1000) } else { ask.budget };
+            if self.is(Fault::RoundsTheBudget) { args.budget.next_multiple_of(1000) } else { args.budget };
         let now = Instant::now();
         Ok(Acquire {
             key,
             wait,
             lease,
             budget: Duration::from_millis(budget),
-            grace: Duration::from_millis(if self.is(Fault::NoGrace) { 0 } else { ask.grace }),
+            grace: Duration::from_millis(if self.is(Fault::NoGrace) { 0 } else { args.grace }),
             called_at: now,
             deadline: now + Duration::from_secs(if wait == 0 { 5 } else { wait }),
             done: None,
@@ -90,12 +90,12 @@ impl Client {
         }
     }
 
-    fn span(&self, field: &'static str, ms: u64, least: u64, most: u64) -> Result<u64, Outcome> {
+    fn span(&self, field: &'static str, ms: u64, min: u64, max: u64) -> Result<u64, Outcome> {
         let secs = if self.is(Fault::RoundsDown) { ms / 1000 } else { ms.div_ceil(1000) };
         match secs {
-            secs if (least..=most).contains(&secs) => Ok(secs),
-            secs if self.is(Fault::Clamps) => Ok(secs.clamp(least, most)),
-            _ => Err(Outcome { field: Some((field, most * 1000)), ..Outcome::from("unsupported_duration") }),
+            secs if (min..=max).contains(&secs) => Ok(secs),
+            secs if self.is(Fault::Clamps) => Ok(secs.clamp(min, max)),
+            _ => Err(Outcome { field: Some((field, max * 1000)), ..Outcome::from("unsupported_duration") }),
         }
     }
 
@@ -103,7 +103,9 @@ impl Client {
         let Some(acquire) = self.acquires.get_mut(&owner) else { return };
         acquire.done = None;
         let is_unsent = acquire.link.is_none();
-        if (is_unsent && !self.is(Fault::SendsCancelled)) || (!is_unsent && self.is(Fault::ForgetsGhosts)) {
+        if (is_unsent && !self.is(Fault::SendsCancelled))
+            || (!is_unsent && self.is(Fault::ForgetsCancelledAcquires))
+        {
             self.acquires.remove(&owner);
         }
     }
@@ -113,27 +115,27 @@ impl Client {
         if self.is_closed {
             return done("unconfirmed".into());
         }
-        self.give_back(key.as_bytes(), token, from, Some(done));
+        self.queue_release(key.as_bytes(), token, from, Some(done));
     }
 
     pub(crate) fn drop_ticket(&mut self, key: &str, token: u64) {
         let from = self.tickets.remove(&token);
         if !self.is_closed && !self.is(Fault::KeepsDroppedTickets) {
-            self.give_back(key.as_bytes(), token, from, None);
+            self.queue_release(key.as_bytes(), token, from, None);
         }
     }
 
     /// Queues a release. `from` is the link and session that delivered the grant.
-    pub(super) fn give_back(
+    pub(super) fn queue_release(
         &mut self,
         key: &[u8],
         token: u64,
         from: Option<(usize, u64)>,
         done: Option<Done>,
     ) {
-        let unwaited = self.releases.values().filter(|release| release.done.is_none()).count();
-        let most = if self.is(Fault::FewerPlaces) { 256 } else { 512 };
-        if done.is_none() && unwaited >= most && !self.is(Fault::NoBoundForReleases) {
+        let background = self.releases.values().filter(|release| release.done.is_none()).count();
+        let max = if self.is(Fault::FewerReleaseSlots) { 256 } else { 512 };
+        if done.is_none() && background >= max && !self.is(Fault::NoBoundForReleases) {
             return;
         }
         let deadline = Instant::now() + Duration::from_secs(5);
@@ -153,9 +155,9 @@ impl Client {
                 done("indeterminate".into());
             }
         }
-        if self.is(Fault::ClosesAtOnce) {
+        if self.is(Fault::RejectsReleasesAfterClose) {
             self.closing_until = Some(Instant::now());
-            self.end_close();
+            self.finish_close();
         }
     }
 }

@@ -23,12 +23,12 @@ impl Client {
     }
 
     /// Returns whether the leader has no ready link but one that is connecting.
-    fn is_leader_coming(&self) -> bool {
+    fn is_leader_connecting(&self) -> bool {
         let leader = self.leader.filter(|_| !self.is(Fault::IgnoresTheLeader));
         let at_leader = || self.links.iter().filter(|link| Some(link.address) == leader);
-        let is_coming =
+        let is_connecting =
             |link: &Link| link.failures == 0 && matches!(link.phase, Phase::Connecting | Phase::Greeting);
-        at_leader().any(is_coming) && !at_leader().any(|link| link.phase == Phase::Ready)
+        at_leader().any(is_connecting) && !at_leader().any(|link| link.phase == Phase::Ready)
     }
 
     pub(super) fn send_all(&mut self) {
@@ -50,7 +50,7 @@ impl Client {
         for token in tokens {
             let Some(release) = self.releases.get_mut(&token) else { continue };
             let is_out = !release.links.is_empty();
-            if !is_over(&mut release.not_before, now) || (is_out && self.fault.sends_releases_over_one()) {
+            if !has_expired(&mut release.not_before, now) || (is_out && self.fault.never_hedges_releases()) {
                 continue;
             }
             let (frame, links, from) =
@@ -79,25 +79,25 @@ impl Client {
             let now = Instant::now();
             let Some(acquire) = self.acquires.get_mut(&owner) else { continue };
             let is_due = acquire.link.is_none() && now < acquire.deadline;
-            if !is_due || !is_over(&mut acquire.not_before, now) {
+            if !is_due || !has_expired(&mut acquire.not_before, now) {
                 continue;
             }
             let left = acquire.deadline - now;
-            let patience = match acquire.wait {
+            let timeout = match acquire.wait {
                 _ if self.fault == Fault::WaitsForTheLeader => left,
                 0 => Duration::ZERO,
                 _ => (left / 10).min(Duration::from_millis(250)),
             };
-            let for_leader_until = *acquire.for_leader_until.get_or_insert(now + patience);
+            let for_leader_until = *acquire.for_leader_until.get_or_insert(now + timeout);
             let wait = match self.fault {
                 _ if acquire.wait == 0 => 0,
-                Fault::StampsAtTheCall => acquire.wait,
-                Fault::StampIsRoundedDown => left.as_secs(),
+                Fault::SendsOriginalWait => acquire.wait,
+                Fault::RoundsRemainingWaitDown => left.as_secs(),
                 _ => left.as_secs() + u64::from(left.subsec_nanos() > 0),
             };
             let shown = if self.fault == Fault::OneOwnerForAll { 7 } else { owner };
             let frame = wire::acquire(wait as u8, acquire.lease as u8, shown, &acquire.key);
-            if now < for_leader_until && self.is_leader_coming() {
+            if now < for_leader_until && self.is_leader_connecting() {
                 continue;
             }
             let Some(link) = self.route(&[]) else { continue };
@@ -121,7 +121,7 @@ impl Client {
 }
 
 /// Returns whether a pause has expired, and clears it if so.
-fn is_over(not_before: &mut Option<Instant>, now: Instant) -> bool {
+fn has_expired(not_before: &mut Option<Instant>, now: Instant) -> bool {
     *not_before = not_before.filter(|&moment| moment > now);
     not_before.is_none()
 }

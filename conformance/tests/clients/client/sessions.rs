@@ -24,11 +24,11 @@ impl Client {
         }
         thread::spawn(move || {
             let addresses = address.to_socket_addrs().into_iter().flatten();
-            let patience = Duration::from_secs(if fault == Fault::ConnectsForLong { 10 } else { 3 });
-            let connect = |address| TcpStream::connect_timeout(&address, patience).ok();
+            let timeout = Duration::from_secs(if fault == Fault::LongConnectTimeout { 10 } else { 3 });
+            let connect = |address| TcpStream::connect_timeout(&address, timeout).ok();
             let mut stream = addresses.into_iter().find_map(connect);
             if let Some(config) = tls {
-                stream = stream.and_then(|stream| tls::inside(stream, &config, &address, fault));
+                stream = stream.and_then(|stream| tls::proxy(stream, &config, &address, fault));
             }
             let reading = stream.as_ref().and_then(|stream| stream.try_clone().ok());
             // The client may already have exited.
@@ -65,7 +65,7 @@ impl Client {
         if state.phase != Phase::Ready {
             return;
         }
-        let time = Duration::from_secs(if self.fault == Fault::ReadsOnForever { 3600 } else { 2 });
+        let time = Duration::from_secs(if self.fault == Fault::DrainsForever { 3600 } else { 2 });
         (state.phase, state.until, state.failure) = (Phase::Draining, Some(Instant::now() + time), failure);
         if let Some(stream) = &state.stream {
             // If the connection is already closed, the reader reports it.
@@ -131,8 +131,8 @@ impl Client {
         state.failures = if is_failed { state.failures + 1 } else { 0 };
         state.failure = failure;
         let pause = match (failure, self.fault) {
-            (_, Fault::ReconnectsAtOnce) => Duration::from_millis(10),
-            ("auth", Fault::TriesRefusedTokensAgain) => Duration::from_millis(100),
+            (_, Fault::NoReconnectBackoff) => Duration::from_millis(10),
+            ("auth", Fault::RetriesAuthFailureQuickly) => Duration::from_millis(100),
             ("redirected", Fault::RetriesWithoutPause) => Duration::ZERO,
             ("auth", _) => Duration::from_millis(3200),
             _ => Duration::from_millis(100 << state.failures.saturating_sub(1).min(5)),
@@ -169,7 +169,7 @@ impl Client {
                         done("unconfirmed".into());
                     }
                 }
-                Fault::ReleaseTimeStartsAnew => release.deadline = Instant::now() + Duration::from_secs(5),
+                Fault::RestartsReleaseTimeout => release.deadline = Instant::now() + Duration::from_secs(5),
                 _ => {}
             }
         }

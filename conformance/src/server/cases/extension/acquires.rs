@@ -4,10 +4,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::case::{Case, Stop, Verdict};
-use crate::server::bench::Bench;
+use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
 
-pub(in super::super) const CASES: &[Case<Bench>] = &[
+pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/resume-hold",
         &["XA-1", "XA-2"],
@@ -85,26 +85,26 @@ pub(in super::super) const CASES: &[Case<Bench>] = &[
 ];
 
 /// Acquires the key `k` on a new connection. Returns the connection, the request and the token.
-pub(super) fn hold(bench: &mut Bench) -> Result<(Peer, Acquire, u64), Stop> {
-    let (mut peer, request) = (bench.extended()?, bench.request("k", 0));
+pub(super) fn hold(context: &mut CaseContext) -> Result<(Peer, Acquire, u64), Stop> {
+    let (mut peer, request) = (context.extended()?, context.request("k", 0));
     let token = peer.acquire(&request)?.token()?;
     Ok((peer, request, token))
 }
 
-fn resume_hold(bench: &mut Bench) -> Verdict {
-    let (mut first, request, token) = hold(bench)?;
-    let mut second = bench.extended()?;
+fn resume_hold(context: &mut CaseContext) -> Verdict {
+    let (mut first, request, token) = hold(context)?;
+    let mut second = context.extended()?;
     second.acquire(&request.resumed())?.finds(token)?;
-    let other_keys = Acquire { keys: vec![bench.key("other")], ..request.resumed() };
+    let other_keys = Acquire { keys: vec![context.key("other")], ..request.resumed() };
     second.acquire(&other_keys)?.is(b'E', b"request_mismatch")?;
     first.release(token, request.key())
 }
 
-fn resume_waiter(bench: &mut Bench) -> Verdict {
-    let (mut first, held, token) = hold(bench)?;
-    let (mut second, request) = (bench.extended()?, bench.request("k", 60));
+fn resume_waiter(context: &mut CaseContext) -> Verdict {
+    let (mut first, held, token) = hold(context)?;
+    let (mut second, request) = (context.extended()?, context.request("k", 60));
     let (replaced, _) = first.acquire(&request)?.queued()?;
-    let (newcomer, _) = first.acquire(&bench.request("k", 60))?.queued()?;
+    let (newcomer, _) = first.acquire(&context.request("k", 60))?.queued()?;
     let (resumed, _) = second.acquire(&request.resumed())?.queued()?;
     first.reply(replaced)?.is(b'U', &[])?;
     first.acquire(&request)?.is(b'U', &[])?;
@@ -115,20 +115,20 @@ fn resume_waiter(bench: &mut Bench) -> Verdict {
     first.release(token, held.key())
 }
 
-fn cancel(bench: &mut Bench) -> Verdict {
-    let (mut peer, held, _) = hold(bench)?;
-    let (mut other, request) = (bench.extended()?, bench.request("k", 60));
+fn cancel(context: &mut CaseContext) -> Verdict {
+    let (mut peer, held, _) = hold(context)?;
+    let (mut other, request) = (context.extended()?, context.request("k", 60));
     let (waiter, _) = peer.acquire(&request)?.queued()?;
     other.cancel(&request)?.is(b'C', &[1])?;
     peer.reply(waiter)?.is(b'F', &[])?;
     other.cancel(&held)?.is(b'C', &[2])?;
-    bench.expect_free(held.key(), "both requests were cancelled")
+    context.expect_free(held.key(), "both requests were cancelled")
 }
 
-fn failure_is_final(bench: &mut Bench) -> Verdict {
-    let mut delayed = bench.extended()?;
-    let (mut peer, held, token) = hold(bench)?;
-    let [timed_out, cancelled] = [bench.request("k", 0), bench.request("k", 0)];
+fn failure_is_final(context: &mut CaseContext) -> Verdict {
+    let mut delayed = context.extended()?;
+    let (mut peer, held, token) = hold(context)?;
+    let [timed_out, cancelled] = [context.request("k", 0), context.request("k", 0)];
     peer.acquire(&timed_out.resumed())?.is(b'T', &[])?;
     peer.cancel(&cancelled)?.is(b'C', &[0])?;
     peer.release(token, held.key())?;
@@ -136,24 +136,25 @@ fn failure_is_final(bench: &mut Bench) -> Verdict {
     delayed.acquire(&cancelled)?.is(b'F', &[])
 }
 
-fn wrong_stamp(bench: &mut Bench) -> Verdict {
-    let (mut peer, request) = (bench.extended()?, bench.request("k", 0));
+fn wrong_stamp(context: &mut CaseContext) -> Verdict {
+    let (mut peer, request) = (context.extended()?, context.request("k", 0));
     let stamp = peer.call(b'A', &[&request.fields(u32::MAX)])?.stamp()?;
-    bench.expect_free(request.key(), "the acquire was not executed")?;
+    context.expect_free(request.key(), "the acquire was not executed")?;
     let token = peer.call(b'A', &[&request.fields(stamp)])?.token()?;
     peer.release(token, request.key())
 }
 
-fn copy_after_release(bench: &mut Bench) -> Verdict {
-    let (mut delayed, mut peer, request) = (bench.extended()?, bench.extended()?, bench.request("k", 0));
+fn copy_after_release(context: &mut CaseContext) -> Verdict {
+    let (mut delayed, mut peer, request) =
+        (context.extended()?, context.extended()?, context.request("k", 0));
     let token = peer.acquire(&request.resumed())?.token()?;
     peer.release(token, request.key())?;
     delayed.acquire(&request)?.is(b'F', &[])
 }
 
-fn withdraw(bench: &mut Bench) -> Verdict {
-    let (mut peer, held, token) = hold(bench)?;
-    let request = bench.request("k", 60);
+fn withdraw(context: &mut CaseContext) -> Verdict {
+    let (mut peer, held, token) = hold(context)?;
+    let request = context.request("k", 60);
     let (waiter, _) = peer.acquire(&request)?.queued()?;
     peer.withdraw(&request, waiter, 0)?.is(b'C', &[1])?;
     peer.reply(waiter)?.is(b'T', &[])?;
@@ -161,24 +162,24 @@ fn withdraw(bench: &mut Bench) -> Verdict {
     peer.release(token, held.key())?;
     let token = peer.reply(waiter)?.token()?;
     peer.withdraw(&request, waiter, token)?.is(b'C', &[2])?;
-    bench.expect_free(held.key(), "the grant was revoked")
+    context.expect_free(held.key(), "the grant was revoked")
 }
 
-fn resumed_grant_is_kept(bench: &mut Bench) -> Verdict {
-    let (mut first, request, token) = hold(bench)?;
-    let mut second = bench.extended()?;
+fn resumed_grant_is_kept(context: &mut CaseContext) -> Verdict {
+    let (mut first, request, token) = hold(context)?;
+    let mut second = context.extended()?;
     second.acquire(&request.resumed())?.finds(token)?;
     first.withdraw(&request, 1, token)?.is(b'C', &[0])?;
     drop(first);
-    bench.expect_held(request.key(), "the second connection holds the lock")?;
+    context.expect_held(request.key(), "the second connection holds the lock")?;
     second.release(token, request.key())
 }
 
-fn queued_time(bench: &mut Bench) -> Verdict {
+fn queued_time(context: &mut CaseContext) -> Verdict {
     const PAUSE: Duration = Duration::from_millis(500);
-    let (mut peer, held, token) = hold(bench)?;
+    let (mut peer, held, token) = hold(context)?;
     let sent = Instant::now();
-    let (waiter, _) = peer.acquire(&bench.request("k", 60))?.queued()?;
+    let (waiter, _) = peer.acquire(&context.request("k", 60))?.queued()?;
     thread::sleep(PAUSE);
     peer.release(token, held.key())?;
     let (token, queued) = peer.reply(waiter)?.grant()?;
@@ -189,17 +190,17 @@ fn queued_time(bench: &mut Bench) -> Verdict {
     peer.release(token, held.key())
 }
 
-fn position(bench: &mut Bench) -> Verdict {
-    let (mut peer, held, mut token) = hold(bench)?;
+fn position(context: &mut CaseContext) -> Verdict {
+    let (mut peer, held, mut token) = hold(context)?;
     let mut requests = Vec::new();
     for _ in 0..3 {
-        let request = bench.request("k", 60);
+        let request = context.request("k", 60);
         let (waiter, position) = peer.acquire(&request)?.queued()?;
         peer.withdraw(&request, waiter, 0)?.is(b'C', &[1])?;
         requests.push(Acquire { position, ..request.resumed() });
     }
-    requests.push(bench.request("k", 60));
-    let (mut peer, mut waiters) = (bench.extended()?, [0; 4]);
+    requests.push(context.request("k", 60));
+    let (mut peer, mut waiters) = (context.extended()?, [0; 4]);
     for index in [3, 2, 0, 1] {
         waiters[index] = peer.acquire(&requests[index])?.queued()?.0;
     }
@@ -210,27 +211,27 @@ fn position(bench: &mut Bench) -> Verdict {
     peer.release(token, held.key())
 }
 
-fn silent_waiter(bench: &mut Bench) -> Verdict {
-    let (mut holder, held, token) = hold(bench)?;
-    let (mut silent, request) = (bench.extended()?, bench.request("k", 60));
+fn silent_waiter(context: &mut CaseContext) -> Verdict {
+    let (mut holder, held, token) = hold(context)?;
+    let (mut silent, request) = (context.extended()?, context.request("k", 60));
     let (waiter, position) = silent.acquire(&request)?.queued()?;
     thread::sleep(Duration::from_secs(9));
     silent.reply(waiter)?.stamp()?;
     holder.release(token, held.key())?;
-    bench.expect_free(held.key(), "the silent waiter has left the queue")?;
+    context.expect_free(held.key(), "the silent waiter has left the queue")?;
     let token = silent.acquire(&Acquire { position, ..request.resumed() })?.token()?;
     silent.release(token, held.key())
 }
 
-fn key_set(bench: &mut Bench) -> Verdict {
-    let (mut peer, held, token) = hold(bench)?;
-    let keys = vec![bench.key("a"), bench.key("k")];
-    peer.acquire(&Acquire { keys: keys.clone(), ..bench.request("k", 0) })?.is(b'T', &[])?;
-    bench.expect_free(&keys[0], "a failed set holds no key")?;
-    let (waiter, _) = peer.acquire(&Acquire { keys: keys.clone(), ..bench.request("k", 60) })?.queued()?;
+fn key_set(context: &mut CaseContext) -> Verdict {
+    let (mut peer, held, token) = hold(context)?;
+    let keys = vec![context.key("a"), context.key("k")];
+    peer.acquire(&Acquire { keys: keys.clone(), ..context.request("k", 0) })?.is(b'T', &[])?;
+    context.expect_free(&keys[0], "a failed set holds no key")?;
+    let (waiter, _) = peer.acquire(&Acquire { keys: keys.clone(), ..context.request("k", 60) })?.queued()?;
     peer.release(token, held.key())?;
     let token = peer.reply(waiter)?.token()?;
-    keys.iter().try_for_each(|key| bench.expect_held(key, "the set holds every key"))?;
+    keys.iter().try_for_each(|key| context.expect_held(key, "the set holds every key"))?;
     peer.release(token, &keys[1])?;
-    keys.iter().try_for_each(|key| bench.expect_free(key, "the whole set was released"))
+    keys.iter().try_for_each(|key| context.expect_free(key, "the whole set was released"))
 }

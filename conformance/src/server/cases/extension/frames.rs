@@ -1,12 +1,12 @@
 //! Negotiation, framing and validation (`XN`, `XF`).
 
 use crate::case::{Case, Stop, Verdict};
-use crate::server::bench::Bench;
+use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
 use crate::wire;
 use crate::wire::v3::Frame;
 
-pub(in super::super) const CASES: &[Case<Bench>] = &[
+pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/shared-locks",
         &["XN-1", "XN-2", "XF-1"],
@@ -45,50 +45,50 @@ pub(in super::super) const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-fn shared_locks(bench: &mut Bench) -> Verdict {
-    let (mut peer, mut base, request) = (bench.extended()?, bench.peer()?, bench.request("k", 0));
+fn shared_locks(context: &mut CaseContext) -> Verdict {
+    let (mut peer, mut base, request) = (context.extended()?, context.peer()?, context.request("k", 0));
     let token = peer.acquire(&request)?.token()?;
-    bench.expect_held(request.key(), "an extended hold excludes base clients")?;
-    base.give_back(token, request.key())?;
-    let token = base.take(60, 1, request.key())?;
-    peer.acquire(&bench.request("k", 0))?.is(b'T', &[])?;
+    context.expect_held(request.key(), "an extended hold excludes base clients")?;
+    base.unlock(token, request.key())?;
+    let token = base.lock(60, 1, request.key())?;
+    peer.acquire(&context.request("k", 0))?.is(b'T', &[])?;
     peer.release(token, request.key())
 }
 
-fn wrong_secret(bench: &mut Bench) -> Verdict {
-    if bench.settings().secret.is_empty() {
+fn wrong_secret(context: &mut CaseContext) -> Verdict {
+    if context.settings().secret.is_empty() {
         return Err(Stop::not_run("requires a server with a secret (--secret-file)"));
     }
-    Peer::select(bench.stranger()?, b"not the server's secret")?.expect_fatal("auth_failed")
+    Peer::select(context.connect()?, b"not the server's secret")?.expect_fatal("auth_failed")
 }
 
-fn invalid_mask(bench: &mut Bench) -> Verdict {
+fn invalid_mask(context: &mut CaseContext) -> Verdict {
     for mask in ["AA", "__", "B", "AAB", "=B"] {
-        let mut peer = bench.stranger()?;
-        let response = wire::response(&bench.settings().secret, &peer.challenge()?);
-        peer.send_secretly(format!("{response} {mask}\n").as_bytes(), &format!("the mask {mask}"))?;
+        let mut peer = context.connect()?;
+        let response = wire::response(&context.settings().secret, &peer.challenge()?);
+        peer.send_redacted(format!("{response} {mask}\n").as_bytes(), &format!("the mask {mask}"))?;
         peer.expect_error("bad_request")?;
         peer.expect_closed()?;
     }
     Ok(())
 }
 
-fn largest_acquire(bench: &mut Bench) -> Verdict {
-    let keys = (b'a'..=b'p').map(|last| [bench.key_of_len(127), vec![last]].concat()).collect();
+fn largest_acquire(context: &mut CaseContext) -> Verdict {
+    let keys = (b'a'..=b'p').map(|last| [context.key_of_len(127), vec![last]].concat()).collect();
     let label = "é\n\0".repeat(32).into_bytes();
-    let request = Acquire { keys, label, lease: 250, attempt: u16::MAX, ..bench.request("k", u16::MAX) };
-    let mut peer = bench.extended()?;
+    let request = Acquire { keys, label, lease: 250, attempt: u16::MAX, ..context.request("k", u16::MAX) };
+    let mut peer = context.extended()?;
     let frame = Frame::new(b'A', u64::MAX, request.fields(0)).encode();
     let (start, rest) = frame.split_at(4);
     for piece in start.chunks(1).chain(rest.chunks(500)) {
-        peer.frames.stream.send_meaning(piece, "part of an acquire")?;
+        peer.frames.stream.send_described(piece, "part of an acquire")?;
     }
     let token = peer.reply(u64::MAX)?.token()?;
     peer.release(token, request.key())
 }
 
-fn invalid_fields(bench: &mut Bench) -> Verdict {
-    let (mut peer, valid) = (bench.extended()?, bench.request("a", 0));
+fn invalid_fields(context: &mut CaseContext) -> Verdict {
+    let (mut peer, valid) = (context.extended()?, context.request("a", 0));
     let with_keys = |keys| Acquire { keys, ..valid.clone() };
     for (request, reason) in [
         (Acquire { request_id: [0; 16], ..valid.clone() }, "bad_request_id"),
@@ -96,22 +96,22 @@ fn invalid_fields(bench: &mut Bench) -> Verdict {
         (Acquire { lease: 251, ..valid.clone() }, "bad_lease"),
         (Acquire { label: vec![b'x'; 129], ..valid.clone() }, "bad_label"),
         (Acquire { label: vec![0xff], ..valid.clone() }, "bad_label"),
-        (with_keys(vec![bench.key("a b")]), "bad_key"),
-        (with_keys(vec![bench.key_of_len(129)]), "bad_key"),
+        (with_keys(vec![context.key("a b")]), "bad_key"),
+        (with_keys(vec![context.key_of_len(129)]), "bad_key"),
         (with_keys(vec![]), "bad_keys"),
-        (with_keys(vec![bench.key("b"), bench.key("a")]), "bad_keys"),
-        (with_keys(vec![bench.key("a"); 2]), "bad_keys"),
-        (with_keys((10..27).map(|number| bench.key(&number.to_string())).collect()), "bad_keys"),
+        (with_keys(vec![context.key("b"), context.key("a")]), "bad_keys"),
+        (with_keys(vec![context.key("a"); 2]), "bad_keys"),
+        (with_keys((10..27).map(|number| context.key(&number.to_string())).collect()), "bad_keys"),
     ] {
         peer.acquire(&request)?.is(b'E', reason.as_bytes())?;
     }
     peer.renew(&valid, 1, 251)?.is(b'E', b"bad_lease")?;
     peer.ping()?;
-    bench.expect_free(valid.key(), "an invalid request is not executed")
+    context.expect_free(valid.key(), "an invalid request is not executed")
 }
 
-fn malformed_frames(bench: &mut Bench) -> Verdict {
-    let short_position = Acquire { position: vec![1; 15], ..bench.request("k", 0) };
+fn malformed_frames(context: &mut CaseContext) -> Verdict {
+    let short_position = Acquire { position: vec![1; 15], ..context.request("k", 0) };
     for (bytes, reason) in [
         (b"?".to_vec(), "bad_op"),
         ([&b"A"[..], &2305_u16.to_be_bytes()].concat(), "frame_too_long"),
@@ -120,8 +120,8 @@ fn malformed_frames(bench: &mut Bench) -> Verdict {
         (Frame::new(b'C', 1, [1; 15]).encode(), "bad_request"),
         (Frame::new(b'A', 1, short_position.fields(0)).encode(), "bad_request"),
     ] {
-        let mut peer = bench.extended()?;
-        peer.frames.stream.send_meaning(&bytes, "a malformed frame")?;
+        let mut peer = context.extended()?;
+        peer.frames.stream.send_described(&bytes, "a malformed frame")?;
         peer.expect_fatal(reason)?;
     }
     Ok(())

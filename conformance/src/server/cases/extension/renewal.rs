@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use super::acquires::hold;
 use crate::case::{Case, Verdict};
-use crate::server::bench::Bench;
+use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
 
-pub(in super::super) const CASES: &[Case<Bench>] = &[
+pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/renewal-extends",
         &["XR-1"],
@@ -37,58 +37,59 @@ pub(in super::super) const CASES: &[Case<Bench>] = &[
 ];
 
 /// Checks that `renew`, called on another connection, restarts a 3 s lease.
-fn expect_extension(bench: &mut Bench, renew: fn(&mut Peer, &Acquire, u64) -> Verdict) -> Verdict {
+fn expect_extension(context: &mut CaseContext, renew: fn(&mut Peer, &Acquire, u64) -> Verdict) -> Verdict {
     const LEASE: Duration = Duration::from_secs(3);
-    let [mut peer, mut other] = [bench.extended()?, bench.extended()?];
-    let (request, next) = (Acquire { lease: 3, ..bench.request("k", 0) }, bench.request("k", 60));
+    let [mut peer, mut other] = [context.extended()?, context.extended()?];
+    let (request, next) = (Acquire { lease: 3, ..context.request("k", 0) }, context.request("k", 60));
     let start = Instant::now();
     let token = peer.acquire(&request)?.token()?;
-    let (waiter, _) = bench.seen_within(start, LEASE, peer.acquire(&next)?.queued())?;
+    let (waiter, _) = context.checked_within(start, LEASE, peer.acquire(&next)?.queued())?;
     thread::sleep(Duration::from_secs(1));
     let renewed = Instant::now();
-    bench.seen_within(start, LEASE, renew(&mut other, &request, token))?;
+    context.checked_within(start, LEASE, renew(&mut other, &request, token))?;
     let token = peer.reply(waiter)?.token()?;
-    bench.in_time("the next grant", renewed, LEASE, peer.frames.heard_at())?;
+    context.expect_on_time("the next grant", renewed, LEASE, peer.frames.received_at())?;
     peer.release(token, request.key())
 }
 
-fn renewal_extends(bench: &mut Bench) -> Verdict {
-    expect_extension(bench, |peer, request, token| peer.renew(request, token, request.lease)?.is(b'K', &[]))
+fn renewal_extends(context: &mut CaseContext) -> Verdict {
+    expect_extension(context, |peer, request, token| peer.renew(request, token, request.lease)?.is(b'K', &[]))
 }
 
-fn resume_renews(bench: &mut Bench) -> Verdict {
-    expect_extension(bench, |peer, request, token| peer.acquire(&request.resumed())?.finds(token))
+fn resume_renews(context: &mut CaseContext) -> Verdict {
+    expect_extension(context, |peer, request, token| peer.acquire(&request.resumed())?.finds(token))
 }
 
-fn renewal_never_shortens(bench: &mut Bench) -> Verdict {
-    let (mut peer, request, token) = hold(bench)?;
+fn renewal_never_shortens(context: &mut CaseContext) -> Verdict {
+    let (mut peer, request, token) = hold(context)?;
     peer.renew(&request, token, 1)?.is(b'K', &[])?;
     thread::sleep(Duration::from_millis(1500));
     peer.release(token, request.key())
 }
 
-fn renewal_must_match(bench: &mut Bench) -> Verdict {
-    let (mut peer, request, token) = hold(bench)?;
+fn renewal_must_match(context: &mut CaseContext) -> Verdict {
+    let (mut peer, request, token) = hold(context)?;
     for index in [0, 15] {
         let mut other = request.clone();
         other.request_id[index] ^= 1;
         peer.renew(&other, token, 60)?.is(b'N', &[])?;
     }
     peer.renew(&request, token ^ (1 << 40), 60)?.is(b'N', &[])?;
-    peer.renew(&Acquire { keys: vec![bench.key("other")], ..request.clone() }, token, 60)?.is(b'N', &[])?;
+    peer.renew(&Acquire { keys: vec![context.key("other")], ..request.clone() }, token, 60)?.is(b'N', &[])?;
     peer.renew(&request, token, 60)?.is(b'K', &[])?;
     peer.release(token, request.key())
 }
 
-fn renewal_never_revives(bench: &mut Bench) -> Verdict {
-    let mut peer = bench.extended()?;
-    let [expired, released] = [Acquire { lease: 1, ..bench.request("k", 0) }, bench.request("k", 60)];
+fn renewal_never_revives(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.extended()?;
+    let [expired, released] = [Acquire { lease: 1, ..context.request("k", 0) }, context.request("k", 60)];
     let start = Instant::now();
     let expired_token = peer.acquire(&expired)?.token()?;
-    let (waiter, _) = bench.seen_within(start, Duration::from_secs(1), peer.acquire(&released)?.queued())?;
+    let (waiter, _) =
+        context.checked_within(start, Duration::from_secs(1), peer.acquire(&released)?.queued())?;
     let released_token = peer.reply(waiter)?.token()?;
     peer.release(released_token, released.key())?;
     peer.renew(&expired, expired_token, 60)?.is(b'N', &[])?;
     peer.renew(&released, released_token, 60)?.is(b'N', &[])?;
-    bench.expect_free(released.key(), "neither hold was revived")
+    context.expect_free(released.key(), "neither hold was revived")
 }

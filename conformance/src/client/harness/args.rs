@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The parameters of an acquire.
 #[derive(Clone, Debug)]
-pub(in crate::client) struct Ask {
+pub(in crate::client) struct AcquireArgs {
     pub(super) key: String,
     pub(super) budget: Duration,
     pub(super) wait: Option<Duration>,
@@ -13,7 +13,7 @@ pub(in crate::client) struct Ask {
     pub(super) is_try: bool,
 }
 
-impl Ask {
+impl AcquireArgs {
     /// Creates an acquire of `key` with a work budget of 0 and the client's other defaults.
     pub(in crate::client) fn new(key: &str) -> Self {
         Self { key: key.into(), budget: Duration::ZERO, wait: None, lease: None, grace: None, is_try: false }
@@ -35,7 +35,7 @@ impl Ask {
         Self { grace: Some(grace), ..self }
     }
 
-    pub(in crate::client) fn without_waiting_for_a_place(self) -> Self {
+    pub(in crate::client) fn try_only(self) -> Self {
         Self { is_try: true, ..self }
     }
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use super::Settings;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
-use super::peer::{Heard, Peer};
+use super::peer::{Peer, Received};
 use super::wires::{Connectors, Wire};
 use super::{extended, v3};
 use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
 
-pub(crate) struct Bench {
+pub(crate) struct CaseContext {
     connectors: Connectors,
     settings: Arc<Settings>,
     transcript: Transcript,
@@ -23,17 +23,17 @@ pub(crate) struct Bench {
     peers: usize,
 }
 
-impl Bench {
+impl CaseContext {
     pub(super) fn new(
         connectors: Connectors,
         settings: Arc<Settings>,
         transcript: Transcript,
         case_id: &str,
-        tries: u64,
+        attempt: u64,
     ) -> Self {
         // Seed per case, so that the selection does not affect a case's keys, and per attempt, because an
         // earlier attempt's locks may still be held.
-        let mut random = fastrand::Rng::with_seed(settings.seed ^ fnv(case_id) ^ tries);
+        let mut random = fastrand::Rng::with_seed(settings.seed ^ fnv(case_id) ^ attempt);
         let prefix = format!("c{:012x}-", random.u64(..1 << 48));
         Self { connectors, settings, transcript, random, prefix, peers: 0 }
     }
@@ -43,12 +43,12 @@ impl Bench {
     }
 
     /// Opens a connection without starting the handshake.
-    pub(crate) fn stranger(&mut self) -> Result<Peer, Stop> {
-        self.stranger_over(Wire::Text)
+    pub(crate) fn connect(&mut self) -> Result<Peer, Stop> {
+        self.connect_over(Wire::Text)
     }
 
     /// Opens a connection to the given protocol variant without starting the handshake.
-    pub(crate) fn stranger_over(&mut self, wire: Wire) -> Result<Peer, Stop> {
+    pub(crate) fn connect_over(&mut self, wire: Wire) -> Result<Peer, Stop> {
         let Some(connector) = self.connectors.get(wire) else {
             return Err(Stop::not_run(format!("requires a server address for {}", wire.name())));
         };
@@ -59,21 +59,21 @@ impl Bench {
     /// Opens a T2 connection and sends the challenge response. Encode its acquires with
     /// [`acquire_t2`](crate::wire::acquire_t2).
     pub(crate) fn t2(&mut self) -> Result<Peer, Stop> {
-        let mut peer = self.stranger_over(Wire::T2)?;
+        let mut peer = self.connect_over(Wire::T2)?;
         peer.authenticate()?;
         Ok(peer)
     }
 
     /// Opens and authenticates a V3 connection.
     pub(crate) fn v3(&mut self) -> Result<v3::Peer, Stop> {
-        let mut peer = v3::Peer::new(self.stranger_over(Wire::V3)?);
+        let mut peer = v3::Peer::new(self.connect_over(Wire::V3)?);
         peer.authenticate()?;
         Ok(peer)
     }
 
     /// Opens a connection and selects the extension.
     pub(crate) fn extended(&mut self) -> Result<extended::Peer, Stop> {
-        extended::Peer::select(self.stranger()?, &self.settings.secret)
+        extended::Peer::select(self.connect()?, &self.settings.secret)
     }
 
     /// Returns an extended acquire of the [key](Self::key) `name`, with a new request id and a 60 s lease.
@@ -91,19 +91,19 @@ impl Bench {
 
     /// Opens a connection and sends the challenge response.
     pub(crate) fn peer(&mut self) -> Result<Peer, Stop> {
-        let mut peer = self.stranger()?;
+        let mut peer = self.connect()?;
         peer.authenticate()?;
         Ok(peer)
     }
 
     /// Opens a T2 connection if possible, or else a base-protocol one. Use it only for frames that both
     /// share.
-    pub(crate) fn other_than_v3(&mut self) -> Result<Peer, Stop> {
+    pub(crate) fn text_peer(&mut self) -> Result<Peer, Stop> {
         if self.connectors.get(Wire::T2).is_some() { self.t2() } else { self.peer() }
     }
 
     /// Opens a plaintext connection to a TLS server.
-    pub(crate) fn beneath_tls(&mut self) -> Result<Peer, Stop> {
+    pub(crate) fn connect_plaintext(&mut self) -> Result<Peer, Stop> {
         match self.connectors.get(Wire::Text).and_then(|connector| connector.connect_beneath()) {
             Some(link) => self.adopt(link),
             None => Err(Stop::not_run("requires a TLS server (--tls)")),
@@ -131,7 +131,7 @@ impl Bench {
         let cluster = self.cluster()?;
         stop(&cluster.nodes[node].address)
             .map_err(|error| Stop::not_run(format!("cannot stop the node: {error}")))?;
-        cluster.told_to_end(node);
+        cluster.mark_stopped(node);
         Ok(())
     }
 
@@ -184,14 +184,16 @@ impl Bench {
         let owner = self.owner();
         // Use a long lease: expiry before the release below would look like a server bug.
         peer.acquire(0, 60, owner, key)?;
-        match peer.hear("A or T")? {
-            Heard::Reply(Reply::Acquired { token, owner: echoed, key: name })
+        match peer.recv("A or T")? {
+            Received::Reply(Reply::Acquired { token, owner: echoed, key: name })
                 if echoed == owner && name == key =>
             {
-                peer.give_back(token, key)?;
+                peer.unlock(token, key)?;
                 Ok(true)
             }
-            Heard::Reply(Reply::TimedOut { owner: echoed, key: name }) if echoed == owner && name == key => {
+            Received::Reply(Reply::TimedOut { owner: echoed, key: name })
+                if echoed == owner && name == key =>
+            {
                 Ok(false)
             }
             other => Err(Stop::failed(other.to_string(), "A or T")),
@@ -223,14 +225,14 @@ impl Bench {
         }
     }
 
-    /// Returns `seen`, but treats a failure as lateness if more than `span` has passed since `start`.
-    pub(crate) fn seen_within<T>(
+    /// Returns `result`, but treats a failure as lateness if more than `span` has passed since `start`.
+    pub(crate) fn checked_within<T>(
         &self,
         start: Instant,
         span: Duration,
-        seen: Result<T, Stop>,
+        result: Result<T, Stop>,
     ) -> Result<T, Stop> {
-        if start.elapsed() > span { seen.map_err(Stop::perhaps_late) } else { seen }
+        if start.elapsed() > span { result.map_err(Stop::perhaps_late) } else { result }
     }
 
     /// Checks that a pending event, due at `start + after`, is not yet later than the tolerance allows.
@@ -239,21 +241,21 @@ impl Bench {
         if elapsed <= after + self.settings.tolerance {
             return Ok(());
         }
-        let right = format!("the event after {:.1} s", after.as_secs_f64());
-        Err(Stop::late(format!("no event after {:.3} s", elapsed.as_secs_f64()), right))
+        let expected = format!("the event after {:.1} s", after.as_secs_f64());
+        Err(Stop::late(format!("no event after {:.3} s", elapsed.as_secs_f64()), expected))
     }
 
     /// Checks that an event due at `start + after` and observed at `at` was neither early nor later than the
     /// tolerance allows.
-    pub(crate) fn in_time(&self, what: &str, start: Instant, after: Duration, at: Instant) -> Verdict {
+    pub(crate) fn expect_on_time(&self, what: &str, start: Instant, after: Duration, at: Instant) -> Verdict {
         let elapsed = at.saturating_duration_since(start);
-        let right = format!("{what} after {:.1} s", after.as_secs_f64());
+        let expected = format!("{what} after {:.1} s", after.as_secs_f64());
         let got = format!("{what} after {:.3} s", elapsed.as_secs_f64());
         // Allow for clock drift between the two hosts.
         if elapsed + after / 1000 + Duration::from_millis(2) < after {
-            Err(Stop::failed(got, right))
+            Err(Stop::failed(got, expected))
         } else if elapsed > after + self.settings.tolerance {
-            Err(Stop::late(got, format!("{right}, with a tolerance of {:?}", self.settings.tolerance)))
+            Err(Stop::late(got, format!("{expected}, with a tolerance of {:?}", self.settings.tolerance)))
         } else {
             Ok(())
         }
