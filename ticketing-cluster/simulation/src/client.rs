@@ -1,4 +1,4 @@
-//! A client: the core's own broker on simulated connections, and somebody who takes locks with it.
+//! A simulated client: the real `Broker` on simulated connections, and an application that takes locks.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -24,17 +24,17 @@ use super::random::Random;
 use super::wires::{CLIENTS, Net};
 use crate::history::{Operation, Outcome};
 
-/// Of each address (`CC-4`).
+/// The connect timeout for each address (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A wait in which everybody else has had the lock, in turn.
+/// A wait that is long enough for every other client to hold the lock first.
 const PATIENCE: Duration = Duration::from_secs(200);
-/// How many leases a client has, one after the other.
+/// The number of distinct lease durations that each client cycles through.
 const LEASES: u64 = 6;
 /// The longest time that a random client keeps renewing.
 const LONGEST_JOB: Duration = Duration::from_secs(12);
 const SHORTEST_LEASE: u64 = 2;
 
-/// What the clients of a run have in common.
+/// The settings shared by all clients of a run.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) net: Net,
@@ -46,7 +46,7 @@ pub(crate) struct Service {
     pub(crate) keys: u64,
     pub(crate) abandon_percent: u64,
     pub(crate) is_patient: bool,
-    /// From then on nothing fails: everybody takes and gives back one more lock, and is done.
+    /// After this time no faults occur. Each client then acquires and releases one last lock, and exits.
     pub(crate) calm_from: Duration,
 }
 
@@ -67,7 +67,7 @@ struct Client {
     state: State,
 }
 
-/// What the one who takes locks is doing.
+/// The state of the application.
 enum State {
     Pausing { until: Duration },
     Acquiring { asked: usize, key: String, lease: u64, began: Duration, is_last: bool },
@@ -76,7 +76,7 @@ enum State {
     Done,
 }
 
-/// Takes locks until all is done.
+/// Runs a client until it has finished with its last lock.
 pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut random: Random) {
     let config = BrokerConfig {
         response_grace: Duration::from_millis(random.pick(&[0, 1000, 1000])),
@@ -167,7 +167,7 @@ impl Client {
         }
     }
 
-    /// Does all that the broker wants.
+    /// Drains the broker's events and output.
     fn turn(&mut self) {
         loop {
             let mut had_any = false;
@@ -226,7 +226,7 @@ impl Client {
         }
     }
 
-    /// Does what its time has come for.
+    /// Takes the application's next step if it is due.
     fn act(&mut self) {
         let time = self.service.clock.time();
         match std::mem::replace(&mut self.state, State::Done) {
@@ -282,7 +282,7 @@ impl Client {
         };
         self.turn += 1;
         let wait = Duration::from_secs(self.random.pick(&[0, 1, 3, 10, 30]));
-        // Who has to wait for long can't vouch for a short lease any more: that is no failure of the service.
+        // A long wait can leave too little of a short lease. The service is not at fault then.
         let asked = oracle::with(|oracle| oracle.asks(self.number, &key, lease as u16));
         let options = LockOptions::new(Duration::from_millis(self.random.below(1500)))
             .wait(if is_last || self.service.is_patient { PATIENCE } else { wait })
@@ -324,7 +324,7 @@ impl Client {
             Err(AcquireError::Indeterminate) => {
                 oracle::with(|oracle| oracle.tally.unknown += 1);
                 self.record(&key, began, Outcome::Indeterminate);
-                // What is to be shown in the end is that everybody gets a lock.
+                // Try again: the run must show that every client eventually gets a lock.
                 self.pause(false);
             }
             Err(error) => {
@@ -351,7 +351,7 @@ impl Client {
         let outcome = match outcome {
             Ok(Released::Released) => Outcome::Released { token },
             Ok(Released::NotHeld) => Outcome::NotHeld { token },
-            // Perhaps an earlier try has ended it.
+            // An earlier attempt may have released the hold.
             Ok(Released::Over) | Err(_) => Outcome::Unconfirmed { token },
         };
         oracle::with(|oracle| oracle.note(time, format_args!("client {}: {outcome:?}", self.number)));

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What a host's clock shows, and what time it is then.
+/// Converts between a host's monotonic clock and simulation time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Instant,
     started_at: Duration,
-    /// By how many millionths it is too fast.
+    /// The clock's drift in parts per million. Positive means fast.
     fast_by: i64,
 }
 
 impl Clock {
-    /// That of a host that starts now. To be called inside its runtime.
+    /// Creates the clock of a host that starts at `at`. Must be called inside the host's runtime.
     pub(crate) fn start(at: Duration, fast_by: i64) -> Self {
         Self { started: Instant::now(), started_at: at, fast_by }
     }
@@ -24,20 +24,20 @@ impl Clock {
         self.started += by;
     }
 
-    /// What it shows at a time.
+    /// Returns the clock's reading at a simulation time.
     pub(crate) fn shows(&self, at: Duration) -> Instant {
         let nanos = at.saturating_sub(self.started_at).as_nanos() as i128;
         self.started + Duration::from_nanos((nanos + nanos * i128::from(self.fast_by) / 1_000_000) as u64)
     }
 
-    /// The time at which it shows this.
+    /// Returns the simulation time of a clock reading.
     pub(crate) fn time_of(&self, shown: Instant) -> Duration {
         let nanos = shown.saturating_duration_since(self.started).as_nanos() as i128;
         let nanos = nanos * 1_000_000 / i128::from(1_000_000 + self.fast_by);
         self.started_at + Duration::from_nanos(nanos as u64)
     }
 
-    /// The time. To be called inside the host's runtime.
+    /// Returns the current simulation time. Must be called inside the host's runtime.
     pub(crate) fn time(&self) -> Duration {
         self.time_of(Instant::now())
     }
@@ -47,7 +47,7 @@ impl Clock {
         ticketing_proto::time::Instant::from_origin(self.started.elapsed())
     }
 
-    /// The time at which the core is told this.
+    /// Converts a core instant to simulation time.
     pub(crate) fn time_of_core(&self, told: ticketing_proto::time::Instant) -> Duration {
         self.time_of(self.started + told.since_origin())
     }

@@ -20,18 +20,18 @@ use tokio::time::sleep;
 use super::oracle;
 use super::random::Random;
 
-/// What is on a disk, and outlives the node's process.
+/// A node's disk, which outlives its process.
 #[derive(Clone)]
 pub(crate) struct Disk(Arc<Mutex<Platter>>);
 
 struct Platter {
     instance: u128,
     random: Random,
-    /// As a process reads it.
+    /// The log as a process reads it, including unsynced changes.
     written: Store,
-    /// As it is after a power loss.
+    /// The part of the log that survives a power loss.
     synced: Store,
-    /// What lies between the two.
+    /// The changes that are in `written` but not in `synced`.
     pending: Vec<Change>,
     /// The changes that led to `synced`.
     history: Vec<Change>,
@@ -47,7 +47,7 @@ struct Platter {
     cached: usize,
     sync_time: RangeInclusive<Duration>,
     is_full: bool,
-    /// After so many writes the power goes.
+    /// The number of writes until the power fails.
     writes_left: Option<u64>,
 }
 
@@ -107,27 +107,27 @@ impl Disk {
         self.0.lock().expect("nothing panics that has it")
     }
 
-    /// How long a sync takes from now on.
+    /// Sets the duration of later syncs.
     pub(crate) fn set_sync_time(&self, time: RangeInclusive<Duration>) {
         self.lock().sync_time = time;
     }
 
-    /// Nothing more fits, or it does again.
+    /// Sets whether writes fail for lack of space.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.lock().is_full = is_full;
     }
 
-    /// The power goes with one of the next writes: nothing that the node does behind it is seen.
+    /// Schedules a power failure during the given write from now. The node never sees that write's result.
     pub(crate) fn fail_after(&self, writes: u64) {
         self.lock().writes_left = Some(writes);
     }
 
-    /// The power stays.
+    /// Cancels a scheduled power failure.
     pub(crate) fn spare(&self) {
         self.lock().writes_left = None;
     }
 
-    /// Whether the power went with a write.
+    /// Returns whether the scheduled power failure has happened.
     pub(crate) fn has_failed(&self) -> bool {
         self.lock().writes_left == Some(0)
     }
@@ -253,7 +253,7 @@ impl Platter {
     }
 }
 
-/// Syncs what was written, until the log is closed.
+/// Serves sync requests until the log is closed.
 async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
     while let Some(durable) = wanted.recv().await {
         let (changes, time) = {
@@ -274,7 +274,7 @@ async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
             outcome
         };
         if disk.has_failed() {
-            // Whoever waits for this write is gone, and must not do anything about it.
+            // The host has lost power, so the node must not react to the result.
             return pending().await;
         }
         durable(outcome);

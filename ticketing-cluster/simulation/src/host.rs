@@ -1,4 +1,4 @@
-//! A host: a runtime whose time is that of the simulation, and what survives in it when its process ends.
+//! A simulated host: a paused tokio runtime that follows simulation time.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::oracle;
 use super::random::Random;
 use super::wires::Net;
 
-/// A host on which a process runs.
+/// A host that runs one process.
 pub(crate) struct Host {
     id: u64,
     runtime: Runtime,
@@ -18,7 +18,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Starts a host, with a clock of a rate that is its own: by up to 0.04 % each way.
+    /// Starts a host whose clock drifts by a random rate of up to ±0.04%.
     pub(crate) fn start(id: u64, at: Duration, net: &Net, random: &mut Random) -> Self {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without sockets needs nothing of the system");
@@ -31,14 +31,14 @@ impl Host {
         Self { id, runtime, clock, net: net.clone() }
     }
 
-    /// Does something inside the host, as its process.
+    /// Runs `act` in the host's runtime, and attributes its events to this host.
     pub(crate) fn inside<T>(&self, act: impl FnOnce(&Runtime) -> T) -> T {
         oracle::with(|oracle| oracle.look_at(self.id, self.clock));
         let _inside = self.runtime.enter();
         act(&self.runtime)
     }
 
-    /// Lets the host run until a time.
+    /// Runs the host until the given simulation time.
     pub(crate) fn run(&self, until: Duration) {
         let (net, id, clock) = (self.net.clone(), self.id, self.clock);
         self.inside(|runtime| runtime.block_on(net.run(id, clock, until)));
@@ -51,7 +51,7 @@ impl Host {
         self.inside(|runtime| runtime.block_on(tokio::time::advance(by)));
     }
 
-    /// The host stood still until a time: its timers are late, and what has come meanwhile comes now.
+    /// Resumes a frozen host at `at`. Its overdue timers fire, and its next run receives the delayed packets.
     pub(crate) fn thaw(&self, at: Duration) {
         let clock = self.clock;
         self.inside(|runtime| {

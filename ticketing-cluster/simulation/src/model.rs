@@ -1,4 +1,4 @@
-//! What the log means, in a second reading of it: who holds what after each entry.
+//! An independent model of the state machine, which computes the holds after each log entry.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use ticketing_proto::lock::{self, Command, Holds, Keys};
 /// The replicated state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Model {
-    /// The entry by which the present leadership has begun, and how many of its batches have come.
+    /// The index of the entry that began the current leader epoch, and the number of batches applied in it.
     leadership: (u64, u64),
-    /// The last token.
+    /// The last value taken from the token counter.
     given: u64,
     pub(crate) holds: BTreeMap<Vec<u8>, Hold>,
 }
@@ -32,7 +32,7 @@ impl Hold {
     }
 }
 
-/// What an entry has done to a key.
+/// The effect of a command on a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
     /// An extended grant's label is the oracle's number for its `acquire`.
@@ -121,7 +121,7 @@ impl Model {
         self.holds.remove(&key).map(|hold| Done::Expired { key, hold })
     }
 
-    /// Whether a node has the same.
+    /// Returns whether a node's state equals the model.
     pub(crate) fn is_that_of(&self, node: &Holds) -> bool {
         let is_there = |(key, &expected): (&Vec<u8>, &Hold)| {
             let key = KeyRef::new(key).expect("the key is from a command");

@@ -1,4 +1,4 @@
-//! The process of a node: what `ticketing serve --cluster` does, on a simulated host.
+//! A node's process: the simulated counterpart of `ticketing serve --cluster`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,27 +20,27 @@ use super::random::Seeded;
 use super::shared::Shared;
 use super::wires::Net;
 
-/// How long clients have after a node has left, until its process ends.
+/// The time between a node's shutdown and the exit of its process, in which clients receive the last replies.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// What of a process is seen from outside.
+/// A handle for observing a process.
 #[derive(Clone, Default)]
 pub(crate) struct Process(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
     node: Option<NodeHandle>,
-    /// How it has ended.
+    /// The result of the process, once it has exited.
     ended: Option<Result<(), String>>,
 }
 
 impl Process {
-    /// The node, once it has started.
+    /// Returns the node while it is running.
     pub(crate) fn node(&self) -> Option<NodeHandle> {
         self.0.lock().expect("nothing panics that has it").node.clone()
     }
 
-    /// How it has ended.
+    /// Returns the result of the process, once it has exited.
     pub(crate) fn ended(&self) -> Option<Result<(), String>> {
         self.0.lock().expect("nothing panics that has it").ended.clone()
     }
@@ -54,7 +54,7 @@ pub(crate) fn addresses(id: u64) -> NodeAddresses {
     NodeAddresses { id, peer: format!("n{id}:5301"), client: format!("n{id}:5225"), client_t2: None }
 }
 
-/// The process of a node from its start to its end.
+/// Runs a node's process until it exits.
 pub(crate) async fn live(
     id: u64,
     Plan { nodes: founders, election_timeout, snapshot_after, .. }: Plan,

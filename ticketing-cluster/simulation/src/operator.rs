@@ -1,4 +1,4 @@
-//! Whoever looks after the cluster: has others lead, and has members come and go.
+//! A simulated operator, who transfers leadership and changes the membership.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -11,22 +11,22 @@ use tokio::time::sleep;
 use super::node::addresses;
 use super::oracle;
 
-/// So many nodes can join.
+/// The maximum number of nodes that join during a run.
 pub(super) const NEWCOMERS: u64 = 4;
-/// How often something is tried.
+/// The maximum number of retries of a membership change.
 const TRIES: u32 = 30;
-/// Between two tries.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// What is to be done, one thing after the other, each as often as it takes.
+/// Runs a queue of admin actions in order, with retries.
 pub(super) struct Operator {
     founders: u64,
     joined: u64,
     wishes: VecDeque<Wish>,
     tries: u32,
-    /// Whether what is under way is done, as soon as that is known.
+    /// The attempt in flight. When it finishes, it stores whether it succeeded.
     under_way: Option<Arc<Mutex<Option<bool>>>>,
-    /// Who was replaced, and never comes back.
+    /// Nodes that were replaced and never restart.
     gone: Vec<u64>,
 }
 
@@ -35,7 +35,7 @@ enum Wish {
     Lead(u64),
     Add(u64),
     Promote(u64),
-    /// The first one's vote is the second one's from then on.
+    /// Replaces the first voter with the second node.
     Replace(u64, u64),
 }
 
@@ -49,13 +49,14 @@ impl Operator {
         self.wishes.push_back(Wish::Lead(to));
     }
 
-    /// It does not matter any more who leads.
+    /// Cancels all pending leadership transfers.
     pub(super) fn forget_leaders(&mut self) {
         self.under_way.take_if(|_| matches!(self.wishes.front(), Some(Wish::Lead(_))));
         self.wishes.retain(|wish| !matches!(wish, Wish::Lead(_)));
     }
 
-    /// A new node is to join, in place of another one or besides them. Its id, if there is one.
+    /// Schedules a new node to join, as a replacement or an additional voter. Returns its id, or `None` if
+    /// the operator is busy or no more nodes may join.
     pub(super) fn wants_newcomer(&mut self, replaces: Option<u64>) -> Option<u64> {
         if self.joined == NEWCOMERS || !self.wishes.is_empty() {
             return None;
@@ -75,13 +76,13 @@ impl Operator {
         &self.gone
     }
 
-    /// Does the next thing, or sees what has come of it, by way of a node.
+    /// Starts the next action through `node`, or checks the result of the attempt in flight.
     pub(super) fn act(&mut self, runtime: &Runtime, node: NodeHandle) {
         let Some(&wish) = self.wishes.front() else { return };
         if let Some(under_way) = self.under_way.take() {
             let outcome = *under_way.lock().expect("nothing panics that has it");
             match outcome {
-                // Unless the node is gone that was to do it.
+                // Keep waiting, unless the task was dropped because its node crashed.
                 None if Arc::strong_count(&under_way) > 1 => return self.under_way = Some(under_way),
                 Some(true) => return self.done(wish),
                 None | Some(false) => self.tries += 1,
@@ -104,7 +105,7 @@ impl Operator {
             let outcome = node.order(order).await;
             let is_done = match &outcome {
                 Ok(()) => true,
-                // An earlier try has done it.
+                // An earlier attempt has succeeded.
                 Err(MembersError::Refused(why)) => {
                     why.contains("is already a member") || why.contains("is not a voter, so")
                 }

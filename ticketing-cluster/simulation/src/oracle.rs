@@ -1,4 +1,5 @@
-//! What must hold in each run, whatever fails. It sees the log as nodes apply it, and what clients are told.
+//! Checks the invariants of a run. The oracle observes the entries that nodes apply and the results that
+//! clients receive.
 
 mod extension;
 
@@ -17,17 +18,18 @@ use super::model::{Done, Hold, Model};
 use super::tally::Tally;
 use crate::history::Operation;
 
-/// So long after the end of a lease, by the clock of whichever node has learned of the hold last, somebody who waits has the
-/// lock, if nothing has failed for a while: until then nodes hear of the end, agree on it, and clients find their way.
+/// The longest time from the end of a lease to the next waiter's grant in a fault-free period. It covers
+/// committing the expiry and redirecting clients. The lease is timed from when the last node learned of the
+/// hold.
 const LATEST: Duration = Duration::from_secs(3);
-/// After faults clients need so long at the most to be connected again.
+/// The longest time that clients need to reconnect after the faults end.
 const SETTLED: Duration = Duration::from_secs(10);
 
 thread_local! {
     static ORACLE: RefCell<Oracle> = RefCell::new(Oracle::default());
 }
 
-/// Asks or tells the one of this thread's run.
+/// Calls the oracle of this thread's run.
 pub(crate) fn with<T>(tell: impl FnOnce(&mut Oracle) -> T) -> T {
     ORACLE.with_borrow_mut(tell)
 }
@@ -45,18 +47,18 @@ impl Probe for Observer {
     }
 }
 
-/// What is known of a run.
+/// The observed state of a run.
 #[derive(Default)]
 pub(crate) struct Oracle {
-    /// The host that runs, and its clock.
+    /// The host that is currently running, and its clock.
     at: Option<(u64, Clock)>,
-    /// The entries that were applied, and the state behind each.
+    /// Each applied entry and the state after it, by index.
     log: BTreeMap<u64, (Record, Model)>,
     acquires: Vec<Acquire>,
     tickets: BTreeMap<String, Ticket>,
-    /// When each host has learned of each grant or renewal.
+    /// When each host learned of each grant or renewal.
     learned: BTreeMap<(u64, u64), Duration>,
-    /// When a key was last free, by the rule of how long leases may last.
+    /// When each key last became free: at its release, or at the latest permitted end of its lease.
     free_since: BTreeMap<Vec<u8>, Duration>,
     /// When each token's lease ends, counted from when its last grant or renewal was first applied.
     deadlines: BTreeMap<u64, Duration>,
@@ -75,17 +77,18 @@ pub(crate) struct Oracle {
     pub(crate) keeps_order: bool,
     pub(crate) timelines: BTreeMap<u64, Timeline>,
     pub(crate) longest_overrun: Duration,
-    /// Since when nothing fails.
+    /// When the faults ended.
     pub(crate) calm_since: Option<Duration>,
     pub(crate) history: Vec<Operation>,
     pub(crate) violation: Option<String>,
     pub(crate) tally: Tally,
-    /// Everything that has happened, as a number.
+    /// A hash of all events so far.
     pub(crate) trace: u64,
     is_told: bool,
 }
 
-/// A client's call. Hardly ever do two have the same key and lease, so a command of the log tells whose it is.
+/// A client's acquire. Key and lease are almost always unique, so they identify the acquire behind a log
+/// command.
 struct Acquire {
     client: u64,
     key: Vec<u8>,
@@ -94,11 +97,11 @@ struct Acquire {
     token: Option<u64>,
     /// Whether the grant was extended. It can then be revoked or cancelled, and a resumed acquire granted again.
     is_extended: bool,
-    /// It has ended, and its caller relies on it that nothing is held.
+    /// The definite failure that the acquire ended with. Its caller then assumes that it holds nothing.
     refusal: Option<String>,
 }
 
-/// What a client relies on.
+/// A hold that a client relies on.
 struct Ticket {
     client: u64,
     token: u64,
@@ -106,22 +109,22 @@ struct Ticket {
 }
 
 impl Oracle {
-    /// Begins a run.
+    /// Resets the oracle for a new run.
     pub(crate) fn start(is_told: bool, slack: Duration) {
         ORACLE.set(Self { is_told, slack, ..Self::default() });
     }
 
-    /// A host runs now.
+    /// Records which host is running.
     pub(crate) fn look_at(&mut self, host: u64, clock: Clock) {
         self.at = Some((host, clock));
     }
 
-    /// The time, inside the runtime of the host that runs.
+    /// Returns the simulation time. Must be called inside the running host's runtime.
     pub(crate) fn now(&self) -> Duration {
         self.at.map_or(Duration::ZERO, |(_, clock)| clock.time())
     }
 
-    /// Notes what happens.
+    /// Adds an event to the trace.
     pub(crate) fn note(&mut self, at: Duration, what: fmt::Arguments<'_>) {
         let line = format!("{:10.3} s  {what}\n", at.as_secs_f64());
         for byte in line.bytes() {
@@ -208,14 +211,14 @@ impl Oracle {
         }
     }
 
-    /// Judges what was agreed on.
+    /// Checks the effect of a committed command.
     fn judge(&mut self, now: Duration, done: Done) {
         match done {
             Done::Granted { key, token, lease, acquire: labelled } => {
                 self.tally.grants += 1;
                 self.deadlines.insert(token, now + Duration::from_secs(lease.into()));
                 let is_asked = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
-                // What nobody knows the outcome of may be carried out late, and comes before others that look the same.
+                // An indeterminate acquire may be executed late, so match the oldest open one first.
                 let is_open = |acquire: &Acquire| acquire.token.is_none() && acquire.refusal.is_none();
                 let open = self.acquires.iter().position(|acquire| is_asked(acquire) && is_open(acquire));
                 let Some(acquire) = labelled.or(open).or_else(|| self.acquires.iter().rposition(is_asked))
@@ -276,7 +279,7 @@ impl Oracle {
         }
     }
 
-    /// A client asks. The number by which to tell of the outcome.
+    /// Records the start of an acquire and returns its number.
     pub(crate) fn asks(&mut self, client: u64, key: &str, lease: u16) -> usize {
         let (key, began) = (key.as_bytes().to_vec(), self.now());
         self.acquires.push(Acquire {
@@ -291,7 +294,7 @@ impl Oracle {
         self.acquires.len() - 1
     }
 
-    /// A client was told that it has nothing, for certain (`CL-10`).
+    /// Records that an acquire ended with a definite failure (`CL-10`).
     pub(crate) fn refused(&mut self, acquire: usize, refusal: String) {
         let Acquire { client, token, is_extended, .. } = self.acquires[acquire];
         if let Some(token) = token.filter(|&token| !is_extended || self.is_held(token)) {
@@ -300,7 +303,7 @@ impl Oracle {
         self.acquires[acquire].refusal = Some(refusal);
     }
 
-    /// A client relies on a lock from now on.
+    /// Records that a client relies on a hold until `until`.
     pub(crate) fn ticket(&mut self, client: u64, key: &str, token: u64, until: Duration) {
         let now = self.now();
         self.tally.tickets += 1;
@@ -314,12 +317,12 @@ impl Oracle {
         }
     }
 
-    /// A client does not rely on a lock any more.
+    /// Records that a client has stopped relying on a hold.
     pub(crate) fn lets_go(&mut self, token: u64) {
         self.tickets.retain(|_, ticket| ticket.token != token);
     }
 
-    /// Whether nobody holds anything.
+    /// Returns whether no key is held.
     pub(crate) fn is_free(&self) -> bool {
         self.log.last_key_value().is_none_or(|(_, (_, model))| model.holds.is_empty())
     }

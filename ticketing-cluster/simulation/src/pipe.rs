@@ -1,4 +1,4 @@
-//! One end of a connection, and the network as a node has it.
+//! Streams and listeners on the simulated network.
 
 use std::future::poll_fn;
 use std::io;
@@ -33,12 +33,12 @@ impl Pipe {
         self.net.write(self.end, Some(bytes))
     }
 
-    /// Ends what it writes.
+    /// Shuts down the write half.
     pub(crate) fn shut_down(&self) -> io::Result<()> {
         self.net.write(self.end, None)
     }
 
-    /// How much has come: nothing at the end of the stream.
+    /// Returns the number of bytes read, which is 0 at the end of the stream.
     pub(crate) fn poll_read(&self, cx: &Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         self.net.poll_read(cx, self.end, space)
     }
@@ -76,7 +76,7 @@ impl AsyncWrite for Pipe {
     }
 }
 
-/// The network as one node has it.
+/// One host's interface to the network.
 pub(crate) struct Port {
     pub(crate) net: Net,
     pub(crate) host: u64,
@@ -92,7 +92,7 @@ impl Network for Port {
     }
 }
 
-/// The connections to an address.
+/// A listener on one address.
 pub(crate) struct Calls {
     net: Net,
     calls: mpsc::UnboundedReceiver<End>,
@@ -103,7 +103,7 @@ impl Calls {
         Self { net: net.clone(), calls: net.listen(address) }
     }
 
-    /// The next one. `None`: nobody can reach the address any more.
+    /// Accepts the next connection. Returns `None` once the address is no longer bound.
     pub(crate) async fn next(&mut self) -> Option<Pipe> {
         let end = self.calls.recv().await?;
         Some(Pipe { net: self.net.clone(), end, blocked: None })

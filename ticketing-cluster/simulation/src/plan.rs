@@ -1,4 +1,4 @@
-//! What happens in a run: all of it follows from the seed.
+//! The parameters and fault schedule of a run, derived from a seed.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::job::Job;
 use super::random::Random;
 
-/// What a run is made of.
+/// The complete description of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// The nodes that found the cluster.
+    /// The number of initial members.
     pub nodes: u64,
     pub clients: u64,
     /// How many of the clients use the extended protocol.
@@ -20,7 +20,7 @@ pub struct Plan {
     /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires (`XA-7`).
     pub keeps_order: bool,
     pub keys: u64,
-    /// By how much messages take longer at some times than at others.
+    /// The maximum random delay added to each packet.
     pub jitter: Duration,
     /// One-way latency between nodes. The network's minimum of 12 ms applies if this is lower.
     pub latency: Duration,
@@ -32,26 +32,26 @@ pub struct Plan {
     pub abandon_percent: u64,
     /// Whether clients work briefly and wait long, so that only a server failure makes an acquire indeterminate.
     pub is_patient: bool,
-    /// After so long without word from the leader the others elect another one.
+    /// How long followers wait for the leader before they start an election.
     pub election_timeout: Duration,
-    /// What fails, and when.
+    /// The faults and their start times.
     pub faults: Vec<(Duration, Fault)>,
-    /// From then on nothing does.
+    /// The time at which all faults end.
     pub calm_from: Duration,
-    /// Whether leaders change all the time, to the end.
+    /// Whether leadership is transferred every second for the whole run.
     pub is_restless: bool,
 }
 
-/// What can happen to a cluster. What lasts, lasts for the time that is there.
+/// An injected fault or admin action. `lasts` is its duration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// One node hears nothing of another one.
+    /// Blocks traffic from one node to another, in that direction only.
     Cut { from: u64, to: u64, lasts: Duration },
-    /// These nodes and the others do not hear each other.
+    /// Partitions these nodes from the others.
     Part { side: Vec<u64>, lasts: Duration },
-    /// Clients do not reach a node.
+    /// Blocks traffic between the clients and a node.
     Hide { node: u64, lasts: Duration },
-    /// What one node says to another one takes longer.
+    /// Adds latency from one node to another.
     SlowLink { from: u64, to: u64, by: Duration, lasts: Duration },
     /// Limits the bandwidth of every link between nodes.
     Throttle { bytes_per_second: u64, lasts: Duration },
@@ -63,15 +63,15 @@ pub enum Fault {
     StallGrant { lasts: Duration },
     /// A process is killed, or its host loses its power.
     Crash { node: u64, has_power: bool, lasts: Duration },
-    /// The power goes with one of the next writes to the disk.
+    /// The host loses power during one of its next disk writes.
     CrashWriting { node: u64, writes: u64, lasts: Duration },
-    /// A process is told to end.
+    /// A process shuts down gracefully.
     Leave { node: u64, lasts: Duration },
-    /// A process does nothing, and goes on as if no time had passed.
+    /// A process is paused, as by `SIGSTOP`.
     Freeze { node: u64, lasts: Duration },
     /// Syncs take up to this long.
     SlowDisk { node: u64, sync_time: Duration, lasts: Duration },
-    /// Nothing more can be written.
+    /// Disk writes fail for lack of space.
     FullDisk { node: u64, lasts: Duration },
     /// A process is killed, and the last synced changes of its log are unreadable until the fault ends.
     DamageLog { node: u64, changes: usize, lasts: Duration },
@@ -82,11 +82,11 @@ pub enum Fault {
     FastClock { node: u64, lasts: Duration },
     /// The node's host has a defect for the rest of the run, so the other nodes must serve without it.
     Defect { node: u64, defect: Defect },
-    /// The leader hands over to that node.
+    /// Transfers leadership to a node.
     Transfer { to: u64 },
-    /// A node is added, and gets a vote.
+    /// Adds a node and promotes it to voter.
     Grow,
-    /// A node is replaced by a new one.
+    /// Replaces a node with a new one.
     Replace { node: u64 },
 }
 
@@ -140,7 +140,7 @@ impl Plan {
         }
     }
 
-    /// The plan of a seed.
+    /// Generates a random plan from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let random = &mut Random::new(seed);
@@ -151,7 +151,7 @@ impl Plan {
             Duration::from_millis(random.pick(if is_restless { &[1, 10] } else { &[1, 10, 10, 60] }));
         let mut faults = Vec::new();
         if !is_restless {
-            // Some runs are quiet for long, and in some everything fails at once.
+            // Vary the fault rate, from long quiet periods to many overlapping faults.
             let pause = random.pick(&[300, 1000, 3000]);
             let mut at = 1500 + random.below(2000);
             while Duration::from_millis(at) < calm_from {
@@ -179,7 +179,7 @@ impl Plan {
             keys: random.between(1, 3),
             extended_clients: random.pick(&[0, 1, 2, 6]),
             jitter,
-            // What is told to nodes that are far from each other.
+            // A network with high jitter needs a longer timeout.
             election_timeout: if jitter > Duration::from_millis(10) { 3 } else { 1 } * Duration::from_secs(1),
             faults,
             is_restless,

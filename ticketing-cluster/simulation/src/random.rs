@@ -1,4 +1,4 @@
-//! All that is random in a run: it follows from the seed.
+//! Random numbers derived from the run's seed.
 
 use std::cell::RefCell;
 
@@ -13,7 +13,7 @@ impl Random {
         Self(seed)
     }
 
-    /// Another source, which takes nothing from this one later on.
+    /// Returns an independent generator.
     pub(crate) fn split(&mut self) -> Self {
         Self(self.next())
     }
@@ -29,7 +29,7 @@ impl Random {
         self.next() % bound
     }
 
-    /// Both ends included.
+    /// Returns a number in `least..=most`.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
     }
@@ -44,11 +44,11 @@ impl Random {
 }
 
 thread_local! {
-    /// What the system's randomness is in this run.
+    /// The generator that replaces OS randomness in this thread's run.
     static SYSTEM: RefCell<Random> = const { RefCell::new(Random::new(0)) };
 }
 
-/// Begins a run on this thread.
+/// Seeds this thread's generator for a new run.
 pub(crate) fn seed(random: Random) {
     SYSTEM.set(random);
 }

@@ -16,7 +16,7 @@ use super::clock::Clock;
 use super::pipe::{Calls, Pipe};
 use super::{oracle, random};
 
-/// What the tasks of a server share.
+/// The state shared by a server's tasks.
 pub(crate) struct Shared<L = Leader> {
     pub(crate) clock: Clock,
     pub(crate) entry_waits: Notify,
@@ -31,7 +31,7 @@ struct Core<L> {
 
 impl Shared {
     pub(crate) fn new(clock: Clock, address: &str) -> Arc<Self> {
-        // The cluster counts them.
+        // The range is a placeholder: tokens come from the replicated counter.
         let [next, last] = [1, u64::MAX].map(|token| Token::new(token).expect("not 0"));
         let seed = [(); 2].map(|()| random::u64());
         let config = ServerConfig::new(Secret::default(), TokenRange { next, last }, seed);
@@ -43,7 +43,7 @@ impl Shared {
         Arc::new(Self { clock, entry_waits: Notify::new(), deadline_moved: Notify::new(), core })
     }
 
-    /// Takes connections, and ends leases and waits, for ever.
+    /// Accepts connections and handles the hub's timeouts. Never returns.
     pub(crate) async fn serve(self: Arc<Self>, mut calls: Calls) {
         loop {
             let due = self.call(|hub| {
@@ -74,7 +74,7 @@ impl Shared {
         }
     }
 
-    /// Serves one connection to its end.
+    /// Serves one connection until it closes.
     async fn attend(self: Arc<Self>, mut connection: Connection, pipe: Pipe) {
         let wake = Arc::new(Notify::new());
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
@@ -99,7 +99,7 @@ impl Shared {
                     break;
                 }
             }
-            // Reading tells how it has ended.
+            // After a successful half-close, keep reading until the client closes too.
             if connection.poll_shutdown_write() && pipe.shut_down().is_err() {
                 break;
             }
@@ -131,7 +131,7 @@ impl Shared {
 }
 
 impl<L: Locks> Shared<L> {
-    /// Calls the hub, then wakes whom that concerns.
+    /// Calls the hub, then wakes the affected tasks.
     pub(crate) fn call<T>(&self, call: impl FnOnce(&mut Hub<L>) -> T) -> T {
         self.with(|core| call(&mut core.hub))
     }

@@ -1,37 +1,37 @@
-//! How much has happened, so that nobody trusts runs in which nothing has.
+//! Event counts, with which tests check that their runs exercised enough.
 
 use std::ops::AddAssign;
 
-/// What has happened in a run, or in several.
+/// The event counts of one or more runs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Tally {
-    /// Entries of the log.
+    /// Committed log entries.
     pub entries: u64,
-    /// Locks that were granted.
+    /// Committed grants.
     pub grants: u64,
     /// Committed renewals, including holds found by a resumed acquire.
     pub renewals: u64,
     /// Acquires that clients sent again.
     pub resumes: u64,
-    /// Leases that ran out.
+    /// Expired leases.
     pub expiries: u64,
-    /// Locks that clients relied on.
+    /// Grants that became tickets.
     pub tickets: u64,
-    /// Acquires of which nobody knows whether they were granted.
+    /// Indeterminate acquires.
     pub unknown: u64,
-    /// Times at which a node began to lead.
+    /// Leader epochs.
     pub leaderships: u64,
-    /// Snapshots that a node has read.
+    /// Snapshots that nodes loaded.
     pub snapshots: u64,
-    /// Processes that ended, however.
+    /// Process exits, including clean ones.
     pub crashes: u64,
     /// Process crashes that left unsynced writes in the page cache.
     pub unsynced_restarts: u64,
     /// Starts that failed because the log had lost synced changes.
     pub refused_logs: u64,
-    /// Leads that were handed over.
+    /// Completed leadership transfers.
     pub transfers: u64,
-    /// Members that have come or gone.
+    /// Completed membership changes.
     pub member_changes: u64,
 }
 

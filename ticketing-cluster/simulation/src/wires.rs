@@ -1,7 +1,7 @@
-//! The network: connections between hosts, whose bytes take their time and come in order.
+//! The simulated network: ordered byte streams between hosts, with latency.
 //!
-//! Each host runs by itself for a [`STEP`], and nothing arrives sooner than that after it was sent: so no host has run past
-//! something that another one has yet to send.
+//! Hosts run one after another for a [`STEP`] each. Every packet takes longer than a step, so no host can run
+//! past the arrival of a packet that another host has yet to send.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -16,9 +16,9 @@ use super::clock::Clock;
 use super::plan::Defect;
 use super::random::Random;
 
-/// For so long each host runs by itself.
+/// How long each host runs before the next one does.
 pub(crate) const STEP: Duration = Duration::from_millis(10);
-/// The least time that anything is on its way: a step, and by what a host's timers may be late.
+/// The minimum latency: one step, plus a margin for late timers.
 const LEAST_DELAY: Duration = Duration::from_millis(12);
 
 /// A connection on a throttled link queues about this much transmission time before its writes block.
@@ -27,30 +27,30 @@ const SEND_QUEUE: Duration = Duration::from_millis(30);
 /// The largest write that passes a [`Defect`] for large packets, in bytes.
 const LARGEST_PACKET: usize = 1400;
 
-/// The host of the clients. That of a node has the node's id.
+/// The id of the host that runs the clients. A node's host has the node's id.
 pub(crate) const CLIENTS: u64 = 0;
 
-/// All hosts' network. A host is known by its number, and an address is `nHOST:PORT`.
+/// The network between all hosts. Addresses have the form `nHOST:PORT`.
 #[derive(Clone)]
 pub(crate) struct Net(Arc<Mutex<Wires>>);
 
 struct Wires {
     random: Random,
-    /// Those that are up.
+    /// The clocks of the hosts that are up.
     clocks: BTreeMap<u64, Clock>,
     listening: BTreeMap<String, mpsc::UnboundedSender<End>>,
     wires: BTreeMap<u64, Wire>,
     dialled: u64,
-    /// By the host that it is for, its arrival, and its number.
+    /// Keyed by destination host, arrival time and sequence number.
     on_the_way: BTreeMap<(u64, Duration, u64), Parcel>,
     sent: u64,
-    /// From, to: what is sent there is kept back until the way is mended.
+    /// Blocked links as (from, to). Their packets are held back until the link heals.
     cut: BTreeSet<(u64, u64)>,
     kept_back: BTreeMap<u64, Parcel>,
     defects: BTreeMap<u64, Defect>,
-    /// How much longer a way takes than others.
+    /// The extra latency of each slow link.
     slow: BTreeMap<(u64, u64), Duration>,
-    /// By how much the same way takes longer at some times.
+    /// The maximum random delay added to each packet.
     jitter: Duration,
     /// One-way latency between nodes.
     latency: Duration,
@@ -62,11 +62,11 @@ struct Wires {
     bytes_sent_to: BTreeMap<u64, u64>,
 }
 
-/// One end of a connection: which connection, and which side of it.
+/// One end of a connection: the connection's id and the index of the side.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End(u64, usize);
 
-/// A connection. The first side has dialled.
+/// A connection. Side 0 opened it.
 struct Wire {
     sides: [Side; 2],
     /// Whether a lost packet blocks everything that the dialling side sends.
@@ -75,18 +75,18 @@ struct Wire {
 
 struct Side {
     host: u64,
-    /// Whether somebody has it.
+    /// Whether a process has this side open.
     is_here: bool,
     received: VecDeque<u8>,
     state: State,
     waker: Option<Waker>,
-    /// When the last of what was sent to it arrives: nothing overtakes it.
+    /// The arrival time of the last packet sent to this side. Later packets must not overtake it.
     last_arrival: Duration,
     /// When the last bytes sent to this side leave the link's queue.
     last_departure: Duration,
 }
 
-/// What a side has heard, behind the bytes.
+/// The state that a side observes once it has read all received bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Dialling,
@@ -95,7 +95,7 @@ enum State {
     Reset,
 }
 
-/// To a side of a wire.
+/// A packet addressed to one side of a connection.
 #[derive(Debug)]
 struct Parcel {
     wire: u64,
@@ -152,7 +152,7 @@ impl Net {
         self.0.lock().expect("nothing panics that has it")
     }
 
-    /// A host is up. What has come for it before is lost.
+    /// Marks a host as up, and drops the packets that arrived while it was down.
     pub(crate) fn start(&self, host: u64, at: Duration, clock: Clock) {
         let mut net = self.lock();
         net.on_the_way.retain(|&(to, arrives, _), _| to != host || arrives >= at);
@@ -168,7 +168,7 @@ impl Net {
         self.lock().defects.insert(host, defect);
     }
 
-    /// A host is down. While it has power its system tells others that nobody is there.
+    /// Marks a host as down. If it still has power, its kernel resets its connections.
     pub(crate) fn stop(&self, host: u64, at: Duration, has_power: bool) {
         let mut net = self.lock();
         net.clocks.remove(&host);
@@ -186,12 +186,12 @@ impl Net {
         }
     }
 
-    /// Nothing arrives any more that `from` sends to `to`.
+    /// Blocks the link from `from` to `to`.
     pub(crate) fn cut(&self, from: u64, to: u64) {
         self.lock().cut.insert((from, to));
     }
 
-    /// Everything arrives again, and what was kept back arrives now.
+    /// Unblocks a link. The packets that were held back arrive at `at`.
     pub(crate) fn mend(&self, from: u64, to: u64, at: Duration) {
         let mut net = self.lock();
         net.cut.remove(&(from, to));
@@ -203,7 +203,7 @@ impl Net {
         }
     }
 
-    /// A way takes so much longer than others, or not any more.
+    /// Sets the extra latency of a link.
     pub(crate) fn slow_down(&self, from: u64, to: u64, by: Duration) {
         self.lock().slow.insert((from, to), by);
     }
@@ -230,7 +230,8 @@ impl Net {
         Ok((SEND_QUEUE.as_secs_f64() * rate as f64).ceil() as usize)
     }
 
-    /// Lets a host run until a time, inside its runtime: all that arrives by then arrives when it should.
+    /// Runs a host until `until`, delivering each packet at its arrival time. Must be called inside the
+    /// host's runtime.
     pub(crate) async fn run(&self, host: u64, clock: Clock, until: Duration) {
         loop {
             let next = self.lock().next_for(host, until);
@@ -241,7 +242,7 @@ impl Net {
         sleep_until(clock.shows(until)).await;
     }
 
-    /// What the system of a host answers whose process is down.
+    /// Answers the packets for a host whose process is down with resets.
     pub(crate) fn refuse(&self, host: u64, until: Duration) {
         loop {
             let next = self.lock().next_for(host, until);
@@ -259,7 +260,7 @@ impl Net {
                 let answer = if listener.is_some() { What::Accepted } else { What::Reset };
                 to.is_here = listener.is_some();
                 net.send(now, Parcel { wire, side: 1 - side, what: answer });
-                // Who does not take it any more is gone with its host.
+                // Sending fails only if the listener's process is exiting.
                 listener.and_then(|listener| listener.send(End(wire, side)).ok());
             }
             What::Reset => to.hear(State::Reset),
@@ -273,7 +274,7 @@ impl Net {
         }
     }
 
-    /// Begins to open a connection from a host. [`poll_connected`](Self::poll_connected) says when it is there.
+    /// Starts to open a connection from `host`. [`poll_connected`](Self::poll_connected) reports the result.
     pub(super) fn dial(&self, host: u64, address: &str) -> io::Result<End> {
         let to = address.strip_prefix('n').and_then(|rest| rest.split(':').next()?.parse().ok());
         let to = to.ok_or(ErrorKind::InvalidInput)?;
@@ -305,7 +306,7 @@ impl Net {
         }
     }
 
-    /// Takes the connections to an address.
+    /// Binds an address and returns its incoming connections.
     pub(super) fn listen(&self, address: &str) -> mpsc::UnboundedReceiver<End> {
         let (listener, calls) = mpsc::unbounded_channel();
         self.lock().listening.insert(address.to_owned(), listener);
@@ -362,14 +363,14 @@ impl Net {
         Ok(())
     }
 
-    /// Nobody has this end any more.
+    /// Closes one end of a connection.
     pub(super) fn close(&self, End(wire, side): End) {
         let mut net = self.lock();
         let Some(here) = net.wires.get(&wire).map(|wire| &wire.sides[side]).filter(|side| side.is_here)
         else {
             return;
         };
-        // What nobody has read makes it a reset, as with TCP.
+        // As in TCP, closing with unread data resets the connection.
         let what = if here.received.is_empty() { What::End } else { What::Reset };
         let now = net.time(here.host);
         net.leave(wire, side);
@@ -378,12 +379,12 @@ impl Net {
 }
 
 impl Wires {
-    /// To be called inside the host's runtime.
+    /// Must be called inside the host's runtime.
     fn time(&self, host: u64) -> Duration {
         self.clocks.get(&host).map_or(Duration::ZERO, Clock::time)
     }
 
-    /// From whom to whom.
+    /// Returns a packet's source and destination hosts.
     fn way(&self, parcel: &Parcel) -> Option<(u64, u64)> {
         let sides = &self.wires.get(&parcel.wire)?.sides;
         Some((sides[1 - parcel.side].host, sides[parcel.side].host))
@@ -428,7 +429,7 @@ impl Wires {
         }
     }
 
-    /// Nobody has that side any more.
+    /// Marks one side of a connection as closed.
     fn leave(&mut self, wire: u64, side: usize) {
         if let Some(of) = self.wires.get_mut(&wire) {
             of.sides[side].is_here = false;

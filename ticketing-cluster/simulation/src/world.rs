@@ -1,4 +1,4 @@
-//! A run: hosts that take turns, and what happens to them.
+//! Runs a plan: steps each host in turn and injects the faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,22 +18,22 @@ use super::random::{self, Random};
 use super::tally::Tally;
 use super::wires::{CLIENTS, Net, STEP};
 
-/// How long after the last fault everybody must have had a lock, and nobody may have one any more.
+/// The time after the faults end within which every client must finish and every lock must be free.
 const TO_THE_END: Duration = Duration::from_secs(240);
-/// How often somebody else is to lead in a restless run.
+/// The interval between leadership transfers if [`Plan::is_restless`] is set.
 const RESTLESS: Duration = Duration::from_secs(1);
 /// How long the other nodes have to replace a leader with a defect, which may first show long after the faults end.
 const TO_REPLACE_LEADER: Duration = Duration::from_secs(10);
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What should never have happened.
+    /// The first invariant violation.
     pub violation: Option<String>,
     pub tally: Tally,
     /// By client, or by index in [`Plan::jobs`].
     pub timelines: BTreeMap<u64, Timeline>,
-    /// A number that two runs have in common if the same has happened in both.
+    /// A hash of all events, which is equal for identical runs.
     pub trace: u64,
     /// The longest time that a hold outlived its lease.
     pub longest_overrun: Duration,
@@ -52,21 +52,21 @@ struct World {
     running: BTreeMap<u64, Running>,
     /// Nodes whose process is down, and when it starts again.
     down: BTreeMap<u64, Duration>,
-    /// What ends a fault, and when.
+    /// The actions that end the active faults, and when each is due.
     ends: Vec<(Duration, End)>,
-    /// How often a way between two hosts is cut at the moment.
+    /// The number of active faults that block each link.
     cuts: BTreeMap<(u64, u64), u32>,
     operator: Operator,
     lag_when_calm: u64,
 }
 
-/// The process of a node.
+/// A node's running process.
 struct Running {
     host: Host,
     process: Process,
     leave: Option<oneshot::Sender<()>>,
     frozen_until: Option<Duration>,
-    /// How long it stays down when it has ended.
+    /// The delay between the process's exit and its restart.
     back_after: Duration,
     has_fast_clock: bool,
 }
@@ -82,7 +82,7 @@ enum End {
     FixClock(u64),
 }
 
-/// Runs a plan to its end, and says what happens on the way, if that is wanted.
+/// Runs a plan to completion. Prints every event if `is_traced` is set.
 #[must_use]
 pub fn run(plan: &Plan, is_traced: bool) -> Report {
     let mut random = Random::new(plan.seed ^ 0x5eed);
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    /// Lets each node run for a step, to where the clients are.
+    /// Runs each node for one step, which brings it level with the clients' host.
     fn run_nodes(&mut self) {
         for id in self.running.keys().copied().collect::<Vec<_>>() {
             let Some(running) = self.running.get_mut(&id) else { continue };
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// A process is no more.
+    /// Kills a node's process and schedules its restart.
     fn crash(&mut self, id: u64, has_power: bool, back_after: Duration) {
         let Some(running) = self.running.remove(&id) else { return };
         oracle::with(|oracle| {
@@ -389,7 +389,7 @@ impl World {
         }
     }
 
-    /// All faults end now.
+    /// Ends all faults.
     fn calm_down(&mut self) {
         let now = self.now;
         self.ends.iter_mut().for_each(|(at, _)| *at = now);
@@ -408,7 +408,7 @@ impl World {
         });
     }
 
-    /// Does what an operator does.
+    /// Advances the operator's actions.
     fn operate(&mut self) {
         if self.plan.is_restless && self.now.as_millis().is_multiple_of(RESTLESS.as_millis()) {
             let to = self.random.between(1, self.plan.nodes);

@@ -1,4 +1,4 @@
-//! Many runs, on two threads.
+//! Runs many seeds on two threads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,15 +12,15 @@ use ticketing_simulation::world::run;
 
 const THREADS: usize = 2;
 
-/// What has come of many runs.
+/// The combined results of many runs.
 #[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) total: Count,
-    /// By their seeds.
+    /// The violations by seed.
     pub(crate) violations: BTreeMap<u64, String>,
 }
 
-/// Runs these seeds, until that is enough.
+/// Runs the seeds, and stops early once `is_enough` returns true.
 pub(crate) fn run_all(seeds: Range<u64>, is_enough: impl Fn(&Tally) -> bool + Sync) -> Tally {
     let (seeds, tally) = (Mutex::new(seeds), Mutex::new(Tally::default()));
     let work = || {
