@@ -18,16 +18,16 @@ use tokio::time::{sleep, timeout};
 
 use super::clock::Clock;
 use super::job::{Job, Timeline};
+use super::network::{CLIENTS, Net};
 use super::oracle;
 use super::pipe::Pipe;
 use super::random::Random;
-use super::wires::{CLIENTS, Net};
 use crate::history::{Operation, Outcome};
 
 /// The connect timeout for each address (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A wait that is long enough for every other client to hold the lock first.
-const PATIENCE: Duration = Duration::from_secs(200);
+const LONG_WAIT: Duration = Duration::from_secs(200);
 /// The number of distinct lease durations that each client cycles through.
 const LEASES: u64 = 6;
 /// The longest time that a random client keeps renewing.
@@ -63,14 +63,14 @@ struct Client {
     /// Connections that a [`Job::outage`] has broken.
     silenced: Vec<ConnectionId>,
     dialling: FuturesUnordered<BoxFuture<'static, (ConnectionId, io::Result<Pipe>)>>,
-    turn: u64,
+    acquires: u64,
     state: State,
 }
 
 /// The state of the application.
 enum State {
     Pausing { until: Duration },
-    Acquiring { asked: usize, key: String, lease: u64, began: Duration, is_last: bool },
+    Acquiring { acquire: usize, key: String, lease: u64, began: Duration, is_last: bool },
     Holding { key: Key, token: u64, until: Duration, releases: bool, is_last: bool },
     Releasing { key: Key, token: u64, began: Duration, is_last: bool },
     Done,
@@ -95,11 +95,11 @@ pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut ran
         renews: false,
         service,
         random,
-        broker: broker.expect("the addresses are right"),
+        broker: broker.expect("the addresses are valid"),
         pipes: BTreeMap::new(),
         silenced: Vec::new(),
         dialling: FuturesUnordered::new(),
-        turn: 0,
+        acquires: 0,
         state: State::Pausing { until },
     };
     client.run().await;
@@ -108,10 +108,10 @@ pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut ran
 
 impl Client {
     async fn run(&mut self) {
-        let mut space = [0; 4096];
+        let mut buffer = [0; 4096];
         loop {
             self.act();
-            self.turn();
+            self.drain_broker();
             if matches!(self.state, State::Done) {
                 return;
             }
@@ -124,16 +124,16 @@ impl Client {
                 _ => None,
             };
             let due = broker.poll_timeout().map(|due| due.saturating_since(core));
-            let next = acts.into_iter().chain(due).min().unwrap_or(PATIENCE);
+            let next = acts.into_iter().chain(due).min().unwrap_or(LONG_WAIT);
             tokio::select! {
                 biased;
                 (id, read) = poll_fn(|cx| {
-                    let read = |(&id, pipe): (&ConnectionId, &Pipe)| match pipe.poll_read(cx, &mut space) {
+                    let read = |(&id, pipe): (&ConnectionId, &Pipe)| match pipe.poll_read(cx, &mut buffer) {
                         Poll::Ready(read) => Some((id, read)),
                         Poll::Pending => None,
                     };
                     pipes.iter().find_map(read).map_or(Poll::Pending, Poll::Ready)
-                }) => self.hear(id, read, &space),
+                }) => self.handle_read(id, read, &buffer),
                 Some((id, dialled)) = dialling.next() => self.connected(id, dialled),
                 () = sleep(next) => {
                     let now = self.service.clock.now();
@@ -145,12 +145,12 @@ impl Client {
         }
     }
 
-    fn hear(&mut self, id: ConnectionId, read: io::Result<usize>, space: &[u8]) {
+    fn handle_read(&mut self, id: ConnectionId, read: io::Result<usize>, buffer: &[u8]) {
         let now = self.service.clock.now();
         match read {
             Ok(0) => self.broker.handle_eof(now, id),
             Ok(_) if self.silenced.contains(&id) => return,
-            Ok(len) => return self.broker.handle_data(now, id, &space[..len]),
+            Ok(len) => return self.broker.handle_data(now, id, &buffer[..len]),
             Err(_) => self.broker.handle_disconnected(now, id),
         }
         self.pipes.remove(&id);
@@ -168,30 +168,30 @@ impl Client {
     }
 
     /// Drains the broker's events and output.
-    fn turn(&mut self) {
+    fn drain_broker(&mut self) {
         loop {
-            let mut had_any = false;
+            let mut made_progress = false;
             while let Some(event) = self.broker.poll_event() {
-                had_any = true;
+                made_progress = true;
                 self.handle(event);
             }
             let (now, mut batch) = (self.service.clock.now(), Vec::new());
             for (&id, pipe) in &self.pipes {
                 while self.broker.poll_transmit(now, id, &mut batch) {
-                    had_any = true;
+                    made_progress = true;
                     if self.job.as_ref().is_some_and(|job| job.outage.contains(&self.service.clock.time())) {
                         self.silenced.push(id);
                     }
-                    let is_taken = self.silenced.contains(&id) || pipe.write(&batch).is_ok();
-                    self.broker.handle_transmitted(now, id, if is_taken { batch.len() } else { 0 });
+                    let is_written = self.silenced.contains(&id) || pipe.write(&batch).is_ok();
+                    self.broker.handle_transmitted(now, id, if is_written { batch.len() } else { 0 });
                     batch.clear();
-                    if !is_taken {
+                    if !is_written {
                         self.broker.handle_write_failed(now, id);
                         break;
                     }
                 }
             }
-            if !had_any {
+            if !made_progress {
                 return;
             }
         }
@@ -232,7 +232,7 @@ impl Client {
         match std::mem::replace(&mut self.state, State::Done) {
             State::Pausing { until } if until <= time => self.acquire(time),
             State::Holding { key, token, until, releases, is_last } if until <= time => {
-                oracle::with(|oracle| oracle.lets_go(token));
+                oracle::with(|oracle| oracle.drop_ticket(token));
                 let of = Token::new(token).expect("no token is 0");
                 if releases {
                     self.broker.release(self.service.clock.now(), &key, of);
@@ -277,27 +277,27 @@ impl Client {
             Some(job) => (job.key.to_owned(), job.lease),
             None => (
                 format!("key-{}", self.random.below(self.service.keys)),
-                SHORTEST_LEASE + self.number + self.turn % LEASES * self.service.clients,
+                SHORTEST_LEASE + self.number + self.acquires % LEASES * self.service.clients,
             ),
         };
-        self.turn += 1;
+        self.acquires += 1;
         let wait = Duration::from_secs(self.random.pick(&[0, 1, 3, 10, 30]));
         // A long wait can leave too little of a short lease. The service is not at fault then.
-        let asked = oracle::with(|oracle| oracle.asks(self.number, &key, lease as u16));
+        let acquire = oracle::with(|oracle| oracle.start_acquire(self.number, &key, lease as u16));
         let options = LockOptions::new(Duration::from_millis(self.random.below(1500)))
-            .wait(if is_last || self.service.is_patient { PATIENCE } else { wait })
+            .wait(if is_last || self.service.is_patient { LONG_WAIT } else { wait })
             .lease(Duration::from_secs(lease))
-            .label_if_supported(asked.to_string());
+            .label_if_supported(acquire.to_string());
         self.renews = self.job.is_some() || (self.is_extended && !is_last && self.random.chance(60));
         let options = if self.renews { options.auto_renew() } else { options };
-        self.broker.acquire_with(self.service.clock.now(), &[&key], &options).expect("the options are right");
-        self.state = State::Acquiring { asked, key, lease, began: time, is_last };
+        self.broker.acquire_with(self.service.clock.now(), &[&key], &options).expect("the options are valid");
+        self.state = State::Acquiring { acquire, key, lease, began: time, is_last };
     }
 
     fn claim(&mut self, ended: AcquireId) {
         let now = self.service.clock.now();
         let Some(outcome) = self.broker.claim(now, ended) else { return };
-        let State::Acquiring { asked, key, lease, began, is_last } =
+        let State::Acquiring { acquire, key, lease, began, is_last } =
             std::mem::replace(&mut self.state, State::Done)
         else {
             return;
@@ -328,12 +328,14 @@ impl Client {
                 self.pause(false);
             }
             Err(error) => {
-                oracle::with(|oracle| oracle.refused(asked, error.to_string()));
+                oracle::with(|oracle| oracle.refused(acquire, error.to_string()));
                 self.record(&key, began, Outcome::Refused);
                 if is_last {
                     let number = self.number;
                     oracle::with(|oracle| {
-                        oracle.fail(format_args!("client {number} gets no lock in the end: {error}"))
+                        oracle.fail(format_args!(
+                            "client {number} gets no lock after the faults have ended: {error}"
+                        ))
                     });
                 }
                 self.pause(is_last);

@@ -10,13 +10,13 @@ pub(crate) struct Clock {
     started: Instant,
     started_at: Duration,
     /// The clock's drift in parts per million. Positive means fast.
-    fast_by: i64,
+    drift_ppm: i64,
 }
 
 impl Clock {
     /// Creates the clock of a host that starts at `at`. Must be called inside the host's runtime.
-    pub(crate) fn start(at: Duration, fast_by: i64) -> Self {
-        Self { started: Instant::now(), started_at: at, fast_by }
+    pub(crate) fn start(at: Duration, drift_ppm: i64) -> Self {
+        Self { started: Instant::now(), started_at: at, drift_ppm }
     }
 
     /// Accounts for a jump of the host's clock. [`now`](Self::now) includes the jump only in copies made before it.
@@ -25,15 +25,15 @@ impl Clock {
     }
 
     /// Returns the clock's reading at a simulation time.
-    pub(crate) fn shows(&self, at: Duration) -> Instant {
+    pub(crate) fn reading_at(&self, at: Duration) -> Instant {
         let nanos = at.saturating_sub(self.started_at).as_nanos() as i128;
-        self.started + Duration::from_nanos((nanos + nanos * i128::from(self.fast_by) / 1_000_000) as u64)
+        self.started + Duration::from_nanos((nanos + nanos * i128::from(self.drift_ppm) / 1_000_000) as u64)
     }
 
     /// Returns the simulation time of a clock reading.
-    pub(crate) fn time_of(&self, shown: Instant) -> Duration {
-        let nanos = shown.saturating_duration_since(self.started).as_nanos() as i128;
-        let nanos = nanos * 1_000_000 / i128::from(1_000_000 + self.fast_by);
+    pub(crate) fn time_of(&self, reading: Instant) -> Duration {
+        let nanos = reading.saturating_duration_since(self.started).as_nanos() as i128;
+        let nanos = nanos * 1_000_000 / i128::from(1_000_000 + self.drift_ppm);
         self.started_at + Duration::from_nanos(nanos as u64)
     }
 
@@ -48,7 +48,7 @@ impl Clock {
     }
 
     /// Converts a core instant to simulation time.
-    pub(crate) fn time_of_core(&self, told: ticketing_proto::time::Instant) -> Duration {
-        self.time_of(self.started + told.since_origin())
+    pub(crate) fn time_of_core(&self, instant: ticketing_proto::time::Instant) -> Duration {
+        self.time_of(self.started + instant.since_origin())
     }
 }

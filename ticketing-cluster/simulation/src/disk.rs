@@ -22,9 +22,9 @@ use super::random::Random;
 
 /// A node's disk, which outlives its process.
 #[derive(Clone)]
-pub(crate) struct Disk(Arc<Mutex<Platter>>);
+pub(crate) struct Disk(Arc<Mutex<DiskState>>);
 
-struct Platter {
+struct DiskState {
     instance: u128,
     random: Random,
     /// The log as a process reads it, including unsynced changes.
@@ -84,7 +84,7 @@ impl Store {
 
 impl Disk {
     pub(crate) fn new(mut random: Random, sync_time: RangeInclusive<Duration>) -> Self {
-        Self(Arc::new(Mutex::new(Platter {
+        Self(Arc::new(Mutex::new(DiskState {
             instance: random.next().into(),
             random,
             written: Store::default(),
@@ -103,8 +103,8 @@ impl Disk {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
-        self.0.lock().expect("nothing panics that has it")
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
+        self.0.lock().expect("the mutex is not poisoned")
     }
 
     /// Sets the duration of later syncs.
@@ -123,7 +123,7 @@ impl Disk {
     }
 
     /// Cancels a scheduled power failure.
-    pub(crate) fn spare(&self) {
+    pub(crate) fn cancel_power_failure(&self) {
         self.lock().writes_left = None;
     }
 
@@ -134,27 +134,27 @@ impl Disk {
 
     /// Crashes the process, or the whole host. Returns whether unsynced changes remain in the page cache.
     pub(crate) fn crash(&self, has_power: bool) -> bool {
-        let platter = &mut *self.lock();
-        let least = if has_power { platter.cached } else { 0 };
-        let kept = platter.random.between(least as u64, platter.pending.len() as u64);
-        platter.pending.truncate(kept as usize);
-        platter.written = platter.synced.clone();
-        platter.pending.iter().for_each(|change| platter.written.apply(change.clone()));
+        let state = &mut *self.lock();
+        let least = if has_power { state.cached } else { 0 };
+        let kept = state.random.between(least as u64, state.pending.len() as u64);
+        state.pending.truncate(kept as usize);
+        state.written = state.synced.clone();
+        state.pending.iter().for_each(|change| state.written.apply(change.clone()));
         if !has_power {
-            platter.sync(platter.pending.len());
-            platter.watermark = platter.random.pick(&[platter.durable_watermark, platter.watermark]);
-            platter.durable_watermark = platter.watermark;
+            state.sync(state.pending.len());
+            state.watermark = state.random.pick(&[state.durable_watermark, state.watermark]);
+            state.durable_watermark = state.watermark;
         }
-        platter.cached = platter.pending.len();
-        platter.writes_left = None;
-        platter.cached > 0
+        state.cached = state.pending.len();
+        state.writes_left = None;
+        state.cached > 0
     }
 
     /// Makes the last `changes` synced changes unreadable, and all unsynced ones. The node must be down.
     pub(crate) fn damage(&self, changes: usize) {
-        let platter = &mut *self.lock();
-        let synced = platter.history.len();
-        platter.intact = (synced > 0).then_some(synced.saturating_sub(changes));
+        let state = &mut *self.lock();
+        let synced = state.history.len();
+        state.intact = (synced > 0).then_some(synced.saturating_sub(changes));
     }
 
     /// Makes the damaged data readable again.
@@ -175,13 +175,13 @@ impl Disk {
 
 impl inject::Store for Disk {
     fn open(&self, environment: &Environment) -> io::Result<Opened> {
-        let (syncs, wanted) = mpsc::unbounded_channel();
-        tokio::spawn(sync(self.clone(), wanted));
+        let (syncs, requests) = mpsc::unbounded_channel();
+        tokio::spawn(sync(self.clone(), requests));
         let (instance, watermark, intact) = {
-            let platter = self.lock();
-            (platter.instance, platter.watermark, platter.intact)
+            let state = self.lock();
+            (state.instance, state.watermark, state.intact)
         };
-        let journal = Open { disk: self.clone(), syncs };
+        let journal = OpenLog { disk: self.clone(), syncs };
         let archive = Archive::new(self.clone(), environment);
         let opened = Opened::with_watermark(journal, self.clone(), watermark, archive, instance);
         match (&opened, intact) {
@@ -198,14 +198,14 @@ impl inject::Store for Disk {
 
 impl Watermark for Disk {
     fn raise(&self, position: u64) -> io::Result<()> {
-        let mut platter = self.lock();
-        platter.watermark = platter.watermark.max(position);
+        let mut state = self.lock();
+        state.watermark = state.watermark.max(position);
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut platter = self.lock();
-        platter.durable_watermark = platter.watermark;
+        let mut state = self.lock();
+        state.durable_watermark = state.watermark;
         Ok(())
     }
 }
@@ -216,14 +216,14 @@ impl Snapshots for Disk {
     }
 
     fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
-        let mut platter = self.lock();
-        platter.count_write()?;
-        platter.snapshot = Some(snapshot.clone());
+        let mut state = self.lock();
+        state.count_write()?;
+        state.snapshot = Some(snapshot.clone());
         Ok(())
     }
 }
 
-impl Platter {
+impl DiskState {
     /// Makes the first `count` pending changes durable.
     fn sync(&mut self, count: usize) {
         for change in self.pending.drain(..count) {
@@ -246,7 +246,7 @@ impl Platter {
             *left = left.saturating_sub(1);
         }
         match self.writes_left {
-            Some(0) => Err(io::Error::other("the power is gone")),
+            Some(0) => Err(io::Error::other("power failure")),
             _ if self.is_full => Err(ErrorKind::StorageFull.into()),
             _ => Ok(()),
         }
@@ -254,22 +254,22 @@ impl Platter {
 }
 
 /// Serves sync requests until the log is closed.
-async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
-    while let Some(durable) = wanted.recv().await {
+async fn sync(disk: Disk, mut requests: mpsc::UnboundedReceiver<Durable>) {
+    while let Some(durable) = requests.recv().await {
         let (changes, time) = {
-            let mut platter = disk.lock();
-            platter.cached = platter.pending.len();
+            let mut state = disk.lock();
+            state.cached = state.pending.len();
             let [least, most] =
-                [platter.sync_time.start(), platter.sync_time.end()].map(|time| time.as_micros() as u64);
-            (platter.pending.len(), Duration::from_micros(platter.random.between(least, most)))
+                [state.sync_time.start(), state.sync_time.end()].map(|time| time.as_micros() as u64);
+            (state.pending.len(), Duration::from_micros(state.random.between(least, most)))
         };
         sleep(time).await;
         let outcome = {
-            let mut platter = disk.lock();
-            let outcome = platter.count_write();
+            let mut state = disk.lock();
+            let outcome = state.count_write();
             if outcome.is_ok() {
-                platter.cached = 0;
-                platter.sync(changes);
+                state.cached = 0;
+                state.sync(changes);
             }
             outcome
         };
@@ -282,35 +282,35 @@ async fn sync(disk: Disk, mut wanted: mpsc::UnboundedReceiver<Durable>) {
 }
 
 /// The log of a running node.
-struct Open {
+struct OpenLog {
     disk: Disk,
     syncs: mpsc::UnboundedSender<Durable>,
 }
 
-impl Open {
+impl OpenLog {
     fn write(&self, change: Change) {
-        let mut platter = self.disk.lock();
-        platter.written.apply(change.clone());
-        platter.pending.push(change);
+        let mut state = self.disk.lock();
+        state.written.apply(change.clone());
+        state.pending.push(change);
     }
 }
 
-impl Journal for Open {
+impl Journal for OpenLog {
     fn ballot(&self) -> Option<Ballot> {
         self.disk.lock().written.ballot
     }
 
     fn ends(&self) -> (Option<Place>, Option<Place>) {
-        let platter = self.disk.lock();
-        let Store { dropped, records, .. } = &platter.written;
+        let state = self.disk.lock();
+        let Store { dropped, records, .. } = &state.written;
         (*dropped, records.values().next_back().map(|record| record.place).or(*dropped))
     }
 
     fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<Record>> {
-        let platter = self.disk.lock();
+        let state = self.disk.lock();
         let range = range.start..range.end.max(range.start);
         let (mut records, mut size) = (Vec::new(), 0);
-        for (_, record) in platter.written.records.range(range) {
+        for (_, record) in state.written.records.range(range) {
             records.push(record.clone());
             size += size_of_record(record);
             if size >= at_most {
@@ -325,8 +325,8 @@ impl Journal for Open {
     }
 
     fn position(&self) -> u64 {
-        let platter = self.disk.lock();
-        platter.intact.unwrap_or(platter.history.len() + platter.pending.len()) as u64
+        let state = self.disk.lock();
+        state.intact.unwrap_or(state.history.len() + state.pending.len()) as u64
     }
 
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()> {

@@ -9,7 +9,7 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{Change, Command, Holds, Inheritance, Keys, Leader};
 use ticketing_proto::server::Role;
 
-use crate::shared::Shared;
+use crate::server::Shared;
 use crate::{oracle, random};
 
 /// The most padding added to one entry, in bytes.
@@ -20,7 +20,7 @@ pub(crate) struct Server(pub(crate) Arc<Shared>);
 
 impl Frontend for Server {
     async fn wait_for_entry(&self) {
-        self.0.entry_waits.notified().await;
+        self.0.entry_ready.notified().await;
     }
 
     fn take_entry(&self) -> Option<Vec<u8>> {

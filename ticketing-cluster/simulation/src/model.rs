@@ -12,7 +12,7 @@ pub(crate) struct Model {
     /// The index of the entry that began the current leader epoch, and the number of batches applied in it.
     leadership: (u64, u64),
     /// The last value taken from the token counter.
-    given: u64,
+    last_token: u64,
     pub(crate) holds: BTreeMap<Vec<u8>, Hold>,
 }
 
@@ -34,7 +34,7 @@ impl Hold {
 
 /// The effect of a command on a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Done {
+pub(crate) enum Effect {
     /// An extended grant's label is the oracle's number for its `acquire`.
     Granted {
         key: Vec<u8>,
@@ -54,14 +54,14 @@ pub(crate) enum Done {
 }
 
 impl Model {
-    pub(crate) fn apply(&mut self, Record { place, content }: &Record) -> Vec<Done> {
-        let mut done = Vec::new();
+    pub(crate) fn apply(&mut self, Record { place, content }: &Record) -> Vec<Effect> {
+        let mut effects = Vec::new();
         match content {
             Content::Change(Change::Lead { first_token, least_token }) => {
                 if self.leadership.0 == 0 {
-                    self.given = first_token - 1;
+                    self.last_token = first_token - 1;
                 }
-                self.given = self.given.max(least_token.saturating_sub(1));
+                self.last_token = self.last_token.max(least_token.saturating_sub(1));
                 self.leadership = (place.index, 0);
             }
             Content::Change(Change::Batch { leadership, number, commands })
@@ -70,15 +70,15 @@ impl Model {
                 self.leadership.1 += 1;
                 let mut rest = &commands[..];
                 while let Ok(change) = lock::Change::read(&mut rest) {
-                    done.extend(self.execute(change));
+                    effects.extend(self.execute(change));
                 }
             }
             _ => {}
         }
-        done
+        effects
     }
 
-    fn execute(&mut self, change: lock::Change<'_>) -> Option<Done> {
+    fn execute(&mut self, change: lock::Change<'_>) -> Option<Effect> {
         let first = |keys: Keys<'_>| keys.as_slice()[0].as_bytes().to_vec();
         match change {
             lock::Change::Base(Command::Grant { keys, lease }) => self.grant(first(keys), lease.secs(), None),
@@ -87,15 +87,15 @@ impl Model {
             }
             lock::Change::Renew { key, token, lease, .. } => {
                 let hold = self.holds.get_mut(key.as_bytes()).filter(|hold| hold.token == token.value())?;
-                self.given += 1;
-                (hold.lease, hold.renewal) = (lease.secs(), Some(self.given));
-                Some(Done::Renewed(*hold))
+                self.last_token += 1;
+                (hold.lease, hold.renewal) = (lease.secs(), Some(self.last_token));
+                Some(Effect::Renewed(*hold))
             }
             lock::Change::Base(Command::Release { keys, token }) => {
                 let (key, token) = (first(keys), token.value());
                 self.holds.get(&key).filter(|hold| hold.token == token)?;
                 self.holds.remove(&key);
-                Some(Done::Released { key, token })
+                Some(Effect::Released { key, token })
             }
             lock::Change::Base(Command::Expire { keys, token }) => {
                 self.expire(first(keys), token.value(), None)
@@ -107,29 +107,31 @@ impl Model {
         }
     }
 
-    fn grant(&mut self, key: Vec<u8>, lease: u16, acquire: Option<usize>) -> Option<Done> {
+    fn grant(&mut self, key: Vec<u8>, lease: u16, acquire: Option<usize>) -> Option<Effect> {
         if self.holds.contains_key(&key) {
             return None;
         }
-        self.given += 1;
-        self.holds.insert(key.clone(), Hold { token: self.given, lease, renewal: None });
-        Some(Done::Granted { key, token: self.given, lease, acquire })
+        self.last_token += 1;
+        self.holds.insert(key.clone(), Hold { token: self.last_token, lease, renewal: None });
+        Some(Effect::Granted { key, token: self.last_token, lease, acquire })
     }
 
-    fn expire(&mut self, key: Vec<u8>, token: u64, renewal: Option<u64>) -> Option<Done> {
+    fn expire(&mut self, key: Vec<u8>, token: u64, renewal: Option<u64>) -> Option<Effect> {
         self.holds.get(&key).filter(|hold| (hold.token, hold.renewal) == (token, renewal))?;
-        self.holds.remove(&key).map(|hold| Done::Expired { key, hold })
+        self.holds.remove(&key).map(|hold| Effect::Expired { key, hold })
     }
 
     /// Returns whether a node's state equals the model.
-    pub(crate) fn is_that_of(&self, node: &Holds) -> bool {
-        let is_there = |(key, &expected): (&Vec<u8>, &Hold)| {
+    pub(crate) fn matches(&self, node: &Holds) -> bool {
+        let is_equal = |(key, &expected): (&Vec<u8>, &Hold)| {
             let key = KeyRef::new(key).expect("the key is from a command");
             let renewal = node.last_renewal(key).map(|number| number.value());
             node.hold(key).is_some_and(|hold| {
                 Hold { token: hold.token.value(), lease: hold.lease.secs(), renewal } == expected
             })
         };
-        self.given == node.last_given() && self.holds.len() == node.len() && self.holds.iter().all(is_there)
+        self.last_token == node.last_given()
+            && self.holds.len() == node.len()
+            && self.holds.iter().all(is_equal)
     }
 }

@@ -13,40 +13,40 @@ use tokio::time::sleep;
 use super::clock::Clock;
 use super::disk::{Disk, Inline};
 use super::frontend::Server;
+use super::network::Net;
 use super::oracle::Observer;
-use super::pipe::{Calls, Port};
+use super::pipe::{Incoming, Interface};
 use super::plan::Plan;
 use super::random::Seeded;
-use super::shared::Shared;
-use super::wires::Net;
+use super::server::Shared;
 
 /// The time between a node's shutdown and the exit of its process, in which clients receive the last replies.
-const FAREWELL: Duration = Duration::from_millis(500);
+const EXIT_DELAY: Duration = Duration::from_millis(500);
 
 /// A handle for observing a process.
 #[derive(Clone, Default)]
-pub(crate) struct Process(Arc<Mutex<Seen>>);
+pub(crate) struct Process(Arc<Mutex<ProcessState>>);
 
 #[derive(Default)]
-struct Seen {
+struct ProcessState {
     node: Option<NodeHandle>,
     /// The result of the process, once it has exited.
-    ended: Option<Result<(), String>>,
+    exit_result: Option<Result<(), String>>,
 }
 
 impl Process {
     /// Returns the node while it is running.
     pub(crate) fn node(&self) -> Option<NodeHandle> {
-        self.0.lock().expect("nothing panics that has it").node.clone()
+        self.0.lock().expect("the mutex is not poisoned").node.clone()
     }
 
     /// Returns the result of the process, once it has exited.
-    pub(crate) fn ended(&self) -> Option<Result<(), String>> {
-        self.0.lock().expect("nothing panics that has it").ended.clone()
+    pub(crate) fn exit_result(&self) -> Option<Result<(), String>> {
+        self.0.lock().expect("the mutex is not poisoned").exit_result.clone()
     }
 
-    fn end(&self, how: Result<(), String>) {
-        self.0.lock().expect("nothing panics that has it").ended = Some(how);
+    fn end(&self, result: Result<(), String>) {
+        self.0.lock().expect("the mutex is not poisoned").exit_result = Some(result);
     }
 }
 
@@ -55,22 +55,22 @@ pub(crate) fn addresses(id: u64) -> NodeAddresses {
 }
 
 /// Runs a node's process until it exits.
-pub(crate) async fn live(
+pub(crate) async fn run(
     id: u64,
-    Plan { nodes: founders, election_timeout, snapshot_after, .. }: Plan,
+    Plan { nodes: initial_members, election_timeout, snapshot_after, .. }: Plan,
     disk: Disk,
     net: Net,
     clock: Clock,
-    leaves: oneshot::Receiver<()>,
+    shutdown: oneshot::Receiver<()>,
     process: Process,
 ) {
-    let mut nodes: Vec<_> = (1..=founders).map(addresses).collect();
-    if id > founders {
+    let mut nodes: Vec<_> = (1..=initial_members).map(addresses).collect();
+    if id > initial_members {
         nodes.push(addresses(id));
     }
     let NodeAddresses { client, .. } = addresses(id);
     let shared = Shared::new(clock, &client);
-    let calls = Calls::to(&net, &client);
+    let incoming = Incoming::to(&net, &client);
     let lead = Server(Arc::clone(&shared));
 
     let security = Security::Secret(Secret::new(*b"correct horse battery staple"));
@@ -87,18 +87,18 @@ pub(crate) async fn live(
         log_entries_kept: 20,
     };
     config.store = Some(Arc::new(disk));
-    config.network = Arc::new(Port { net, host: id });
+    config.network = Arc::new(Interface { net, host: id });
     let node = match Node::start(config).await {
         Ok(node) => node,
         Err(error) => return process.end(Err(error.to_string())),
     };
-    process.0.lock().expect("nothing panics that has it").node = Some(node.handle());
+    process.0.lock().expect("the mutex is not poisoned").node = Some(node.handle());
     lead.offer_extension(node.offers_extension());
-    tokio::spawn(Arc::clone(&shared).serve(calls));
-    let driven = drive_frontend(&node, &lead, async { drop(leaves.await) }).await;
+    tokio::spawn(Arc::clone(&shared).serve(incoming));
+    let driven = drive_frontend(&node, &lead, async { drop(shutdown.await) }).await;
     shared.call(|hub| hub.shut_down(clock.now()));
-    process.0.lock().expect("nothing panics that has it").node = None;
+    process.0.lock().expect("the mutex is not poisoned").node = None;
     node.stop().await;
-    sleep(FAREWELL).await;
+    sleep(EXIT_DELAY).await;
     process.end(driven);
 }

@@ -14,24 +14,24 @@ use ticketing_proto::lock::Holds;
 use super::clock::Clock;
 use super::disk::Disk;
 use super::job::Timeline;
-use super::model::{Done, Hold, Model};
+use super::model::{Effect, Hold, Model};
 use super::tally::Tally;
 use crate::history::Operation;
 
 /// The longest time from the end of a lease to the next waiter's grant in a fault-free period. It covers
 /// committing the expiry and redirecting clients. The lease is timed from when the last node learned of the
 /// hold.
-const LATEST: Duration = Duration::from_secs(3);
+const MAX_GRANT_DELAY: Duration = Duration::from_secs(3);
 /// The longest time that clients need to reconnect after the faults end.
-const SETTLED: Duration = Duration::from_secs(10);
+const MAX_RECONNECT_TIME: Duration = Duration::from_secs(10);
 
 thread_local! {
     static ORACLE: RefCell<Oracle> = RefCell::new(Oracle::default());
 }
 
 /// Calls the oracle of this thread's run.
-pub(crate) fn with<T>(tell: impl FnOnce(&mut Oracle) -> T) -> T {
-    ORACLE.with_borrow_mut(tell)
+pub(crate) fn with<T>(call: impl FnOnce(&mut Oracle) -> T) -> T {
+    ORACLE.with_borrow_mut(call)
 }
 
 /// Reports a node's state changes to the oracle.
@@ -43,7 +43,7 @@ impl Probe for Observer {
     }
 
     fn restored(&self, applied: Option<Place>, holds: &Holds) {
-        with(|oracle| oracle.replaced(applied, holds));
+        with(|oracle| oracle.restored(applied, holds));
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Oracle {
     pub(crate) tally: Tally,
     /// A hash of all events so far.
     pub(crate) trace: u64,
-    is_told: bool,
+    is_traced: bool,
 }
 
 /// A client's acquire. Key and lease are almost always unique, so they identify the acquire behind a log
@@ -110,12 +110,12 @@ struct Ticket {
 
 impl Oracle {
     /// Resets the oracle for a new run.
-    pub(crate) fn start(is_told: bool, slack: Duration) {
-        ORACLE.set(Self { is_told, slack, ..Self::default() });
+    pub(crate) fn start(is_traced: bool, slack: Duration) {
+        ORACLE.set(Self { is_traced, slack, ..Self::default() });
     }
 
     /// Records which host is running.
-    pub(crate) fn look_at(&mut self, host: u64, clock: Clock) {
+    pub(crate) fn set_host(&mut self, host: u64, clock: Clock) {
         self.at = Some((host, clock));
     }
 
@@ -130,7 +130,7 @@ impl Oracle {
         for byte in line.bytes() {
             self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        if self.is_told {
+        if self.is_traced {
             print!("{line}");
         }
     }
@@ -146,30 +146,30 @@ impl Oracle {
         let index = record.place.index;
         self.progress.insert(host, index);
         if let Some((known, model)) = self.log.get(&index) {
-            let (is_same, agrees) = (known == record, model.is_that_of(holds));
+            let (is_same, agrees) = (known == record, model.matches(holds));
             if !is_same {
                 let known = known.clone();
-                self.fail(format_args!("entry {index} is {record:?}, and elsewhere {known:?}"));
+                self.fail(format_args!("entry {index} is {record:?}, but another node applied {known:?}"));
             } else if !agrees {
-                self.fail(format_args!("the same entries, and other holds behind {index}"));
+                self.fail(format_args!("the holds differ between nodes after entry {index}"));
             }
         } else {
             let before = self.log.last_key_value();
             if before.map_or(0, |(&last, _)| last + 1) != index {
-                return self.fail(format_args!("entry {index} was applied before others"));
+                return self.fail(format_args!("entry {index} was applied out of order"));
             }
             let mut model = before.map_or_else(Model::default, |(_, (_, model))| model.clone());
             self.check_durable(record.place);
-            let done = model.apply(record);
-            self.note(now, format_args!("node {host} is the first to apply {index}: {done:?}"));
-            if !model.is_that_of(holds) {
-                self.fail(format_args!("entry {index} leads to other holds than {:?}", model.holds));
+            let effects = model.apply(record);
+            self.note(now, format_args!("node {host} is the first to apply {index}: {effects:?}"));
+            if !model.matches(holds) {
+                self.fail(format_args!("entry {index} should result in the holds {:?}", model.holds));
             }
             self.log.insert(index, (record.clone(), model));
             self.tally.entries += 1;
             self.tally.leaderships +=
                 u64::from(matches!(record.content, Content::Change(Change::Lead { .. })));
-            done.into_iter().for_each(|done| self.judge(now, done));
+            effects.into_iter().for_each(|effect| self.check_effect(now, effect));
         }
         let Some((_, model)) = self.log.get(&index) else { return };
         for hold in model.holds.values() {
@@ -194,7 +194,7 @@ impl Oracle {
             .map_or(0, |(last, slowest)| last - slowest)
     }
 
-    fn replaced(&mut self, applied: Option<Place>, holds: &Holds) {
+    fn restored(&mut self, applied: Option<Place>, holds: &Holds) {
         let (now, host) = (self.now(), self.at.map_or(0, |(host, _)| host));
         self.learned.retain(|&(of, _), _| of != host);
         let Some(place) = applied else { return };
@@ -202,31 +202,31 @@ impl Oracle {
         self.progress.insert(host, place.index);
         self.tally.snapshots += 1;
         match self.log.get(&place.index) {
-            Some((_, model)) if model.is_that_of(holds) => {
+            Some((_, model)) if model.matches(holds) => {
                 for hold in model.holds.values() {
                     self.learned.insert((host, hold.since()), now);
                 }
             }
-            _ => self.fail(format_args!("the snapshot up to {} has other holds than the log", place.index)),
+            _ => self.fail(format_args!("the snapshot up to {} does not match the log", place.index)),
         }
     }
 
     /// Checks the effect of a committed command.
-    fn judge(&mut self, now: Duration, done: Done) {
-        match done {
-            Done::Granted { key, token, lease, acquire: labelled } => {
+    fn check_effect(&mut self, now: Duration, effect: Effect) {
+        match effect {
+            Effect::Granted { key, token, lease, acquire: labelled } => {
                 self.tally.grants += 1;
                 self.deadlines.insert(token, now + Duration::from_secs(lease.into()));
-                let is_asked = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
+                let is_match = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
                 // An indeterminate acquire may be executed late, so match the oldest open one first.
                 let is_open = |acquire: &Acquire| acquire.token.is_none() && acquire.refusal.is_none();
-                let open = self.acquires.iter().position(|acquire| is_asked(acquire) && is_open(acquire));
-                let Some(acquire) = labelled.or(open).or_else(|| self.acquires.iter().rposition(is_asked))
+                let open = self.acquires.iter().position(|acquire| is_match(acquire) && is_open(acquire));
+                let Some(acquire) = labelled.or(open).or_else(|| self.acquires.iter().rposition(is_match))
                 else {
-                    return self.fail(format_args!("token {token} was granted, and nobody had asked"));
+                    return self.fail(format_args!("token {token} was granted without an acquire"));
                 };
                 let began =
-                    self.acquires.iter().rev().find(|acquire| is_asked(acquire)).map(|last| last.began);
+                    self.acquires.iter().rev().find(|acquire| is_match(acquire)).map(|last| last.began);
                 let began = began.unwrap_or_default();
                 self.check_order(acquire);
                 let acquire = &mut self.acquires[acquire];
@@ -243,23 +243,25 @@ impl Oracle {
                 }
                 let free = self.free_since.get(&key).copied().unwrap_or_default();
                 if let Some(calm) = self.calm_since {
-                    let due = free.max(began).max(calm + SETTLED) + LATEST;
+                    let due = free.max(began).max(calm + MAX_RECONNECT_TIME) + MAX_GRANT_DELAY;
                     if now > due + self.slack {
-                        let late = (now - due + LATEST).as_secs_f64();
-                        self.fail(format_args!("token {token} comes {late:.3} s after the key was free"));
+                        let late = (now - due + MAX_GRANT_DELAY).as_secs_f64();
+                        self.fail(format_args!(
+                            "token {token} was granted {late:.3} s after the key was free"
+                        ));
                     }
                 }
             }
-            Done::Renewed(Hold { token, lease, .. }) => {
+            Effect::Renewed(Hold { token, lease, .. }) => {
                 self.tally.renewals += 1;
                 let deadline = self.deadlines.entry(token).or_default();
                 *deadline = (*deadline).max(now + Duration::from_secs(lease.into()));
             }
-            Done::Released { key, token } => {
+            Effect::Released { key, token } => {
                 self.free_since.insert(key, now);
                 self.check_reliance(now, token);
             }
-            Done::Expired { key, hold: hold @ Hold { token, lease, .. } } => {
+            Effect::Expired { key, hold: hold @ Hold { token, lease, .. } } => {
                 self.tally.expiries += 1;
                 let due = self.deadlines[&token];
                 self.longest_overrun = self.longest_overrun.max(now.saturating_sub(due));
@@ -275,12 +277,12 @@ impl Oracle {
     fn check_reliance(&mut self, now: Duration, ended: u64) {
         let relied_on = self.tickets.values().find(|ticket| ticket.token == ended && ticket.until > now);
         if let Some(&Ticket { client, until, .. }) = relied_on {
-            self.fail(format_args!("token {ended} ended, and client {client} relies on it until {until:?}"));
+            self.fail(format_args!("token {ended} ended, but client {client} relies on it until {until:?}"));
         }
     }
 
     /// Records the start of an acquire and returns its number.
-    pub(crate) fn asks(&mut self, client: u64, key: &str, lease: u16) -> usize {
+    pub(crate) fn start_acquire(&mut self, client: u64, key: &str, lease: u16) -> usize {
         let (key, began) = (key.as_bytes().to_vec(), self.now());
         self.acquires.push(Acquire {
             client,
@@ -298,7 +300,7 @@ impl Oracle {
     pub(crate) fn refused(&mut self, acquire: usize, refusal: String) {
         let Acquire { client, token, is_extended, .. } = self.acquires[acquire];
         if let Some(token) = token.filter(|&token| !is_extended || self.is_held(token)) {
-            self.fail(format_args!("client {client} was told {refusal}, and had got token {token}"));
+            self.fail(format_args!("client {client} was told {refusal}, but was granted token {token}"));
         }
         self.acquires[acquire].refusal = Some(refusal);
     }
@@ -312,13 +314,13 @@ impl Oracle {
         if let Some(other) = other.filter(|other| other.until > now) {
             let Ticket { client: holder, token: held, until } = other;
             self.fail(format_args!(
-                "client {client} gets key {key:?} with token {token}, and client {holder} has it with {held} until {until:?}"
+                "client {client} gets key {key:?} with token {token}, but client {holder} holds it with {held} until {until:?}"
             ));
         }
     }
 
     /// Records that a client has stopped relying on a hold.
-    pub(crate) fn lets_go(&mut self, token: u64) {
+    pub(crate) fn drop_ticket(&mut self, token: u64) {
         self.tickets.retain(|_, ticket| ticket.token != token);
     }
 

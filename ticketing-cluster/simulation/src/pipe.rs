@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep};
 
-use super::wires::{End, Net};
+use super::network::{End, Net};
 
 /// One end of a connection.
 pub(crate) struct Pipe {
@@ -39,8 +39,8 @@ impl Pipe {
     }
 
     /// Returns the number of bytes read, which is 0 at the end of the stream.
-    pub(crate) fn poll_read(&self, cx: &Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        self.net.poll_read(cx, self.end, space)
+    pub(crate) fn poll_read(&self, cx: &Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.net.poll_read(cx, self.end, buffer)
     }
 }
 
@@ -77,40 +77,40 @@ impl AsyncWrite for Pipe {
 }
 
 /// One host's interface to the network.
-pub(crate) struct Port {
+pub(crate) struct Interface {
     pub(crate) net: Net,
     pub(crate) host: u64,
 }
 
-impl Network for Port {
+impl Network for Interface {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move { Ok(Box::new(Pipe::connect(&self.net, self.host, address).await?) as Stream) })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move { Ok(Box::new(Calls::to(&self.net, address)) as Box<dyn Listener>) })
+        Box::pin(async move { Ok(Box::new(Incoming::to(&self.net, address)) as Box<dyn Listener>) })
     }
 }
 
 /// A listener on one address.
-pub(crate) struct Calls {
+pub(crate) struct Incoming {
     net: Net,
-    calls: mpsc::UnboundedReceiver<End>,
+    incoming: mpsc::UnboundedReceiver<End>,
 }
 
-impl Calls {
+impl Incoming {
     pub(crate) fn to(net: &Net, address: &str) -> Self {
-        Self { net: net.clone(), calls: net.listen(address) }
+        Self { net: net.clone(), incoming: net.listen(address) }
     }
 
     /// Accepts the next connection. Returns `None` once the address is no longer bound.
     pub(crate) async fn next(&mut self) -> Option<Pipe> {
-        let end = self.calls.recv().await?;
+        let end = self.incoming.recv().await?;
         Some(Pipe { net: self.net.clone(), end, blocked: None })
     }
 }
 
-impl Listener for Calls {
+impl Listener for Incoming {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Stream, String)>> {
         Box::pin(async move {
             let pipe = self.next().await.ok_or(io::ErrorKind::NotConnected)?;

@@ -39,7 +39,7 @@ pub struct Plan {
     /// The time at which all faults end.
     pub calm_from: Duration,
     /// Whether leadership is transferred every second for the whole run.
-    pub is_restless: bool,
+    pub has_leader_churn: bool,
 }
 
 /// An injected fault or admin action. `lasts` is its duration.
@@ -48,9 +48,9 @@ pub enum Fault {
     /// Blocks traffic from one node to another, in that direction only.
     Cut { from: u64, to: u64, lasts: Duration },
     /// Partitions these nodes from the others.
-    Part { side: Vec<u64>, lasts: Duration },
+    Partition { side: Vec<u64>, lasts: Duration },
     /// Blocks traffic between the clients and a node.
-    Hide { node: u64, lasts: Duration },
+    BlockClients { node: u64, lasts: Duration },
     /// Adds latency from one node to another.
     SlowLink { from: u64, to: u64, by: Duration, lasts: Duration },
     /// Limits the bandwidth of every link between nodes.
@@ -66,7 +66,7 @@ pub enum Fault {
     /// The host loses power during one of its next disk writes.
     CrashWriting { node: u64, writes: u64, lasts: Duration },
     /// A process shuts down gracefully.
-    Leave { node: u64, lasts: Duration },
+    Shutdown { node: u64, lasts: Duration },
     /// A process is paused, as by `SIGSTOP`.
     Freeze { node: u64, lasts: Duration },
     /// Syncs take up to this long.
@@ -85,7 +85,7 @@ pub enum Fault {
     /// Transfers leadership to a node.
     Transfer { to: u64 },
     /// Adds a node and promotes it to voter.
-    Grow,
+    AddVoter,
     /// Replaces a node with a new one.
     Replace { node: u64 },
 }
@@ -136,7 +136,7 @@ impl Plan {
             election_timeout: Duration::from_secs(1),
             faults: Vec::new(),
             calm_from,
-            is_restless: false,
+            has_leader_churn: false,
         }
     }
 
@@ -146,11 +146,11 @@ impl Plan {
         let random = &mut Random::new(seed);
         let nodes = random.pick(&[3, 3, 3, 3, 5, 1]);
         let calm_from = Duration::from_secs(random.between(10, 30));
-        let is_restless = random.chance(10);
+        let has_leader_churn = random.chance(10);
         let jitter =
-            Duration::from_millis(random.pick(if is_restless { &[1, 10] } else { &[1, 10, 10, 60] }));
+            Duration::from_millis(random.pick(if has_leader_churn { &[1, 10] } else { &[1, 10, 10, 60] }));
         let mut faults = Vec::new();
-        if !is_restless {
+        if !has_leader_churn {
             // Vary the fault rate, from long quiet periods to many overlapping faults.
             let pause = random.pick(&[300, 1000, 3000]);
             let mut at = 1500 + random.below(2000);
@@ -159,13 +159,13 @@ impl Plan {
                 at += 1 + random.below(2 * pause);
             }
         }
-        if nodes > 1 && !is_restless && random.chance(20) {
+        if nodes > 1 && !has_leader_churn && random.chance(20) {
             faults.retain(|(at, _)| *at + Duration::from_secs(6) < calm_from);
             let at = calm_from - Duration::from_secs(2);
             faults.extend(random.pick(&Defect::ALL).on_leader(random.between(1, nodes), at));
         }
         let (latency, sync_time) = match random.below(10) {
-            _ if is_restless => (0, 4),
+            _ if has_leader_churn => (0, 4),
             0 => (100, 4),
             1 => (0, 450),
             2 => (40, 80),
@@ -182,7 +182,7 @@ impl Plan {
             // A network with high jitter needs a longer timeout.
             election_timeout: if jitter > Duration::from_millis(10) { 3 } else { 1 } * Duration::from_secs(1),
             faults,
-            is_restless,
+            has_leader_churn,
             latency: Duration::from_millis(latency),
             sync_time: sync_time / 4..=sync_time,
             abandon_percent: 20,
@@ -202,18 +202,18 @@ impl Fault {
             0..=1 => Self::Cut { from, to, lasts },
             2..=4 => {
                 let side = (1..=nodes).filter(|_| random.chance(40)).collect();
-                Self::Part { side, lasts }
+                Self::Partition { side, lasts }
             }
-            5 => Self::Hide { node, lasts },
+            5 => Self::BlockClients { node, lasts },
             6 => Self::SlowLink { from, to, by: Duration::from_millis(random.between(20, 800)), lasts },
             7..=9 => Self::Crash { node, has_power: random.chance(50), lasts },
             10..=11 => Self::CrashWriting { node, writes: random.between(1, 6), lasts },
-            12 => Self::Leave { node, lasts },
+            12 => Self::Shutdown { node, lasts },
             13 => Self::Freeze { node, lasts },
             14 => Self::SlowDisk { node, sync_time: Duration::from_millis(random.between(50, 1500)), lasts },
             15 => Self::FullDisk { node, lasts },
             16..=17 => Self::Transfer { to },
-            18 => Self::Grow,
+            18 => Self::AddVoter,
             19 => Self::Throttle { bytes_per_second: random.pick(&[20_000, 500_000]), lasts },
             20 => Self::Burst { bytes: random.pick(&[10_000, 100_000]) },
             21 => Self::Crash { node, has_power: true, lasts: Duration::from_millis(50) },

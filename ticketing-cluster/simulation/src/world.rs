@@ -10,20 +10,20 @@ use super::client;
 use super::disk::Disk;
 use super::host::Host;
 use super::job::Timeline;
+use super::network::{CLIENTS, Net, STEP};
 use super::node::{self, Process};
-use super::operator::{NEWCOMERS, Operator};
+use super::operator::{MAX_NEW_NODES, Operator};
 use super::oracle::{self, Oracle};
 use super::plan::{Fault, Plan};
 use super::random::{self, Random};
 use super::tally::Tally;
-use super::wires::{CLIENTS, Net, STEP};
 
 /// The time after the faults end within which every client must finish and every lock must be free.
-const TO_THE_END: Duration = Duration::from_secs(240);
-/// The interval between leadership transfers if [`Plan::is_restless`] is set.
-const RESTLESS: Duration = Duration::from_secs(1);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(240);
+/// The interval between leadership transfers if [`Plan::has_leader_churn`] is set.
+const CHURN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other nodes have to replace a leader with a defect, which may first show long after the faults end.
-const TO_REPLACE_LEADER: Duration = Duration::from_secs(10);
+const LEADER_REPLACEMENT_TIME: Duration = Duration::from_secs(10);
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ struct World {
     /// Nodes whose process is down, and when it starts again.
     down: BTreeMap<u64, Duration>,
     /// The actions that end the active faults, and when each is due.
-    ends: Vec<(Duration, End)>,
+    recoveries: Vec<(Duration, Recovery)>,
     /// The number of active faults that block each link.
     cuts: BTreeMap<(u64, u64), u32>,
     operator: Operator,
@@ -64,16 +64,16 @@ struct World {
 struct Running {
     host: Host,
     process: Process,
-    leave: Option<oneshot::Sender<()>>,
+    shutdown: Option<oneshot::Sender<()>>,
     frozen_until: Option<Duration>,
     /// The delay between the process's exit and its restart.
-    back_after: Duration,
+    restart_delay: Duration,
     has_fast_clock: bool,
 }
 
 #[derive(Clone, Debug)]
-enum End {
-    Mend(u64, u64),
+enum Recovery {
+    Heal(u64, u64),
     SpeedUp(u64, u64),
     Unthrottle,
     FastDisk(u64),
@@ -103,7 +103,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
         disks,
         running: BTreeMap::new(),
         down: (1..=plan.nodes).map(|node| (node, Duration::ZERO)).collect(),
-        ends: Vec::new(),
+        recoveries: Vec::new(),
         cuts: BTreeMap::new(),
         operator: Operator::new(plan.nodes),
         lag_when_calm: 0,
@@ -131,7 +131,7 @@ impl World {
         let service = client::Service {
             net: self.net.clone(),
             clock: clients.clock,
-            addresses: (1..=self.plan.nodes + NEWCOMERS).map(|id| node::addresses(id).client).collect(),
+            addresses: (1..=self.plan.nodes + MAX_NEW_NODES).map(|id| node::addresses(id).client).collect(),
             clients: self.plan.clients,
             extended_clients: self.plan.extended_clients,
             keys: self.plan.keys,
@@ -152,13 +152,13 @@ impl World {
         while oracle::with(|oracle| oracle.violation.is_none()) {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now) {
                 oracle::with(|oracle| oracle.note(self.now, format_args!("{fault:?}")));
-                self.begin(fault);
+                self.inject(fault);
             }
             if self.now >= self.plan.calm_from && !is_calm {
                 is_calm = true;
-                self.calm_down();
+                self.end_all_faults();
             }
-            self.end_faults();
+            self.end_due_faults();
             self.start_nodes();
             self.operate();
             clients.run(self.now + STEP);
@@ -170,12 +170,12 @@ impl World {
             {
                 break;
             }
-            if self.now > self.plan.calm_from + TO_THE_END {
+            if self.now > self.plan.calm_from + COMPLETION_TIMEOUT {
                 let busy = tasks.iter().filter(|task| !task.is_finished()).count();
                 clients.inside(|_| {
                     oracle::with(|oracle| {
                         oracle.fail(format_args!(
-                            "in the end {busy} clients are not served, or locks are held"
+                            "timed out with {busy} unfinished clients, or with locks still held"
                         ));
                     })
                 });
@@ -191,7 +191,7 @@ impl World {
                 Some(until) if until > self.now => continue,
                 Some(_) => {
                     running.frozen_until = None;
-                    running.host.thaw(self.now - STEP);
+                    running.host.resume(self.now - STEP);
                 }
                 None => {}
             }
@@ -200,12 +200,12 @@ impl World {
             }
             running.host.run(self.now);
             if self.disks[&id].has_failed() {
-                self.crash(id, false, self.running[&id].back_after);
+                self.crash(id, false, self.running[&id].restart_delay);
             } else if running.has_fast_clock && self.disks[&id].has_voted_for(id) {
-                self.crash(id, true, self.running[&id].back_after);
-            } else if let Some(how) = self.running[&id].process.ended() {
-                oracle::with(|oracle| oracle.note(self.now, format_args!("node {id} has ended: {how:?}")));
-                self.crash(id, true, self.running[&id].back_after);
+                self.crash(id, true, self.running[&id].restart_delay);
+            } else if let Some(result) = self.running[&id].process.exit_result() {
+                oracle::with(|oracle| oracle.note(self.now, format_args!("node {id} exited: {result:?}")));
+                self.crash(id, true, self.running[&id].restart_delay);
             }
         }
         for &id in self.down.keys() {
@@ -224,18 +224,19 @@ impl World {
                 .or_insert_with(|| Disk::new(random.split(), self.plan.sync_time.clone()))
                 .clone();
             let host = Host::start(id, self.now, &self.net, &mut self.random);
-            let (leave, leaves) = oneshot::channel();
+            let (shutdown, shutdown_requested) = oneshot::channel();
             let process = Process::default();
             let plan = self.plan.clone();
-            let life = node::live(id, plan, disk, self.net.clone(), host.clock, leaves, process.clone());
-            host.inside(|runtime| drop(runtime.spawn(life)));
-            let back_after = Duration::from_millis(self.random.between(100, 2000));
+            let task =
+                node::run(id, plan, disk, self.net.clone(), host.clock, shutdown_requested, process.clone());
+            host.inside(|runtime| drop(runtime.spawn(task)));
+            let restart_delay = Duration::from_millis(self.random.between(100, 2000));
             let running = Running {
                 host,
                 process,
-                leave: Some(leave),
+                shutdown: Some(shutdown),
                 frozen_until: None,
-                back_after,
+                restart_delay,
                 has_fast_clock: false,
             };
             self.running.insert(id, running);
@@ -243,7 +244,7 @@ impl World {
     }
 
     /// Kills a node's process and schedules its restart.
-    fn crash(&mut self, id: u64, has_power: bool, back_after: Duration) {
+    fn crash(&mut self, id: u64, has_power: bool, restart_delay: Duration) {
         let Some(running) = self.running.remove(&id) else { return };
         oracle::with(|oracle| {
             oracle.tally.crashes += 1;
@@ -253,15 +254,15 @@ impl World {
         drop(running);
         let is_unsynced = self.disks[&id].crash(has_power);
         oracle::with(|oracle| oracle.tally.unsynced_restarts += u64::from(is_unsynced));
-        if !self.operator.gone().contains(&id) {
-            self.down.insert(id, self.now + back_after);
+        if !self.operator.removed().contains(&id) {
+            self.down.insert(id, self.now + restart_delay);
         }
     }
 
-    fn begin(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Cut { from, to, lasts } => self.cut(from, to, lasts),
-            Fault::Part { side, lasts } => {
+            Fault::Partition { side, lasts } => {
                 let others: Vec<u64> = self.disks.keys().copied().filter(|id| !side.contains(id)).collect();
                 for (&here, &there) in
                     side.iter().flat_map(|here| others.iter().map(move |there| (here, there)))
@@ -270,17 +271,17 @@ impl World {
                     self.cut(there, here, lasts);
                 }
             }
-            Fault::Hide { node, lasts } => {
+            Fault::BlockClients { node, lasts } => {
                 self.cut(CLIENTS, node, lasts);
                 self.cut(node, CLIENTS, lasts);
             }
             Fault::SlowLink { from, to, by, lasts } => {
                 self.net.slow_down(from, to, by);
-                self.ends.push((self.now + lasts, End::SpeedUp(from, to)));
+                self.recoveries.push((self.now + lasts, Recovery::SpeedUp(from, to)));
             }
             Fault::Throttle { bytes_per_second, lasts } => {
                 self.net.throttle(Some(bytes_per_second));
-                self.ends.push((self.now + lasts, End::Unthrottle));
+                self.recoveries.push((self.now + lasts, Recovery::Unthrottle));
             }
             Fault::Burst { bytes } => oracle::with(|oracle| oracle.padding += bytes),
             Fault::StaleExpiries { count } => oracle::with(|oracle| oracle.stale_expiries += count),
@@ -288,14 +289,14 @@ impl World {
             Fault::Crash { node, has_power, lasts } => self.crash(node, has_power, lasts),
             Fault::CrashWriting { node, writes, lasts } => {
                 if let Some(running) = self.running.get_mut(&node) {
-                    running.back_after = lasts;
+                    running.restart_delay = lasts;
                     self.disks[&node].fail_after(writes);
                 }
             }
-            Fault::Leave { node, lasts } => {
+            Fault::Shutdown { node, lasts } => {
                 if let Some(running) = self.running.get_mut(&node) {
-                    running.back_after = lasts;
-                    running.leave = None;
+                    running.restart_delay = lasts;
+                    running.shutdown = None;
                 }
             }
             Fault::Freeze { node, lasts } => {
@@ -305,18 +306,18 @@ impl World {
             }
             Fault::SlowDisk { node, sync_time, lasts } => {
                 self.disks[&node].set_sync_time(sync_time / 4..=sync_time);
-                self.ends.push((self.now + lasts, End::FastDisk(node)));
+                self.recoveries.push((self.now + lasts, Recovery::FastDisk(node)));
             }
             Fault::FullDisk { node, lasts } => {
                 self.disks[&node].set_full(true);
-                self.ends.push((self.now + lasts, End::EmptyDisk(node)));
+                self.recoveries.push((self.now + lasts, Recovery::EmptyDisk(node)));
             }
             Fault::DamageLog { node, changes, lasts } => {
                 // After a power loss, the watermark is exact again only once the node has started.
                 if self.active(node).is_some() {
                     self.crash(node, true, Duration::from_millis(100));
                     self.disks[&node].damage(changes);
-                    self.ends.push((self.now + lasts, End::RepairLog(node)));
+                    self.recoveries.push((self.now + lasts, Recovery::RepairLog(node)));
                 }
             }
             Fault::ClockJump { node, by } => {
@@ -329,16 +330,16 @@ impl World {
                     || self.running.values().any(|running| running.has_fast_clock);
                 if let Some((running, _)) = self.active(node).filter(|_| !is_spared) {
                     running.has_fast_clock = true;
-                    self.ends.push((self.now + lasts, End::FixClock(node)));
+                    self.recoveries.push((self.now + lasts, Recovery::FixClock(node)));
                 }
             }
             Fault::Defect { node, defect } => {
                 self.net.add_defect(node, defect);
-                oracle::with(|oracle| oracle.slack += TO_REPLACE_LEADER);
+                oracle::with(|oracle| oracle.slack += LEADER_REPLACEMENT_TIME);
             }
-            Fault::Transfer { to } => self.operator.wants_leader(to),
-            Fault::Grow => self.add_newcomer(None),
-            Fault::Replace { node } => self.add_newcomer(Some(node)),
+            Fault::Transfer { to } => self.operator.request_transfer(to),
+            Fault::AddVoter => self.add_node(None),
+            Fault::Replace { node } => self.add_node(Some(node)),
         }
     }
 
@@ -350,8 +351,8 @@ impl World {
         Some((running, role))
     }
 
-    fn add_newcomer(&mut self, replaces: Option<u64>) {
-        if let Some(new) = self.operator.wants_newcomer(replaces) {
+    fn add_node(&mut self, replaces: Option<u64>) {
+        if let Some(new) = self.operator.request_join(replaces) {
             self.down.insert(new, self.now);
             oracle::with(|oracle| oracle.voters.clear());
         }
@@ -360,27 +361,27 @@ impl World {
     fn cut(&mut self, from: u64, to: u64, lasts: Duration) {
         *self.cuts.entry((from, to)).or_default() += 1;
         self.net.cut(from, to);
-        self.ends.push((self.now + lasts, End::Mend(from, to)));
+        self.recoveries.push((self.now + lasts, Recovery::Heal(from, to)));
     }
 
-    fn end_faults(&mut self) {
+    fn end_due_faults(&mut self) {
         let now = self.now;
-        let due: Vec<_> = self.ends.extract_if(.., |(at, _)| *at <= now).collect();
-        for (_, end) in due {
-            match end {
-                End::Mend(from, to) => {
+        let due: Vec<_> = self.recoveries.extract_if(.., |(at, _)| *at <= now).collect();
+        for (_, recovery) in due {
+            match recovery {
+                Recovery::Heal(from, to) => {
                     let cuts = self.cuts.entry((from, to)).or_default();
                     *cuts -= 1;
                     if *cuts == 0 {
-                        self.net.mend(from, to, now);
+                        self.net.heal(from, to, now);
                     }
                 }
-                End::SpeedUp(from, to) => self.net.slow_down(from, to, Duration::ZERO),
-                End::Unthrottle => self.net.throttle(None),
-                End::FastDisk(node) => self.disks[&node].set_sync_time(self.plan.sync_time.clone()),
-                End::EmptyDisk(node) => self.disks[&node].set_full(false),
-                End::RepairLog(node) => self.disks[&node].repair(),
-                End::FixClock(node) => {
+                Recovery::SpeedUp(from, to) => self.net.slow_down(from, to, Duration::ZERO),
+                Recovery::Unthrottle => self.net.throttle(None),
+                Recovery::FastDisk(node) => self.disks[&node].set_sync_time(self.plan.sync_time.clone()),
+                Recovery::EmptyDisk(node) => self.disks[&node].set_full(false),
+                Recovery::RepairLog(node) => self.disks[&node].repair(),
+                Recovery::FixClock(node) => {
                     if self.running.get(&node).is_some_and(|running| running.has_fast_clock) {
                         self.crash(node, true, Duration::ZERO);
                     }
@@ -390,18 +391,18 @@ impl World {
     }
 
     /// Ends all faults.
-    fn calm_down(&mut self) {
+    fn end_all_faults(&mut self) {
         let now = self.now;
-        self.ends.iter_mut().for_each(|(at, _)| *at = now);
+        self.recoveries.iter_mut().for_each(|(at, _)| *at = now);
         self.down.values_mut().for_each(|at| *at = now);
-        self.disks.values().for_each(Disk::spare);
-        self.operator.forget_leaders();
+        self.disks.values().for_each(Disk::cancel_power_failure);
+        self.operator.cancel_transfers();
         for running in self.running.values_mut() {
             running.frozen_until = running.frozen_until.map(|_| now);
-            running.back_after = Duration::ZERO;
+            running.restart_delay = Duration::ZERO;
         }
         oracle::with(|oracle| {
-            oracle.note(now, format_args!("nothing fails from now on"));
+            oracle.note(now, format_args!("all faults end"));
             oracle.calm_since = Some(now);
             oracle.grant_stall = None;
             self.lag_when_calm = oracle.lag();
@@ -410,23 +411,23 @@ impl World {
 
     /// Advances the operator's actions.
     fn operate(&mut self) {
-        if self.plan.is_restless && self.now.as_millis().is_multiple_of(RESTLESS.as_millis()) {
+        if self.plan.has_leader_churn && self.now.as_millis().is_multiple_of(CHURN_INTERVAL.as_millis()) {
             let to = self.random.between(1, self.plan.nodes);
-            self.operator.wants_leader(to);
+            self.operator.request_transfer(to);
         }
         if !self.operator.is_busy() {
             return;
         }
-        let is_there =
+        let is_active =
             |running: &&mut Running| running.process.node().is_some() && running.frozen_until.is_none();
-        if let Some(running) = self.running.values_mut().find(is_there)
+        if let Some(running) = self.running.values_mut().find(is_active)
             && let Some(node) = running.process.node()
         {
             let operator = &mut self.operator;
             running.host.inside(|runtime| operator.act(runtime, node));
         }
-        for gone in self.operator.gone().to_vec() {
-            self.crash(gone, true, Duration::ZERO);
+        for removed in self.operator.removed().to_vec() {
+            self.crash(removed, true, Duration::ZERO);
         }
     }
 }

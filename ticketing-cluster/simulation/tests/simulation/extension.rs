@@ -34,9 +34,9 @@ fn a_leader_with_a_stalled_disk_confirms_no_renewal() {
     let faults = vec![
         (ms(3500), Fault::SlowDisk { node: 1, sync_time: ms(40_000), lasts: ms(9000) }),
         (ms(3500), Fault::Cut { from: 1, to: 3, lasts: ms(9000) }),
-        (ms(5000), Fault::Part { side: vec![1], lasts: ms(7500) }),
-        (ms(5000), Fault::Hide { node: 2, lasts: ms(5000) }),
-        (ms(5000), Fault::Hide { node: 3, lasts: ms(5000) }),
+        (ms(5000), Fault::Partition { side: vec![1], lasts: ms(7500) }),
+        (ms(5000), Fault::BlockClients { node: 2, lasts: ms(5000) }),
+        (ms(5000), Fault::BlockClients { node: 3, lasts: ms(5000) }),
     ];
     let report = run_traced(&plan(vec![job(2000, 6, 20_000), job(3000, 6, 0)], faults));
     let holder = &report.timelines[&0];
@@ -124,7 +124,7 @@ fn twelve_waiters_keep_their_order_through_two_failovers() {
     let failures = [
         Fault::Crash { node: 2, has_power: true, lasts },
         Fault::Freeze { node: 2, lasts },
-        Fault::Part { side: vec![2], lasts },
+        Fault::Partition { side: vec![2], lasts },
     ];
     for failure in failures {
         // Later waiters have lower numbers, so that the order of the clients' tasks does not help.

@@ -59,8 +59,8 @@ fn run_traced(plan: &Plan) -> Report {
 }
 
 fn run_seeds(first: u64, count: u64) -> Tally {
-    let batch::Tally { total, violations } =
-        batch::run_all(first..first + count, |tally| !tally.violations.is_empty());
+    let batch::Results { total, violations } =
+        batch::run_all(first..first + count, |results| !results.violations.is_empty());
     assert!(violations.is_empty(), "{violations:?}; to replay a seed, run `chosen_seed` with SIM_SEED");
     total
 }

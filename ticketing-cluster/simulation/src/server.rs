@@ -13,13 +13,13 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::clock::Clock;
-use super::pipe::{Calls, Pipe};
+use super::pipe::{Incoming, Pipe};
 use super::{oracle, random};
 
 /// The state shared by a server's tasks.
 pub(crate) struct Shared<L = Leader> {
     pub(crate) clock: Clock,
-    pub(crate) entry_waits: Notify,
+    pub(crate) entry_ready: Notify,
     deadline_moved: Notify,
     core: Mutex<Core<L>>,
 }
@@ -40,11 +40,11 @@ impl Shared {
         hub.set_address(address.into());
         hub.set_role(clock.now(), Role::NoLeader);
         let core = Mutex::new(Core { hub, tasks: BTreeMap::new() });
-        Arc::new(Self { clock, entry_waits: Notify::new(), deadline_moved: Notify::new(), core })
+        Arc::new(Self { clock, entry_ready: Notify::new(), deadline_moved: Notify::new(), core })
     }
 
     /// Accepts connections and handles the hub's timeouts. Never returns.
-    pub(crate) async fn serve(self: Arc<Self>, mut calls: Calls) {
+    pub(crate) async fn serve(self: Arc<Self>, mut incoming: Incoming) {
         loop {
             let due = self.call(|hub| {
                 let now = self.clock.now();
@@ -55,11 +55,11 @@ impl Shared {
             });
             tokio::select! {
                 biased;
-                call = calls.next() => {
+                call = incoming.next() => {
                     let Some(pipe) = call else { return pending().await };
                     let nonce = [(); 32].map(|()| random::u64() as u8);
                     let Ok(connection) = self.call(|hub| hub.accept(self.clock.now(), nonce)) else { continue };
-                    tokio::spawn(Arc::clone(&self).attend(connection, pipe));
+                    tokio::spawn(Arc::clone(&self).serve_connection(connection, pipe));
                 }
                 () = self.until(due) => {}
                 () = self.deadline_moved.notified() => {}
@@ -75,10 +75,10 @@ impl Shared {
     }
 
     /// Serves one connection until it closes.
-    async fn attend(self: Arc<Self>, mut connection: Connection, pipe: Pipe) {
+    async fn serve_connection(self: Arc<Self>, mut connection: Connection, pipe: Pipe) {
         let wake = Arc::new(Notify::new());
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
-        let (mut batch, mut space) = (Vec::new(), [0; 4096]);
+        let (mut batch, mut buffer) = (Vec::new(), [0; 4096]);
         let mut is_challenge_sent = false;
         'connected: loop {
             self.call(|hub| hub.update(self.clock.now(), &mut connection));
@@ -112,9 +112,9 @@ impl Shared {
             let wants_read = connection.wants_read();
             tokio::select! {
                 biased;
-                read = poll_fn(|cx| pipe.poll_read(cx, &mut space)), if wants_read => match read {
+                read = poll_fn(|cx| pipe.poll_read(cx, &mut buffer)), if wants_read => match read {
                     Ok(0) => self.call(|hub| hub.receive_eof(self.clock.now(), &mut connection)),
-                    Ok(len) => self.call(|hub| hub.receive(self.clock.now(), &mut connection, &space[..len])),
+                    Ok(len) => self.call(|hub| hub.receive(self.clock.now(), &mut connection, &buffer[..len])),
                     Err(_) => break,
                 },
                 () = wake.notified() => {}
@@ -151,7 +151,7 @@ impl<L: Locks> Shared<L> {
             }
         }
         if core.hub.locks().has_entry() {
-            self.entry_waits.notify_one();
+            self.entry_ready.notify_one();
         }
         if core.hub.poll_timeout() != due {
             self.deadline_moved.notify_one();

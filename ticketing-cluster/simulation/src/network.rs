@@ -19,7 +19,7 @@ use super::random::Random;
 /// How long each host runs before the next one does.
 pub(crate) const STEP: Duration = Duration::from_millis(10);
 /// The minimum latency: one step, plus a margin for late timers.
-const LEAST_DELAY: Duration = Duration::from_millis(12);
+const MIN_LATENCY: Duration = Duration::from_millis(12);
 
 /// A connection on a throttled link queues about this much transmission time before its writes block.
 const SEND_QUEUE: Duration = Duration::from_millis(30);
@@ -32,21 +32,21 @@ pub(crate) const CLIENTS: u64 = 0;
 
 /// The network between all hosts. Addresses have the form `nHOST:PORT`.
 #[derive(Clone)]
-pub(crate) struct Net(Arc<Mutex<Wires>>);
+pub(crate) struct Net(Arc<Mutex<NetState>>);
 
-struct Wires {
+struct NetState {
     random: Random,
     /// The clocks of the hosts that are up.
     clocks: BTreeMap<u64, Clock>,
     listening: BTreeMap<String, mpsc::UnboundedSender<End>>,
-    wires: BTreeMap<u64, Wire>,
+    connections: BTreeMap<u64, Connection>,
     dialled: u64,
     /// Keyed by destination host, arrival time and sequence number.
-    on_the_way: BTreeMap<(u64, Duration, u64), Parcel>,
+    in_flight: BTreeMap<(u64, Duration, u64), Packet>,
     sent: u64,
     /// Blocked links as (from, to). Their packets are held back until the link heals.
     cut: BTreeSet<(u64, u64)>,
-    kept_back: BTreeMap<u64, Parcel>,
+    held_back: BTreeMap<u64, Packet>,
     defects: BTreeMap<u64, Defect>,
     /// The extra latency of each slow link.
     slow: BTreeMap<(u64, u64), Duration>,
@@ -67,7 +67,7 @@ struct Wires {
 pub(super) struct End(u64, usize);
 
 /// A connection. Side 0 opened it.
-struct Wire {
+struct Connection {
     sides: [Side; 2],
     /// Whether a lost packet blocks everything that the dialling side sends.
     is_stalled: bool,
@@ -76,7 +76,7 @@ struct Wire {
 struct Side {
     host: u64,
     /// Whether a process has this side open.
-    is_here: bool,
+    is_open: bool,
     received: VecDeque<u8>,
     state: State,
     waker: Option<Waker>,
@@ -97,14 +97,14 @@ enum State {
 
 /// A packet addressed to one side of a connection.
 #[derive(Debug)]
-struct Parcel {
-    wire: u64,
+struct Packet {
+    connection: u64,
     side: usize,
-    what: What,
+    payload: Payload,
 }
 
 #[derive(Debug)]
-enum What {
+enum Payload {
     Dial(String),
     Accepted,
     Bytes(Vec<u8>),
@@ -113,12 +113,12 @@ enum What {
 }
 
 impl Side {
-    fn new(host: u64, is_here: bool, state: State) -> Self {
+    fn new(host: u64, is_open: bool, state: State) -> Self {
         let (received, last_arrival) = (VecDeque::new(), Duration::ZERO);
-        Self { host, is_here, received, state, waker: None, last_arrival, last_departure: Duration::ZERO }
+        Self { host, is_open, received, state, waker: None, last_arrival, last_departure: Duration::ZERO }
     }
 
-    fn hear(&mut self, state: State) {
+    fn set_state(&mut self, state: State) {
         if self.state != State::Reset {
             self.state = state;
         }
@@ -128,16 +128,16 @@ impl Side {
 
 impl Net {
     pub(crate) fn new(random: Random, jitter: Duration, latency: Duration) -> Self {
-        Self(Arc::new(Mutex::new(Wires {
+        Self(Arc::new(Mutex::new(NetState {
             random,
             clocks: BTreeMap::new(),
             listening: BTreeMap::new(),
-            wires: BTreeMap::new(),
+            connections: BTreeMap::new(),
             dialled: 0,
-            on_the_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
             cut: BTreeSet::new(),
-            kept_back: BTreeMap::new(),
+            held_back: BTreeMap::new(),
             defects: BTreeMap::new(),
             slow: BTreeMap::new(),
             jitter,
@@ -148,14 +148,14 @@ impl Net {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Wires> {
-        self.0.lock().expect("nothing panics that has it")
+    fn lock(&self) -> MutexGuard<'_, NetState> {
+        self.0.lock().expect("the mutex is not poisoned")
     }
 
     /// Marks a host as up, and drops the packets that arrived while it was down.
     pub(crate) fn start(&self, host: u64, at: Duration, clock: Clock) {
         let mut net = self.lock();
-        net.on_the_way.retain(|&(to, arrives, _), _| to != host || arrives >= at);
+        net.in_flight.retain(|&(to, arrives, _), _| to != host || arrives >= at);
         net.clocks.insert(host, clock);
     }
 
@@ -174,14 +174,14 @@ impl Net {
         net.clocks.remove(&host);
         let prefix = format!("n{host}:");
         net.listening.retain(|address, _| !address.starts_with(&prefix));
-        let sides = net.wires.iter().flat_map(|(&wire, of)| {
-            let is_mine = |&side: &usize| of.sides[side].host == host && of.sides[side].is_here;
-            [0, 1].into_iter().filter(is_mine).map(move |side| (wire, side))
+        let sides = net.connections.iter().flat_map(|(&connection, of)| {
+            let is_mine = |&side: &usize| of.sides[side].host == host && of.sides[side].is_open;
+            [0, 1].into_iter().filter(is_mine).map(move |side| (connection, side))
         });
-        for (wire, side) in sides.collect::<Vec<_>>() {
-            net.leave(wire, side);
+        for (connection, side) in sides.collect::<Vec<_>>() {
+            net.close_side(connection, side);
             if has_power {
-                net.send(at, Parcel { wire, side: 1 - side, what: What::Reset });
+                net.send(at, Packet { connection, side: 1 - side, payload: Payload::Reset });
             }
         }
     }
@@ -192,13 +192,13 @@ impl Net {
     }
 
     /// Unblocks a link. The packets that were held back arrive at `at`.
-    pub(crate) fn mend(&self, from: u64, to: u64, at: Duration) {
+    pub(crate) fn heal(&self, from: u64, to: u64, at: Duration) {
         let mut net = self.lock();
         net.cut.remove(&(from, to));
-        for (number, parcel) in std::mem::take(&mut net.kept_back) {
-            match net.way(&parcel) {
-                Some(way) if way == (from, to) => drop(net.on_the_way.insert((to, at, number), parcel)),
-                _ => drop(net.kept_back.insert(number, parcel)),
+        for (number, packet) in std::mem::take(&mut net.held_back) {
+            match net.link(&packet) {
+                Some(link) if link == (from, to) => drop(net.in_flight.insert((to, at, number), packet)),
+                _ => drop(net.held_back.insert(number, packet)),
             }
         }
     }
@@ -218,12 +218,13 @@ impl Net {
     }
 
     /// Returns how many bytes a connection may write now, or else how long it must wait.
-    pub(super) fn send_window(&self, End(wire, side): End) -> Result<usize, Duration> {
+    pub(super) fn send_window(&self, End(connection, side): End) -> Result<usize, Duration> {
         let net = self.lock();
-        let Some((rate, wire)) = net.bytes_per_second.zip(net.wires.get(&wire)) else {
+        let Some((rate, connection)) = net.bytes_per_second.zip(net.connections.get(&connection)) else {
             return Ok(usize::MAX);
         };
-        let queued = wire.sides[1 - side].last_departure.saturating_sub(net.time(wire.sides[side].host));
+        let queued =
+            connection.sides[1 - side].last_departure.saturating_sub(net.time(connection.sides[side].host));
         if queued > SEND_QUEUE {
             return Err(queued - SEND_QUEUE);
         }
@@ -235,42 +236,45 @@ impl Net {
     pub(crate) async fn run(&self, host: u64, clock: Clock, until: Duration) {
         loop {
             let next = self.lock().next_for(host, until);
-            let Some((at, parcel)) = next else { break };
-            sleep_until(clock.shows(at)).await;
-            self.deliver(clock.time(), parcel);
+            let Some((at, packet)) = next else { break };
+            sleep_until(clock.reading_at(at)).await;
+            self.deliver(clock.time(), packet);
         }
-        sleep_until(clock.shows(until)).await;
+        sleep_until(clock.reading_at(until)).await;
     }
 
     /// Answers the packets for a host whose process is down with resets.
     pub(crate) fn refuse(&self, host: u64, until: Duration) {
         loop {
             let next = self.lock().next_for(host, until);
-            let Some((at, parcel)) = next else { break };
-            self.deliver(at, parcel);
+            let Some((at, packet)) = next else { break };
+            self.deliver(at, packet);
         }
     }
 
-    fn deliver(&self, now: Duration, Parcel { wire, side, what }: Parcel) {
+    fn deliver(&self, now: Duration, Packet { connection, side, payload }: Packet) {
         let net = &mut *self.lock();
-        let Some(to) = net.wires.get_mut(&wire).map(|wire| &mut wire.sides[side]) else { return };
-        match what {
-            What::Dial(address) => {
+        let Some(to) = net.connections.get_mut(&connection).map(|connection| &mut connection.sides[side])
+        else {
+            return;
+        };
+        match payload {
+            Payload::Dial(address) => {
                 let listener = net.listening.get(&address).cloned();
-                let answer = if listener.is_some() { What::Accepted } else { What::Reset };
-                to.is_here = listener.is_some();
-                net.send(now, Parcel { wire, side: 1 - side, what: answer });
+                let answer = if listener.is_some() { Payload::Accepted } else { Payload::Reset };
+                to.is_open = listener.is_some();
+                net.send(now, Packet { connection, side: 1 - side, payload: answer });
                 // Sending fails only if the listener's process is exiting.
-                listener.and_then(|listener| listener.send(End(wire, side)).ok());
+                listener.and_then(|listener| listener.send(End(connection, side)).ok());
             }
-            What::Reset => to.hear(State::Reset),
-            _ if !to.is_here => net.send(now, Parcel { wire, side: 1 - side, what: What::Reset }),
-            What::Accepted => to.hear(State::Open),
-            What::Bytes(bytes) => {
+            Payload::Reset => to.set_state(State::Reset),
+            _ if !to.is_open => net.send(now, Packet { connection, side: 1 - side, payload: Payload::Reset }),
+            Payload::Accepted => to.set_state(State::Open),
+            Payload::Bytes(bytes) => {
                 to.received.extend(bytes);
                 to.waker.take().into_iter().for_each(Waker::wake);
             }
-            What::End => to.hear(State::Ended),
+            Payload::End => to.set_state(State::Ended),
         }
     }
 
@@ -283,22 +287,27 @@ impl Net {
             return Err(io::Error::other("failed to look up the address"));
         }
         net.dialled += 1;
-        let wire = net.dialled;
+        let connection = net.dialled;
         let sides = [Side::new(host, true, State::Dialling), Side::new(to, false, State::Open)];
-        net.wires.insert(wire, Wire { sides, is_stalled: false });
+        net.connections.insert(connection, Connection { sides, is_stalled: false });
         let now = net.time(host);
-        net.send(now, Parcel { wire, side: 1, what: What::Dial(address.to_owned()) });
-        Ok(End(wire, 0))
+        net.send(now, Packet { connection, side: 1, payload: Payload::Dial(address.to_owned()) });
+        Ok(End(connection, 0))
     }
 
-    pub(super) fn poll_connected(&self, cx: &Context<'_>, End(wire, side): End) -> Poll<io::Result<()>> {
+    pub(super) fn poll_connected(
+        &self,
+        cx: &Context<'_>,
+        End(connection, side): End,
+    ) -> Poll<io::Result<()>> {
         let mut net = self.lock();
-        let Some(here) = net.wires.get_mut(&wire).map(|wire| &mut wire.sides[side]) else {
+        let Some(local) = net.connections.get_mut(&connection).map(|connection| &mut connection.sides[side])
+        else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
         };
-        match here.state {
+        match local.state {
             State::Dialling => {
-                here.waker = Some(cx.waker().clone());
+                local.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
             State::Reset => Poll::Ready(Err(ErrorKind::ConnectionRefused.into())),
@@ -308,131 +317,143 @@ impl Net {
 
     /// Binds an address and returns its incoming connections.
     pub(super) fn listen(&self, address: &str) -> mpsc::UnboundedReceiver<End> {
-        let (listener, calls) = mpsc::unbounded_channel();
+        let (listener, incoming) = mpsc::unbounded_channel();
         self.lock().listening.insert(address.to_owned(), listener);
-        calls
+        incoming
     }
 
     pub(super) fn poll_read(
         &self,
         cx: &Context<'_>,
-        End(wire, side): End,
-        space: &mut [u8],
+        End(connection, side): End,
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let mut net = self.lock();
-        let Some(here) = net.wires.get_mut(&wire).map(|wire| &mut wire.sides[side]) else {
+        let Some(local) = net.connections.get_mut(&connection).map(|connection| &mut connection.sides[side])
+        else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
         };
-        if !here.received.is_empty() {
-            let len = space.len().min(here.received.len());
-            space.iter_mut().zip(here.received.drain(..len)).for_each(|(to, byte)| *to = byte);
+        if !local.received.is_empty() {
+            let len = buffer.len().min(local.received.len());
+            buffer.iter_mut().zip(local.received.drain(..len)).for_each(|(to, byte)| *to = byte);
             return Poll::Ready(Ok(len));
         }
-        match here.state {
+        match local.state {
             State::Ended => Poll::Ready(Ok(0)),
             State::Reset => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
             State::Dialling | State::Open => {
-                here.waker = Some(cx.waker().clone());
+                local.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
         }
     }
 
     /// Sends bytes, or the end of the stream.
-    pub(super) fn write(&self, End(wire, side): End, bytes: Option<&[u8]>) -> io::Result<()> {
+    pub(super) fn write(&self, End(connection, side): End, bytes: Option<&[u8]>) -> io::Result<()> {
         let mut net = self.lock();
-        let Some(here) = net.wires.get(&wire).map(|wire| &wire.sides[side]).filter(|side| side.is_here)
+        let Some(local) = net
+            .connections
+            .get(&connection)
+            .map(|connection| &connection.sides[side])
+            .filter(|side| side.is_open)
         else {
             return Err(ErrorKind::NotConnected.into());
         };
-        if here.state == State::Reset {
+        if local.state == State::Reset {
             return Err(ErrorKind::BrokenPipe.into());
         }
-        let (host, what) = (here.host, bytes.map_or(What::End, |bytes| What::Bytes(bytes.to_vec())));
+        let (host, payload) =
+            (local.host, bytes.map_or(Payload::End, |bytes| Payload::Bytes(bytes.to_vec())));
         let now = net.time(host);
         let is_large = side == 0 && bytes.is_some_and(|bytes| bytes.len() > LARGEST_PACKET);
         match net.defects.get(&host).filter(|_| is_large) {
             Some(Defect::DropsLargePackets) => {
-                net.wires.entry(wire).and_modify(|wire| wire.is_stalled = true);
+                net.connections.entry(connection).and_modify(|connection| connection.is_stalled = true);
             }
             Some(Defect::ResetsOnLargePackets) => {
-                [0, 1].into_iter().for_each(|side| net.send(now, Parcel { wire, side, what: What::Reset }));
+                [0, 1]
+                    .into_iter()
+                    .for_each(|side| net.send(now, Packet { connection, side, payload: Payload::Reset }));
             }
-            _ => net.send(now, Parcel { wire, side: 1 - side, what }),
+            _ => net.send(now, Packet { connection, side: 1 - side, payload }),
         }
         Ok(())
     }
 
     /// Closes one end of a connection.
-    pub(super) fn close(&self, End(wire, side): End) {
+    pub(super) fn close(&self, End(connection, side): End) {
         let mut net = self.lock();
-        let Some(here) = net.wires.get(&wire).map(|wire| &wire.sides[side]).filter(|side| side.is_here)
+        let Some(local) = net
+            .connections
+            .get(&connection)
+            .map(|connection| &connection.sides[side])
+            .filter(|side| side.is_open)
         else {
             return;
         };
         // As in TCP, closing with unread data resets the connection.
-        let what = if here.received.is_empty() { What::End } else { What::Reset };
-        let now = net.time(here.host);
-        net.leave(wire, side);
-        net.send(now, Parcel { wire, side: 1 - side, what });
+        let payload = if local.received.is_empty() { Payload::End } else { Payload::Reset };
+        let now = net.time(local.host);
+        net.close_side(connection, side);
+        net.send(now, Packet { connection, side: 1 - side, payload });
     }
 }
 
-impl Wires {
+impl NetState {
     /// Must be called inside the host's runtime.
     fn time(&self, host: u64) -> Duration {
         self.clocks.get(&host).map_or(Duration::ZERO, Clock::time)
     }
 
     /// Returns a packet's source and destination hosts.
-    fn way(&self, parcel: &Parcel) -> Option<(u64, u64)> {
-        let sides = &self.wires.get(&parcel.wire)?.sides;
-        Some((sides[1 - parcel.side].host, sides[parcel.side].host))
+    fn link(&self, packet: &Packet) -> Option<(u64, u64)> {
+        let sides = &self.connections.get(&packet.connection)?.sides;
+        Some((sides[1 - packet.side].host, sides[packet.side].host))
     }
 
-    fn send(&mut self, now: Duration, parcel: Parcel) {
-        let Some(way) = self.way(&parcel) else { return };
+    fn send(&mut self, now: Duration, packet: Packet) {
+        let Some(link) = self.link(&packet) else { return };
         let jitter = Duration::from_micros(self.random.below(self.jitter.as_micros() as u64 + 1));
-        let (mut departure, mut latency) = (now, LEAST_DELAY);
-        if way.0 != CLIENTS && way.1 != CLIENTS {
+        let (mut departure, mut latency) = (now, MIN_LATENCY);
+        if link.0 != CLIENTS && link.1 != CLIENTS {
             latency = latency.max(self.latency);
-            let len = if let What::Bytes(bytes) = &parcel.what { bytes.len() as u64 } else { 0 };
-            *self.bytes_sent_to.entry(way.1).or_default() += len;
+            let len = if let Payload::Bytes(bytes) = &packet.payload { bytes.len() as u64 } else { 0 };
+            *self.bytes_sent_to.entry(link.1).or_default() += len;
             if let Some(rate) = self.bytes_per_second {
-                let busy_until = self.busy_until.entry(way).or_default();
+                let busy_until = self.busy_until.entry(link).or_default();
                 departure = now.max(*busy_until) + Duration::from_nanos(len * 1_000_000_000 / rate);
                 *busy_until = departure;
             }
         }
-        let delay = latency + jitter + self.slow.get(&way).copied().unwrap_or_default();
-        let Some(wire) = self.wires.get_mut(&parcel.wire) else { return };
-        if wire.is_stalled && parcel.side == 1 {
+        let delay = latency + jitter + self.slow.get(&link).copied().unwrap_or_default();
+        let Some(connection) = self.connections.get_mut(&packet.connection) else { return };
+        if connection.is_stalled && packet.side == 1 {
             return;
         }
-        let to = &mut wire.sides[parcel.side];
+        let to = &mut connection.sides[packet.side];
         to.last_arrival = to.last_arrival.max(departure + delay);
         to.last_departure = departure;
         self.sent += 1;
-        self.on_the_way.insert((way.1, to.last_arrival, self.sent), parcel);
+        self.in_flight.insert((link.1, to.last_arrival, self.sent), packet);
     }
 
-    fn next_for(&mut self, host: u64, until: Duration) -> Option<(Duration, Parcel)> {
+    fn next_for(&mut self, host: u64, until: Duration) -> Option<(Duration, Packet)> {
         loop {
             let (&key, _) =
-                self.on_the_way.range((host, Duration::ZERO, 0)..=(host, until, u64::MAX)).next()?;
-            let parcel = self.on_the_way.remove(&key)?;
-            match self.way(&parcel) {
-                Some(way) if self.cut.contains(&way) => drop(self.kept_back.insert(key.2, parcel)),
-                Some(_) => return Some((key.1, parcel)),
+                self.in_flight.range((host, Duration::ZERO, 0)..=(host, until, u64::MAX)).next()?;
+            let packet = self.in_flight.remove(&key)?;
+            match self.link(&packet) {
+                Some(link) if self.cut.contains(&link) => drop(self.held_back.insert(key.2, packet)),
+                Some(_) => return Some((key.1, packet)),
                 None => {}
             }
         }
     }
 
     /// Marks one side of a connection as closed.
-    fn leave(&mut self, wire: u64, side: usize) {
-        if let Some(of) = self.wires.get_mut(&wire) {
-            of.sides[side].is_here = false;
+    fn close_side(&mut self, connection: u64, side: usize) {
+        if let Some(of) = self.connections.get_mut(&connection) {
+            of.sides[side].is_open = false;
         }
     }
 }
