@@ -17,7 +17,7 @@ use ticketing_cluster::inject::{
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::oracle;
+use super::oracle::{self, DurableLog};
 use super::random::Random;
 
 /// A node's disk, which outlives its process.
@@ -166,9 +166,10 @@ impl Disk {
     pub(crate) fn has_voted_for(&self, id: u64) -> bool {
         self.lock().written.ballot.is_some_and(|ballot| ballot.node == id)
     }
+}
 
-    /// Returns whether the log has this entry and would keep it through a power loss.
-    pub(crate) fn is_durable(&self, place: Place) -> bool {
+impl DurableLog for Disk {
+    fn is_durable(&self, place: Place) -> bool {
         self.lock().synced.records.get(&place.index).is_some_and(|record| record.place == place)
     }
 }

@@ -12,7 +12,6 @@ use ticketing_cluster::inject::{Change, Content, Place, Probe, Record};
 use ticketing_proto::lock::Holds;
 
 use super::clock::Clock;
-use super::disk::Disk;
 use super::job::Timeline;
 use super::model::{Effect, Hold, Model};
 use super::tally::Tally;
@@ -32,6 +31,12 @@ thread_local! {
 /// Calls the oracle of this thread's run.
 pub(crate) fn with<T>(call: impl FnOnce(&mut Oracle) -> T) -> T {
     ORACLE.with_borrow_mut(call)
+}
+
+/// A voter's log as it would be after a power loss.
+pub(crate) trait DurableLog {
+    /// Returns whether the log has this entry and would keep it through a power loss.
+    fn is_durable(&self, place: Place) -> bool;
 }
 
 /// Reports a node's state changes to the oracle.
@@ -65,7 +70,7 @@ pub(crate) struct Oracle {
     /// The last index that each node has applied.
     progress: BTreeMap<u64, u64>,
     /// The voters' disks. Empty once the membership may have changed.
-    pub(crate) voters: Vec<Disk>,
+    pub(crate) voters: Vec<Box<dyn DurableLog>>,
     /// Extra time allowed for a grant because of the plan's latency, fsync time and lasting defects.
     pub(crate) slack: Duration,
     /// Bytes that the leader has yet to add to its entries.

@@ -92,7 +92,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
     let disks: BTreeMap<_, _> =
         (1..=plan.nodes).map(|id| (id, Disk::new(random.split(), plan.sync_time.clone()))).collect();
     oracle::with(|oracle| {
-        oracle.voters = disks.values().cloned().collect();
+        oracle.voters = disks.values().map(|disk| Box::new(disk.clone()) as _).collect();
         oracle.keeps_order = plan.keeps_order;
     });
     let mut world = World {
