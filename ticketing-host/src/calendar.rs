@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_follow_the_calendar() {
+    fn timestamps_are_formatted_in_utc() {
         assert_eq!(Second(951_782_400).to_string(), "2000-02-29T00:00:00");
         assert_eq!(Second(1_709_251_199).to_string(), "2024-02-29T23:59:59");
         assert_eq!(Second(1_796_066_487).to_string(), "2026-11-30T19:21:27");

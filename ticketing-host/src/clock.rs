@@ -59,9 +59,9 @@ mod tests {
     /// The clock must include suspend (`CD-5`). `/proc/uptime` does, so comparing the two tests that without
     /// suspending the host.
     #[test]
-    fn it_is_the_time_since_the_host_started() {
+    fn clock_matches_system_uptime() {
         let before = super::now().since_origin();
-        let uptime = fs::read_to_string("/proc/uptime").expect("Linux has it");
+        let uptime = fs::read_to_string("/proc/uptime").expect("available on Linux");
         let after = super::now().since_origin();
         let seconds = uptime.split(' ').next().and_then(|text| text.parse().ok()).expect("a number");
         let uptime = Duration::from_secs_f64(seconds);

@@ -25,7 +25,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_GREETING_TIMEOUT: Duration = Duration::from_secs(16);
 /// How long an unreachable address sorts after all reachable ones, including those that failed in other ways.
 /// A single connect attempt can use up the caller's whole wait.
-const UNREACHED: Duration = Duration::from_secs(30);
+const UNREACHABLE_PENALTY: Duration = Duration::from_secs(30);
 /// The maximum number of concurrent lookups per name and client, so that hung lookups neither accumulate nor
 /// delay other names.
 pub const MAX_LOOKUPS: usize = 2;
@@ -70,24 +70,24 @@ struct History {
     /// The result of the latest lookup.
     resolved: Vec<SocketAddr>,
     /// The addresses whose last connection failed, least recent failure first.
-    useless: Vec<Useless>,
+    failed: Vec<FailedAddress>,
 }
 
 impl History {
     fn position(&self, address: SocketAddr) -> Option<usize> {
-        self.useless.iter().position(|known| known.address == address)
+        self.failed.iter().position(|known| known.address == address)
     }
 
     fn is_unreachable(&self, address: SocketAddr, now: Instant) -> bool {
-        let missed_at = self.position(address).and_then(|at| self.useless[at].missed_at);
-        missed_at.is_some_and(|missed_at| now < missed_at + UNREACHED)
+        let unreachable_at = self.position(address).and_then(|at| self.failed[at].unreachable_at);
+        unreachable_at.is_some_and(|unreachable_at| now < unreachable_at + UNREACHABLE_PENALTY)
     }
 
     /// Returns how long to wait for the first byte from `address`, or `None` if there is no alternative to it.
     fn greeting_timeout(&self, address: SocketAddr, now: Instant) -> Option<Duration> {
         let has_alternative =
             self.resolved.iter().any(|&other| other != address && !self.is_unreachable(other, now));
-        let missed = self.position(address).and_then(|at| self.useless[at].silent_for);
+        let missed = self.position(address).and_then(|at| self.failed[at].missed_greeting);
         has_alternative
             .then(|| missed.map_or(GREETING_TIMEOUT, |missed| MAX_GREETING_TIMEOUT.min(missed * 2)))
     }
@@ -95,12 +95,12 @@ impl History {
 
 /// An address whose last connection failed.
 #[derive(Debug)]
-struct Useless {
+struct FailedAddress {
     address: SocketAddr,
     /// The time of the failure, if the TCP connection could not be established.
-    missed_at: Option<Instant>,
+    unreachable_at: Option<Instant>,
     /// The greeting timeout that the address missed, if any.
-    silent_for: Option<Duration>,
+    missed_greeting: Option<Duration>,
 }
 
 impl Turns {
@@ -111,7 +111,7 @@ impl Turns {
         let mut history = self.lock();
         history.resolved = addresses.to_vec();
         // Forget addresses that the name no longer resolves to.
-        history.useless.retain(|known| addresses.contains(&known.address));
+        history.failed.retain(|known| addresses.contains(&known.address));
         let now = clock::now();
         addresses.sort_by_key(|&address| (history.is_unreachable(address, now), history.position(address)));
     }
@@ -119,7 +119,7 @@ impl Turns {
     /// Starts tracking a connection attempt to `address`.
     #[must_use]
     pub fn begin(&self, address: SocketAddr) -> Turn {
-        Turn { turns: self.clone(), address, is_reached: false, was_useful: false, greeting: None }
+        Turn { turns: self.clone(), address, is_connected: false, was_useful: false, greeting: None }
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {
@@ -133,7 +133,7 @@ impl Turns {
 pub struct Turn {
     turns: Turns,
     address: SocketAddr,
-    is_reached: bool,
+    is_connected: bool,
     was_useful: bool,
     greeting: Option<Greeting>,
 }
@@ -152,7 +152,7 @@ impl Turn {
         let now = clock::now();
         let timeout = self.turns.lock().greeting_timeout(self.address, now);
         self.greeting = timeout.map(|timeout| Greeting { timeout, deadline: now + timeout });
-        self.is_reached = true;
+        self.is_connected = true;
         self
     }
 
@@ -194,12 +194,12 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let useless = &mut self.turns.lock().useless;
-        useless.retain(|known| known.address != self.address);
+        let failed = &mut self.turns.lock().failed;
+        failed.retain(|known| known.address != self.address);
         if !self.was_useful {
-            let missed_at = (!self.is_reached).then(clock::now);
-            let silent_for = self.greeting.map(|greeting| greeting.timeout);
-            useless.push(Useless { address: self.address, missed_at, silent_for });
+            let unreachable_at = (!self.is_connected).then(clock::now);
+            let missed_greeting = self.greeting.map(|greeting| greeting.timeout);
+            failed.push(FailedAddress { address: self.address, unreachable_at, missed_greeting });
         }
     }
 }
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literals_are_their_own_addresses() {
+    fn ip_literals_resolve_to_themselves() {
         let one = |text: &str| look_up(text).expect("a literal");
         assert_eq!(one("127.0.0.1:7"), ["127.0.0.1:7".parse().expect("an address")]);
         assert_eq!(one("[::1]:7"), ["[::1]:7".parse().expect("an address")]);
@@ -223,7 +223,7 @@ mod tests {
         (0..count).map(|port| ([192, 0, 2, 1], port).into()).collect()
     }
 
-    fn in_turn(turns: &Turns, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    fn sorted(turns: &Turns, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
         turns.put_in_turn(&mut addresses);
         addresses
     }
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn greeting_timeout_doubles_until_the_address_responds() {
         let turns = Turns::default();
-        let address = in_turn(&turns, addresses(2))[0];
+        let address = sorted(&turns, addresses(2))[0];
         let timeout = |turn: Turn| turn.greeting.unwrap().timeout.as_millis();
         for expected in [500, 1000, 2000, 4000, 8000, 16_000, 16_000] {
             let connections = [(); 2].map(|()| turns.begin(address).reached());
@@ -244,32 +244,35 @@ mod tests {
     #[test]
     fn greeting_timeout_needs_a_reachable_alternative() {
         let turns = Turns::default();
-        let only = in_turn(&turns, addresses(1))[0];
+        let only = sorted(&turns, addresses(1))[0];
         assert_eq!(turns.begin(only).reached().greeting_deadline(), None);
-        let all = in_turn(&turns, addresses(2));
+        let all = sorted(&turns, addresses(2));
         drop(turns.begin(all[1]));
         assert_eq!(turns.begin(all[0]).reached().greeting_deadline(), None);
-        assert_eq!(turns.lock().greeting_timeout(all[0], clock::now() + UNREACHED), Some(GREETING_TIMEOUT));
+        assert_eq!(
+            turns.lock().greeting_timeout(all[0], clock::now() + UNREACHABLE_PENALTY),
+            Some(GREETING_TIMEOUT)
+        );
     }
 
     #[test]
     fn silent_leader_is_retried_after_a_follower_redirects() {
         let turns = Turns::default();
-        let all = in_turn(&turns, addresses(2));
+        let all = sorted(&turns, addresses(2));
         drop(turns.begin(all[0]).reached());
-        assert_eq!(in_turn(&turns, all.clone()), [all[1], all[0]]);
+        assert_eq!(sorted(&turns, all.clone()), [all[1], all[0]]);
         turns.begin(all[1]).reached().disconnected(Failure::Redirected, false);
-        assert_eq!(in_turn(&turns, all.clone()), all);
+        assert_eq!(sorted(&turns, all.clone()), all);
     }
 
     #[test]
-    fn after_some_failures_each_address_has_had_its_turn() {
+    fn repeated_failures_rotate_through_all_addresses() {
         const TRIED_IN_10_S: usize = 3;
         let (all, turns) = (addresses(6), Turns::default());
         let mut tried = BTreeSet::new();
         for _ in 0..2 {
             // Two connections to the same name fail concurrently.
-            let (one, other) = (in_turn(&turns, all.clone()), in_turn(&turns, all.clone()));
+            let (one, other) = (sorted(&turns, all.clone()), sorted(&turns, all.clone()));
             for (one, other) in one.into_iter().zip(other).take(TRIED_IN_10_S) {
                 drop((turns.begin(one), turns.begin(other)));
                 tried.insert(one);
@@ -279,20 +282,16 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_was_of_use_comes_before_those_that_were_not() {
+    fn working_addresses_sort_before_failed_ones() {
         let (all, turns) = (addresses(3), Turns::default());
         drop((turns.begin(all[0]), turns.begin(all[1])));
-        assert_eq!(in_turn(&turns, all.clone()), [all[2], all[0], all[1]]);
+        assert_eq!(sorted(&turns, all.clone()), [all[2], all[0], all[1]]);
         turns.begin(all[1]).end(true);
-        assert_eq!(in_turn(&turns, all.clone()), [all[1], all[2], all[0]]);
-        assert_eq!(in_turn(&turns, all[1..].to_vec()), all[1..]);
-        assert_eq!(in_turn(&turns, all.clone()), all, "the first one had another life meanwhile");
+        assert_eq!(sorted(&turns, all.clone()), [all[1], all[2], all[0]]);
+        assert_eq!(sorted(&turns, all[1..].to_vec()), all[1..]);
+        assert_eq!(sorted(&turns, all.clone()), all, "a removed address loses its failure history");
         drop(turns.begin(all[0]));
         drop(turns.begin(all[1]).reached());
-        assert_eq!(
-            in_turn(&turns, all.clone()),
-            [all[2], all[1], all[0]],
-            "it takes longest not to be reached"
-        );
+        assert_eq!(sorted(&turns, all.clone()), [all[2], all[1], all[0]], "unreachable addresses sort last");
     }
 }

@@ -64,7 +64,7 @@ pub trait Runtime: fmt::Debug + Copy + Send + Sync + 'static {
 /// A non-blocking TCP connection.
 pub trait Stream: fmt::Debug + Send + Unpin + 'static {
     /// Reads once and returns the number of bytes read, or 0 at EOF.
-    fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>>;
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>>;
 
     /// Writes once through a [`Writer`](crate::socket::Writer) and returns the number of bytes written.
     /// `is_followed` indicates that another write follows immediately.
@@ -132,10 +132,10 @@ pub(crate) async fn sleep<R: Runtime>(duration: Duration) {
 }
 
 /// Awaits a future, or returns `None` if it does not complete within `duration`.
-pub(crate) async fn within<R: Runtime, T>(duration: Duration, what: impl Future<Output = T>) -> Option<T> {
-    let mut what = std::pin::pin!(what);
+pub(crate) async fn within<R: Runtime, T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = std::pin::pin!(future);
     let mut timer = R::Timer::at(Instant::now() + duration);
-    poll_fn(|cx| match what.as_mut().poll(cx) {
+    poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(value) => Poll::Ready(Some(value)),
         Poll::Pending => timer.poll(cx).map(|()| None),
     })

@@ -8,24 +8,24 @@
 //! One further task expires leases and waits. Another persists state through a [`Record`] and reserves
 //! fencing tokens before they run out.
 
+mod accept;
 mod addresses;
+mod admin;
+mod background;
 mod compat;
 mod forward;
 mod handle;
-mod lead;
-mod listen;
+mod leader;
 mod listening;
 mod local;
 mod log;
 #[cfg(all(test, loom))]
 mod models;
-mod oversight;
 mod peer;
 mod record;
 mod serve;
 mod shared;
 mod stream;
-mod upkeep;
 
 use std::fmt;
 use std::io;
@@ -41,12 +41,12 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
 pub use addresses::Addresses;
+pub use admin::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 pub use compat::*;
 pub use handle::ServerHandle;
-pub use lead::LeadHandle;
+pub use leader::LeadHandle;
 pub use listening::Listening;
 pub use log::{Limiter, Log};
-pub use oversight::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 pub use record::{Entry, Record, Recorded, Recorder};
 pub use serve::Server;
 pub use stream::LocalStream;
@@ -144,7 +144,7 @@ impl ServerConfig {
     /// tokens and then fails closed (`FI-6`).
     #[must_use]
     pub fn with_reserve(mut self, reserve: impl FnMut() -> io::Result<Token> + Send + 'static) -> Self {
-        let record = Arc::new(Mutex::new(record::Tokens(reserve)));
+        let record = Arc::new(Mutex::new(record::TokenStore(reserve)));
         self.recorder = Some(Recorder { record, earlier: None, is_quarantined: false, holds: None });
         self
     }
@@ -201,7 +201,7 @@ fn hash_seed() -> io::Result<[u64; 2]> {
 }
 
 /// The contents of a [`ServerConfig`], for adapters.
-#[expect(missing_docs, reason = "they are those of the configuration")]
+#[expect(missing_docs, reason = "the fields mirror `ServerConfig`")]
 #[derive(Debug)]
 pub struct Parts {
     pub core: ticketing_proto::server::ServerConfig,

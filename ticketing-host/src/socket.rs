@@ -21,10 +21,10 @@ const FAST_KEEPALIVE: (Duration, Duration, u32) =
 const BACKLOG: i32 = 4096;
 /// The `TCP_NOTSENT_LOWAT` threshold. The kernel can exceed it by one write, which is at most one batch of
 /// replies.
-const UNSENT_LOW: usize = 4096;
+const NOTSENT_LOWAT: usize = 4096;
 /// The size of an `A` reply with a 128-byte key (`FR-5`), plus an upper bound on the TLS overhead.
 const LONGEST_REPLY: usize = 146 + 29;
-const _: () = assert!(UNSENT_LOW + MAX_BATCH * LONGEST_REPLY <= MAX_UNSENT);
+const _: () = assert!(NOTSENT_LOWAT + MAX_BATCH * LONGEST_REPLY <= MAX_UNSENT);
 /// The maximum number of reads from a connection before its timeout is handled.
 pub const READS_OF_OVERDUE: usize = MAX_OWED / READ_BUFFER_LEN;
 /// The maximum number of connections accepted before yielding.
@@ -69,7 +69,7 @@ pub fn set_fast_keepalive<'a>(stream: impl Into<SockRef<'a>>, is_enabled: bool) 
 pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
     let socket = stream.into();
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    socket.set_tcp_notsent_lowat(UNSENT_LOW as u32)?;
+    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT as u32)?;
     configure(socket)
 }
 
@@ -84,7 +84,7 @@ pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> {
 
 /// The maximum number of bytes written between two polls for writability.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const UNCHECKED: usize = MAX_UNSENT - UNSENT_LOW;
+const MAX_UNPOLLED: usize = MAX_UNSENT - NOTSENT_LOWAT;
 
 /// Writes replies while keeping the kernel's unsent data small (`AD-6`).
 ///
@@ -95,10 +95,10 @@ const UNCHECKED: usize = MAX_UNSENT - UNSENT_LOW;
 pub struct Writer {
     /// The bytes written since the last poll for writability.
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    unchecked: usize,
+    unpolled: usize,
     /// Whether the last write used `MSG_MORE`, so that the kernel may be holding data back.
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    is_waiting: bool,
+    is_corked: bool,
 }
 
 impl Writer {
@@ -121,24 +121,24 @@ impl Writer {
         {
             use rustix::event::{PollFd, PollFlags, Timespec, poll};
             use rustix::net::{SendFlags, send};
-            if self.unchecked + bytes.len() > UNCHECKED {
+            if self.unpolled + bytes.len() > MAX_UNPOLLED {
                 self.flush(&*socket)?;
-                let mut asked = [PollFd::new(&*socket, PollFlags::OUT)];
-                let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
+                let mut fds = [PollFd::new(&*socket, PollFlags::OUT)];
+                let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
                 // A poll that finds the socket full also makes the kernel raise an event when it becomes
                 // writable.
-                if rustix::io::retry_on_intr(|| poll(&mut asked, Some(&at_once)))? == 0 {
+                if rustix::io::retry_on_intr(|| poll(&mut fds, Some(&no_wait)))? == 0 {
                     return Err(io::ErrorKind::WouldBlock.into());
                 }
-                self.unchecked = 0;
+                self.unpolled = 0;
             }
             // Do not hold data back if the next write will poll, because the data would have to be flushed
             // first.
-            let waits = is_followed && self.unchecked + 2 * bytes.len() <= UNCHECKED;
-            let flags = if waits { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+            let cork = is_followed && self.unpolled + 2 * bytes.len() <= MAX_UNPOLLED;
+            let flags = if cork { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
             let written = send(&*socket, bytes, flags)?;
-            self.unchecked += written;
-            self.is_waiting = waits;
+            self.unpolled += written;
+            self.is_corked = cork;
             Ok(written)
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -154,7 +154,7 @@ impl Writer {
     /// Returns the OS error.
     pub fn flush<'a>(&mut self, stream: impl Into<SockRef<'a>>) -> io::Result<()> {
         #[cfg(any(target_os = "linux", target_os = "android"))]
-        if core::mem::take(&mut self.is_waiting) {
+        if core::mem::take(&mut self.is_corked) {
             // Setting `TCP_NODELAY` again flushes the pending segment.
             stream.into().set_tcp_nodelay(true)?;
         }
@@ -169,10 +169,10 @@ impl Writer {
 ///
 /// # Errors
 /// Returns the OS error.
-pub fn read_now<'a>(stream: impl Into<SockRef<'a>>, space: &mut [u8]) -> io::Result<Option<usize>> {
+pub fn read_now<'a>(stream: impl Into<SockRef<'a>>, buf: &mut [u8]) -> io::Result<Option<usize>> {
     let socket = stream.into();
     loop {
-        return match (&*socket).read(space) {
+        return match (&*socket).read(buf) {
             Ok(len) => Ok(Some(len)),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
@@ -188,13 +188,13 @@ pub fn unacknowledged<'a>(stream: impl Into<SockRef<'a>>) -> Option<usize> {
     let socket = stream.into();
     #[cfg(any(target_os = "linux", target_os = "android"))]
     {
-        #[expect(unsafe_code, reason = "there is no safe way to ask for it")]
+        #[expect(unsafe_code, reason = "no safe API exposes TIOCOUTQ")]
         // SAFETY: TIOCOUTQ, which is called SIOCOUTQ for sockets, writes one int and does nothing else.
-        let asked = unsafe {
-            let question = Getter::<{ libc::TIOCOUTQ as Opcode }, libc::c_int>::new();
-            rustix::ioctl::ioctl(&*socket, question)
+        let count = unsafe {
+            let getter = Getter::<{ libc::TIOCOUTQ as Opcode }, libc::c_int>::new();
+            rustix::ioctl::ioctl(&*socket, getter)
         };
-        asked.ok().and_then(|count| count.try_into().ok())
+        count.ok().and_then(|count| count.try_into().ok())
     }
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     {
@@ -241,24 +241,24 @@ mod tests {
     use super::*;
 
     fn connected() -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        let ours = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
-        (ours, listener.accept().expect("it is connected").0)
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound to loopback");
+        let ours = TcpStream::connect(listener.local_addr().expect("a local address")).expect("connected");
+        (ours, listener.accept().expect("a connected socket").0)
     }
 
     /// A signal that interrupts the poll for writability must not be reported as a write error.
     #[test]
-    fn a_write_to_a_full_socket_is_full_whatever_signals_come() {
-        let (_deaf, mut full) = connected();
+    fn write_to_a_full_socket_would_block_despite_signals() {
+        let (_peer, mut full) = connected();
         full.set_nonblocking(true).expect("a socket");
         while full.write(&[0; 4096]).is_ok() {}
-        signal_hook::flag::register(libc::SIGUSR1, Arc::default()).expect("a signal that may be handled");
-        let is_over = Arc::new(AtomicBool::new(false));
-        let is_heard = Arc::clone(&is_over);
+        signal_hook::flag::register(libc::SIGUSR1, Arc::default()).expect("handler registered");
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
         let writer = thread::spawn(move || {
-            let mut writer = Writer { unchecked: UNCHECKED, is_waiting: false };
-            while !is_heard.load(Ordering::Relaxed) {
-                let error = writer.write_now(&full, b"x", false).expect_err("it is full");
+            let mut writer = Writer { unpolled: MAX_UNPOLLED, is_corked: false };
+            while !stopped.load(Ordering::Relaxed) {
+                let error = writer.write_now(&full, b"x", false).expect_err("the socket is full");
                 assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
             }
         });
@@ -269,24 +269,24 @@ mod tests {
                 libc::pthread_kill(writer.as_pthread_t(), libc::SIGUSR1);
             }
         }
-        is_over.store(true, Ordering::Relaxed);
-        writer.join().expect("each write was refused");
+        stop.store(true, Ordering::Relaxed);
+        writer.join().expect("every write returned WouldBlock");
     }
 
     /// The kernel counts data held back by `MSG_MORE` as unsent, and would report the socket as full until it
     /// is flushed.
     #[test]
-    fn bytes_that_wait_for_more_do_not_make_a_socket_full() {
+    fn corked_bytes_do_not_make_the_socket_full() {
         let (mut peer, ours) = connected();
-        configure_accepted(&ours).expect("it is connected");
+        configure_accepted(&ours).expect("a connected socket");
         ours.set_nonblocking(true).expect("a socket");
         let mut writer = Writer::default();
         for _ in 0..10 {
-            for len in [UNCHECKED / 2, UNCHECKED] {
-                let written = writer.write_now(&ours, &vec![0; len], true).expect("the peer reads all");
+            for len in [MAX_UNPOLLED / 2, MAX_UNPOLLED] {
+                let written = writer.write_now(&ours, &vec![0; len], true).expect("the socket has capacity");
                 assert_eq!(written, len);
             }
-            peer.read_exact(&mut [0; UNCHECKED / 2 + UNCHECKED]).expect("all is sent");
+            peer.read_exact(&mut [0; MAX_UNPOLLED / 2 + MAX_UNPOLLED]).expect("all bytes arrive");
         }
     }
 
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn the_fast_keepalive_probes_every_second_until_its_timeout() {
         let (_peer, ours) = connected();
-        set_fast_keepalive(&ours, true).expect("it is connected");
+        set_fast_keepalive(&ours, true).expect("a connected socket");
         let socket = SockRef::from(&ours);
         assert_eq!(socket.tcp_keepalive_time().expect("a socket"), Duration::from_secs(1));
         assert_eq!(socket.tcp_keepalive_interval().expect("a socket"), Duration::from_secs(1));
@@ -304,10 +304,10 @@ mod tests {
 
     /// TR-1, TR-11
     #[test]
-    fn both_ends_find_dead_peers_and_send_small_frames_at_once() {
+    fn both_ends_enable_keepalive_and_nodelay() {
         let (ours, accepted) = connected();
-        configure(&ours).expect("it is connected");
-        configure_accepted(&accepted).expect("it is connected");
+        configure(&ours).expect("a connected socket");
+        configure_accepted(&accepted).expect("a connected socket");
         for stream in [ours, accepted] {
             let socket = SockRef::from(&stream);
             assert!(socket.tcp_nodelay().expect("a socket"));

@@ -5,12 +5,12 @@
 pub(crate) use std::sync::{Mutex, MutexGuard, atomic::AtomicBool};
 
 #[cfg(loom)]
-pub(crate) use self::of_loom::Mutex;
+pub(crate) use self::loom_mutex::Mutex;
 #[cfg(loom)]
 pub(crate) use loom::sync::{MutexGuard, atomic::AtomicBool};
 
 #[cfg(loom)]
-mod of_loom {
+mod loom_mutex {
     use std::sync::LockResult;
 
     use loom::sync::MutexGuard;

@@ -58,7 +58,7 @@ impl ServerFiles {
     /// # Errors
     /// Fails if a file is unreadable or invalid, or the key does not match the certificate.
     pub fn read(&self) -> Result<ServerTls, TlsFileError> {
-        self.read_texts().map(|(tls, _)| tls)
+        self.read_with_pem().map(|(tls, _)| tls)
     }
 
     /// Loads the certificate chain and key, and reports problems that clients would find.
@@ -69,24 +69,24 @@ impl ServerFiles {
     /// # Errors
     /// Fails like [`read`](Self::read).
     pub fn read_and_judge(&self) -> Result<Judged, TlsFileError> {
-        let (tls, text) = self.read_texts()?;
+        let (tls, text) = self.read_with_pem()?;
         let now = UnixTime::now();
         let faults = CertificateDer::pem_slice_iter(&text).flatten().enumerate();
-        let end = CertificateDer::pem_slice_iter(&text).flatten().next().and_then(|own| end_of(&own));
-        let mut faults = faults.map(|(index, certificate)| fault_of(&certificate, index > 0, now));
+        let end = CertificateDer::pem_slice_iter(&text).flatten().next().and_then(|own| expiry(&own));
+        let mut faults = faults.map(|(index, certificate)| validate(&certificate, index > 0, now));
         let fault = faults.next().flatten();
         let chain_faults =
             faults.enumerate().filter_map(|(index, fault)| Some((index + 2, fault?))).collect();
         Ok(Judged { tls, end, fault, chain_faults })
     }
 
-    fn read_texts(&self) -> Result<(ServerTls, Vec<u8>), TlsFileError> {
+    fn read_with_pem(&self) -> Result<(ServerTls, Vec<u8>), TlsFileError> {
         let (certificate, key) = (read(&self.certificate)?, read(&self.key)?);
         let tls = ServerTls::from_pem(&certificate, &key, system_time());
-        tls.map(|tls| (tls, certificate)).map_err(|error| self.at_fault(error))
+        tls.map(|tls| (tls, certificate)).map_err(|error| self.file_error(error))
     }
 
-    fn at_fault(&self, error: TlsConfigError) -> TlsFileError {
+    fn file_error(&self, error: TlsConfigError) -> TlsFileError {
         let path = match error {
             TlsConfigError::MalformedPem { input: PemInput::Key, .. }
             | TlsConfigError::NoPrivateKey
@@ -142,11 +142,17 @@ pub enum CertificateFault {
 
 /// Validates `certificate` like a client with an empty trust store, ignoring the unknown issuer. An
 /// intermediate certificate may be a CA certificate.
-fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -> Option<CertificateFault> {
-    let nobody = RootCertStore::empty();
+fn validate(
+    certificate: &CertificateDer<'_>,
+    is_intermediate: bool,
+    now: UnixTime,
+) -> Option<CertificateFault> {
+    let no_roots = RootCertStore::empty();
     let algorithms = crypto_provider().signature_verification_algorithms.all;
     let error = ParsedCertificate::try_from(certificate)
-        .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], now, algorithms))
+        .and_then(|parsed| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], now, algorithms)
+        })
         .err()?;
     match &error {
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
@@ -159,7 +165,7 @@ fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -
     }
     match TlsError::of(&error, false) {
         TlsError::UnknownIssuer => None,
-        TlsError::AuthorityCertificate if is_between => None,
+        TlsError::AuthorityCertificate if is_intermediate => None,
         TlsError::AuthorityCertificate => Some(CertificateFault::Authority),
         TlsError::WrongPurpose => Some(CertificateFault::WrongPurpose),
         _ => Some(CertificateFault::Unacceptable),
@@ -168,9 +174,9 @@ fn fault_of(certificate: &CertificateDer<'_>, is_between: bool, now: UnixTime) -
 
 /// Returns the certificate's expiry in Unix seconds. X.509 years have four digits, so validating at the year
 /// 10000 always fails with an error that contains the expiry.
-fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
+fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
     let year_10000 = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
-    match fault_of(certificate, false, year_10000) {
+    match validate(certificate, false, year_10000) {
         Some(CertificateFault::Expired { not_after }) => Some(not_after),
         _ => None,
     }
@@ -248,12 +254,13 @@ mod tests {
     }
 
     fn identity() -> Identity {
-        let made = rcgen::generate_simple_self_signed(["locks.example".to_owned()]).expect("a good name");
-        Identity { certificate: made.cert.pem(), key: made.signing_key.serialize_pem() }
+        let generated =
+            rcgen::generate_simple_self_signed(["locks.example".to_owned()]).expect("a valid name");
+        Identity { certificate: generated.cert.pem(), key: generated.signing_key.serialize_pem() }
     }
 
     #[test]
-    fn a_fault_names_its_file_and_what_is_wrong() {
+    fn errors_name_the_file_and_the_cause() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = |name: &str| dir.path().join(name);
         let (own, other) = (identity(), identity());
@@ -274,7 +281,7 @@ mod tests {
         let server = |certificate: &str, key: &str| ServerFiles::new(path(certificate), path(key)).read();
         assert!(server("cert", "key").is_ok());
         assert!(server("both", "both").is_ok());
-        for (certificate, key, at_fault, words) in [
+        for (certificate, key, culprit, expected) in [
             ("none", "key", "none", "cannot be read"),
             ("cert", "none", "none", "cannot be read"),
             ("empty", "key", "empty", "no `BEGIN CERTIFICATE`"),
@@ -284,33 +291,33 @@ mod tests {
             ("cert", "encrypted", "encrypted", "encrypted with a password"),
             ("cert", "other-key", "other-key", "does not match"),
         ] {
-            let error = server(certificate, key).expect_err(words).to_string();
-            let starts = format!("{}", path(at_fault).display());
-            assert!(error.starts_with(&starts) && error.contains(words), "{certificate} {key}: {error}");
+            let error = server(certificate, key).expect_err(expected).to_string();
+            let starts = format!("{}", path(culprit).display());
+            assert!(error.starts_with(&starts) && error.contains(expected), "{certificate} {key}: {error}");
         }
         assert!(client_with_authorities(&path("cert")).is_ok());
-        for (file, words) in [("none", "cannot be read"), ("key", "no `BEGIN CERTIFICATE`")] {
-            let error = client_with_authorities(&path(file)).expect_err(words).to_string();
-            assert!(error.contains(words) && error.contains(file), "{error}");
+        for (file, expected) in [("none", "cannot be read"), ("key", "no `BEGIN CERTIFICATE`")] {
+            let error = client_with_authorities(&path(file)).expect_err(expected).to_string();
+            assert!(error.contains(expected) && error.contains(file), "{error}");
         }
     }
 
     #[test]
-    fn certificates_are_judged_as_clients_do() {
+    fn certificates_are_validated_like_a_client_would() {
         let dir = tempfile::tempdir().expect("a directory");
         let (certificate, key) = (dir.path().join("cert"), dir.path().join("key"));
-        let made = |change: &dyn Fn(&mut CertificateParams)| {
-            let mut params = CertificateParams::new(["locks.example".to_owned()]).expect("a good name");
+        let generated = |change: &dyn Fn(&mut CertificateParams)| {
+            let mut params = CertificateParams::new(["locks.example".to_owned()]).expect("a valid name");
             change(&mut params);
             let pair = KeyPair::generate().expect("a key");
             let pem = params.self_signed(&pair).expect("a certificate").pem();
             (pem, pair.serialize_pem())
         };
         let judged = |change: &dyn Fn(&mut CertificateParams), chain: &str| {
-            let (pem, pair) = made(change);
+            let (pem, pair) = generated(change);
             fs::write(&certificate, pem + chain).expect("written");
             fs::write(&key, pair).expect("written");
-            ServerFiles::new(&certificate, &key).read_and_judge().expect("it can be served with")
+            ServerFiles::new(&certificate, &key).read_and_judge().expect("a usable certificate")
         };
         let expired = |params: &mut CertificateParams| params.not_after = date_time_ymd(2000, 1, 1);
         let authority =
@@ -320,7 +327,7 @@ mod tests {
             judged(&|params| params.not_after = date_time_ymd(2100, 3, 1), "").end,
             Some(4_107_542_400)
         );
-        for (change, words) in [
+        for (change, expected) in [
             (&expired as &dyn Fn(&mut CertificateParams), "expired on 2000-01-01T00:00:00Z"),
             (
                 &|params| params.not_before = date_time_ymd(3000, 1, 1),
@@ -329,16 +336,16 @@ mod tests {
             (&authority, "is a CA certificate"),
             (&|params| params.extended_key_usages = vec![ClientAuth], "lacks serverAuth"),
         ] {
-            let fault = judged(change, "").fault.expect(words).to_string();
-            assert!(fault.contains(words), "{fault}");
+            let fault = judged(change, "").fault.expect(expected).to_string();
+            assert!(fault.contains(expected), "{fault}");
         }
         // Intermediate certificates may be CAs. Their problems are reported separately, because clients may
         // not need them.
-        let good = judged(&|_| {}, &made(&authority).0);
+        let good = judged(&|_| {}, &generated(&authority).0);
         assert_eq!((good.fault, good.chain_faults), (None, vec![]));
         let old = judged(
             &|_| {},
-            &made(&|params| {
+            &generated(&|params| {
                 authority(params);
                 expired(params);
             })
@@ -353,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn pem_files_survive_editors() {
+    fn pem_files_tolerate_boms_whitespace_and_other_encodings() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let Identity { certificate, key } = identity();
         let both = format!("\u{feff}{certificate}\u{feff}{key}");

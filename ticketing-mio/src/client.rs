@@ -35,7 +35,7 @@ pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 
 /// The maximum number of events per poll.
-const EVENTS: usize = 64;
+const MAX_EVENTS: usize = 64;
 
 /// A blocking Ticketing client. Clones are cheap and share the same connections.
 ///
@@ -220,9 +220,9 @@ pub struct ClientBuilder {
 impl ClientBuilder {
     /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
-        let nowhere: [&str; 0] = [];
+        let no_addresses: [&str; 0] = [];
         Self {
-            config: BrokerConfig::new(nowhere, 0),
+            config: BrokerConfig::new(no_addresses, 0),
             secret_loader: None,
             resolver: None,
             base_protocol: false,
@@ -329,7 +329,7 @@ impl ClientBuilder {
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
         let (client, mut driver) = self.embed(poll.registry(), 1..usize::MAX, waker)?;
         thread::Builder::new().name("ticketing-client".into()).spawn(move || {
-            let mut events = Events::with_capacity(EVENTS);
+            let mut events = Events::with_capacity(MAX_EVENTS);
             loop {
                 driver.turn();
                 if driver.is_over() {

@@ -24,7 +24,7 @@ pub use handle::ServerHandle;
 pub use ticketing_host::server::{Earlier, Record, ServerConfig, fresh_tokens};
 
 /// The maximum number of events per poll.
-const EVENTS: usize = 1024;
+const MAX_EVENTS: usize = 1024;
 
 /// A single-threaded lock server with bound listeners.
 ///
@@ -69,7 +69,7 @@ impl Server {
         })?;
         let shared = Shared::new(clock, core);
         if is_overseen {
-            shared.oversee();
+            shared.track_holders();
         }
         let shared = Arc::new(shared);
         Ok(Self { listeners: listeners.collect(), addresses, others, clock, connections, recorder, shared })
@@ -101,7 +101,7 @@ impl Server {
         let mut poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
         let mut server = self.embed(poll.registry(), 1..usize::MAX, waker)?;
-        let mut events = Events::with_capacity(EVENTS);
+        let mut events = Events::with_capacity(MAX_EVENTS);
         loop {
             server.turn();
             if server.is_over() {

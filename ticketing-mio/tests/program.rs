@@ -39,25 +39,25 @@ impl Server {
     fn spawn(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program starts");
         let mut line = String::new();
-        let stdout = child.stdout.as_mut().expect("it is piped");
-        BufReader::new(stdout).read_line(&mut line).expect("it says that it is ready");
+        let stdout = child.stdout.as_mut().expect("stdout is piped");
+        BufReader::new(stdout).read_line(&mut line).expect("a line on stdout");
         let address =
-            line.strip_prefix("ticketing-mio: ready on ").expect("it is ready").trim_end().to_owned();
+            line.strip_prefix("ticketing-mio: ready on ").expect("the ready line").trim_end().to_owned();
         Self { child, address }
     }
 
     fn client(&self, secret: &str) -> Client {
         let client =
             ClientBuilder::new().address(self.address.as_str()).secret(Secret::new(secret.as_bytes()));
-        client.build().expect("a good configuration")
+        client.build().expect("a valid configuration")
     }
 
     /// Returns a connection that sent requests without reading replies, until backpressure stopped the server
     /// from reading.
-    fn deaf(&self) -> TcpStream {
-        let mut peer = TcpStream::connect(&self.address).expect("it listens");
-        peer.write_all(&[b'A'; 43]).expect("it reads");
-        peer.write_all(b"\n").expect("it reads");
+    fn stalled_peer(&self) -> TcpStream {
+        let mut peer = TcpStream::connect(&self.address).expect("connected");
+        peer.write_all(&[b'A'; 43]).expect("written");
+        peer.write_all(b"\n").expect("written");
         peer.set_write_timeout(Some(Duration::from_secs(2))).expect("TCP");
         let releases = b"R\0\0\0\0\0\0\0\x01k\n".repeat(1000);
         while peer.write_all(&releases).is_ok() {}
@@ -65,12 +65,12 @@ impl Server {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")), signal).expect("it runs");
+        kill(Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")), signal).expect("signal sent");
     }
 
     /// Acquires `key` and returns its token.
     fn granted(&self, key: &str) -> Token {
-        self.client("").acquire(key, OPTIONS).expect("it is granted").token()
+        self.client("").acquire(key, OPTIONS).expect("granted").token()
     }
 }
 
@@ -82,29 +82,29 @@ impl Drop for Server {
     }
 }
 
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !is_so() {
+    while !condition() {
         assert!(start.elapsed() < Duration::from_secs(30), "{what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
 
 #[test]
-fn it_serves_those_who_know_the_secret() {
+fn only_clients_with_the_secret_are_served() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("secret");
     fs::write(&file, format!("{SECRET}\n")).expect("a file");
     let server = Server::start(&["--secret-file", file.to_str().expect("UTF-8")]);
-    let ticket = server.client(SECRET).acquire("k", OPTIONS).expect("it is granted");
+    let ticket = server.client(SECRET).acquire("k", OPTIONS).expect("granted");
     assert_eq!(ticket.release(), Ok(Released::Released));
-    let stranger = server.client("another secret, as long");
-    assert_eq!(stranger.acquire("k", OPTIONS).expect_err("it is refused"), AcquireError::Auth);
+    let unauthorized = server.client("another secret, as long");
+    assert_eq!(unauthorized.acquire("k", OPTIONS).expect_err("rejected"), AcquireError::Auth);
 }
 
 /// A reloaded secret applies to new connections. An invalid one is ignored.
 #[test]
-fn hup_has_it_read_the_secret_again() {
+fn sighup_reloads_the_secret() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("secret");
     fs::write(&file, SECRET).expect("a file");
@@ -112,100 +112,104 @@ fn hup_has_it_read_the_secret_again() {
     let mut command = program(&["--listen", "127.0.0.1:0", "--secret-file", file.to_str().expect("UTF-8")]);
     let server = Server::spawn(command.stderr(fs::File::create(&log).expect("a file")));
     let old = server.client(SECRET);
-    drop(old.acquire("k", OPTIONS).expect("it is granted"));
-    let is_good = |secret: &str| server.client(secret).acquire("k", OPTIONS).is_ok();
+    drop(old.acquire("k", OPTIONS).expect("granted"));
+    let is_accepted = |secret: &str| server.client(secret).acquire("k", OPTIONS).is_ok();
 
     fs::write(&file, "short").expect("a file");
     server.signal(Signal::SIGHUP);
-    eventually("it says that the old one stays", || {
+    eventually("the failed reload is logged", || {
         fs::read_to_string(&log).expect("a file").contains("16 bytes or more")
     });
-    assert!(is_good(SECRET));
+    assert!(is_accepted(SECRET));
     fs::write(&file, "another secret, as long").expect("a file");
     server.signal(Signal::SIGHUP);
-    eventually("the new secret is good", || is_good("another secret, as long"));
-    assert!(!is_good(SECRET));
-    drop(old.acquire("k", OPTIONS).expect("who was let in lives on"));
+    eventually("the new secret is accepted", || is_accepted("another secret, as long"));
+    assert!(!is_accepted(SECRET));
+    drop(old.acquire("k", OPTIONS).expect("existing connections stay open"));
 }
 
 /// N12, `TR-8`
 #[test]
-fn term_ends_it_in_good_order_and_a_second_one_at_once() {
+fn first_signal_shuts_down_gracefully_and_second_exits_immediately() {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let mut server = Server::start(&[]);
         let client = server.client("");
-        let ticket = client.acquire("k", OPTIONS).expect("it is granted");
+        let ticket = client.acquire("k", OPTIONS).expect("granted");
         server.signal(signal);
         drop(ticket);
-        assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
+        assert_eq!(server.child.wait().expect("the process exits").code(), Some(0));
     }
     let mut server = Server::start(&[]);
     // A peer that does not read keeps the graceful shutdown busy for 5 s.
-    let _peer = server.deaf();
+    let _peer = server.stalled_peer();
     server.signal(Signal::SIGTERM);
     eventually("the shutdown has begun", || TcpStream::connect(&server.address).is_err());
     server.signal(Signal::SIGTERM);
-    assert_eq!(server.child.wait().expect("it ends").code(), Some(128 + 15), "0 is the end in good order");
+    assert_eq!(
+        server.child.wait().expect("the process exits").code(),
+        Some(128 + 15),
+        "an interrupted shutdown must not exit with 0"
+    );
 }
 
 /// `AD-6`: the 10 s write timeout must not count time during which the server itself was suspended.
 #[test]
 #[ignore = "suspends the server for 11 s"]
-fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
+fn suspended_server_does_not_time_out_a_peer_that_kept_reading() {
     let server = Server::start(&[]);
-    let mut peer = server.deaf();
+    let mut peer = server.stalled_peer();
     server.signal(Signal::SIGSTOP);
     // Drain everything that the kernel has buffered for the peer.
-    let mut space = vec![0; 1 << 16];
+    let mut buf = vec![0; 1 << 16];
     peer.set_read_timeout(Some(Duration::from_secs(11))).expect("TCP");
-    while peer.read(&mut space).is_ok() {}
+    while peer.read(&mut buf).is_ok() {}
     peer.set_read_timeout(Some(Duration::from_secs(30))).expect("TCP");
     server.signal(Signal::SIGCONT);
     for _ in 0..10 {
-        assert_ne!(peer.read(&mut space).expect("the server goes on"), 0);
+        assert_ne!(peer.read(&mut buf).expect("the server keeps sending"), 0);
     }
 }
 
 /// `FR-6` for the frame timeout, and `TR-8` for the shutdown.
 #[test]
-fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends() {
+fn resumed_server_reads_pending_input_before_timeout_or_shutdown() {
     const RELEASE: &[u8] = b"R\0\0\0\0\0\0\0\x01k\n";
-    const ANSWER: &[u8] = b"N\0\0\0\0\0\0\0\x01k\n";
+    const REPLY: &[u8] = b"N\0\0\0\0\0\0\0\x01k\n";
     let mut server = Server::start(&[]);
-    let mut peer = TcpStream::connect(&server.address).expect("it listens");
+    let mut peer = TcpStream::connect(&server.address).expect("connected");
     peer.set_read_timeout(Some(Duration::from_secs(30))).expect("TCP");
     let mut challenge = [0; 51];
     peer.read_exact(&mut challenge).expect("the challenge");
     // The first reply proves that the server has also read the partial frame after it.
-    peer.write_all(&[&[b'A'; 43], &b"\n"[..], RELEASE, &RELEASE[..3]].concat()).expect("it reads");
-    let mut answer = [0; 11];
-    peer.read_exact(&mut answer).expect("an answer");
+    peer.write_all(&[&[b'A'; 43], &b"\n"[..], RELEASE, &RELEASE[..3]].concat()).expect("written");
+    let mut reply = [0; 11];
+    peer.read_exact(&mut reply).expect("a response");
     server.signal(Signal::SIGSTOP);
-    peer.write_all(&RELEASE[3..]).expect("the system takes it");
+    peer.write_all(&RELEASE[3..]).expect("the kernel buffers the write");
     thread::sleep(Duration::from_secs(6));
     server.signal(Signal::SIGCONT);
-    peer.read_exact(&mut answer).expect("an answer");
-    assert_eq!(answer, ANSWER);
+    peer.read_exact(&mut reply).expect("a response");
+    assert_eq!(reply, REPLY);
     server.signal(Signal::SIGSTOP);
-    peer.write_all(&RELEASE.repeat(1000)).expect("the system takes it");
+    peer.write_all(&RELEASE.repeat(1000)).expect("the kernel buffers the write");
     server.signal(Signal::SIGTERM);
     server.signal(Signal::SIGCONT);
     let mut rest = Vec::new();
-    peer.read_to_end(&mut rest).expect("the end");
-    assert_eq!(rest, [&ANSWER.repeat(1000)[..], b"Enot_active\n"].concat());
+    peer.read_to_end(&mut rest).expect("EOF");
+    assert_eq!(rest, [&REPLY.repeat(1000)[..], b"Enot_active\n"].concat());
     drop(peer);
-    assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
+    assert_eq!(server.child.wait().expect("the process exits").code(), Some(0));
 }
 
 #[test]
-fn what_is_wrong_ends_it_with_a_code_of_its_own() {
+fn startup_errors_have_specific_exit_codes() {
     let failed = |arguments: &[&str], code, word: &str| {
         let output = output(arguments);
         let stderr = String::from_utf8(output.stderr).expect("UTF-8");
         assert_eq!(output.status.code(), Some(code), "{stderr}");
-        let mut complaints = stderr.lines().filter_map(|line| line.strip_prefix("ticketing-mio: "));
-        assert!(complaints.any(|complaint| complaint.contains(word)), "{stderr}");
-        assert!(output.stdout.is_empty(), "it was never ready");
+        let mut errors = stderr.lines().filter_map(|line| line.strip_prefix("ticketing-mio: "));
+        assert!(errors.any(|error| error.contains(word)), "{stderr}");
+        assert!(output.stdout.is_empty(), "no ready line is printed");
     };
     failed(&["--max-keys", "0"], 64, "--max-keys");
     failed(&["--listen", "0.0.0.0:0"], 64, "--allow-no-secret");
@@ -214,8 +218,12 @@ fn what_is_wrong_ends_it_with_a_code_of_its_own() {
     failed(&["--listen", &server.address], 71, &server.address);
     failed(&["--state-dir", "/dev/null"], 71, "/dev/null");
     for report in ["--check-config", "--help", "--version"] {
-        let full = fs::File::options().write(true).open("/dev/full").expect("Linux has it");
-        assert_eq!(program(&[report]).stdout(full).status().expect("it starts").code(), Some(71), "{report}");
+        let full = fs::File::options().write(true).open("/dev/full").expect("available on Linux");
+        assert_eq!(
+            program(&[report]).stdout(full).status().expect("the program starts").code(),
+            Some(71),
+            "{report}"
+        );
     }
 }
 
@@ -235,18 +243,18 @@ fn tokens_rise_across_restarts_with_a_state_directory() {
 
 /// N07: stderr is closed, or full.
 #[test]
-fn it_goes_on_when_nobody_takes_its_log() {
+fn server_keeps_serving_when_stderr_is_unwritable() {
     let (reader, writer) = std::io::pipe().expect("a pipe");
     let mut closed = program(&["--listen", "127.0.0.1:0", "--log-level", "debug"]);
     let closed = Server::spawn(closed.stderr(writer));
     drop(reader);
-    let full = fs::File::options().write(true).open("/dev/full").expect("Linux has it");
+    let full = fs::File::options().write(true).open("/dev/full").expect("available on Linux");
     let mut command = program(&["--listen", "127.0.0.1:0", "--log-level", "debug"]);
     let full = Server::spawn(command.stderr(full));
     for server in [closed, full] {
         for round in 0..100 {
             // Each connection produces log lines.
-            drop(TcpStream::connect(&server.address).expect("it listens"));
+            drop(TcpStream::connect(&server.address).expect("connected"));
             if round % 10 == 0 {
                 server.granted(&format!("k{round}"));
             }
@@ -256,7 +264,7 @@ fn it_goes_on_when_nobody_takes_its_log() {
 }
 
 #[test]
-fn help_version_and_check_need_nothing() {
+fn help_version_and_check_config_succeed_without_warnings() {
     let good = |arguments: &[&str]| {
         let output = output(arguments);
         assert_eq!((output.status.code(), output.stderr), (Some(0), Vec::new()));
@@ -278,18 +286,18 @@ fn help_version_and_check_need_nothing() {
 
 /// `FI-8`
 #[test]
-fn after_a_kill_a_client_gets_a_lock_when_the_lease_of_before_is_over() {
+fn lock_is_granted_after_a_crash_only_when_the_old_lease_has_expired() {
     let dir = tempfile::tempdir().expect("a directory");
     let arguments = ["--state-dir", dir.path().to_str().expect("UTF-8")];
     let lease = Duration::from_secs(4);
     let options = OPTIONS.lease(lease).wait(Duration::from_secs(60));
     let mut server = Server::start(&arguments);
     let before = Instant::now();
-    let ticket = server.client("").acquire("k", options).expect("it is granted");
+    let ticket = server.client("").acquire("k", options).expect("granted");
     server.signal(Signal::SIGKILL);
-    server.child.wait().expect("it ends");
-    let next = Server::start(&arguments).client("").acquire("k", options).expect("it is granted");
-    assert!(before.elapsed() >= lease, "two holders met");
+    server.child.wait().expect("the process exits");
+    let next = Server::start(&arguments).client("").acquire("k", options).expect("granted");
+    assert!(before.elapsed() >= lease, "the lock was granted before the old lease expired");
     assert!(next.token() > ticket.token());
 }
 
@@ -339,10 +347,10 @@ fn named_secrets_are_scoped_and_reloaded() {
 }
 
 #[test]
-fn base_protocol_withdraws_the_offer() {
+fn base_protocol_flag_disables_the_extension() {
     for (arguments, is_offered) in [(&[][..], true), (&["--base-protocol"], false)] {
         let (server, mut challenge) = (Server::start(arguments), String::new());
-        let stream = TcpStream::connect(&server.address).expect("it listens");
+        let stream = TcpStream::connect(&server.address).expect("connected");
         BufReader::new(stream).read_line(&mut challenge).expect("a challenge");
         assert_eq!(challenge.contains("Tkt-Ext_"), is_offered);
     }
@@ -370,7 +378,7 @@ fn a_shutdown_that_cannot_save_its_holds_fails() {
     let holds = dir.path().join("holds");
     fs::create_dir(&holds).expect("an obstacle");
     server.signal(Signal::SIGTERM);
-    assert_eq!(server.child.wait().expect("it ends").code(), Some(71));
+    assert_eq!(server.child.wait().expect("the process exits").code(), Some(71));
     assert!(fs::read_to_string(log).expect("a log").contains(holds.to_str().expect("UTF-8")));
 }
 
@@ -382,7 +390,7 @@ fn empty_mistyped_and_missing_settings_are_reported() {
         ("TICKETING_CLUSTER", "cluster.toml", 0, "unknown environment variable TICKETING_CLUSTER"),
         ("TICKETING_LOG_LEVEL", "info", 0, "no state directory"),
     ] {
-        let output = program(&["--check-config"]).env(variable, value).output().expect("it starts");
+        let output = program(&["--check-config"]).env(variable, value).output().expect("the program starts");
         let has_message = String::from_utf8_lossy(&output.stderr).contains(message);
         assert!(output.status.code() == Some(code) && has_message, "{output:?}");
     }
@@ -393,6 +401,9 @@ fn a_closed_pipe_is_no_error() {
     for flag in ["-h", "--help", "--version", "--check-config"] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        assert!(program(&[flag]).stdout(writer).output().expect("it starts").status.success(), "{flag}");
+        assert!(
+            program(&[flag]).stdout(writer).output().expect("the program starts").status.success(),
+            "{flag}"
+        );
     }
 }

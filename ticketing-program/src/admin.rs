@@ -27,17 +27,17 @@ mod cluster;
 mod diagnostics;
 mod exchange;
 pub mod gate;
+mod history;
 mod labeled;
 mod live;
 mod metrics;
 mod page;
-mod past;
 mod process;
 mod routes;
+mod scan;
 mod schema;
 mod serve;
 mod view;
-mod walk;
 mod web;
 
 use std::io;
@@ -185,7 +185,7 @@ impl State {
     }
 
     fn metrics(&self) -> String {
-        let ((overview, node), diagnostics) = (self.look(), self.diagnostics());
+        let ((overview, node), diagnostics) = (self.snapshot(), self.diagnostics());
         let certificate_end = self.credentials().certificate_end;
         let mut page = metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), certificate_end);
         for write in &*self.more_metrics.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -196,7 +196,7 @@ impl State {
 
     /// Returns the status of the server and, in a cluster, of the node. The last token includes grants by
     /// other leaders.
-    fn look(&self) -> (Overview, Option<NodeView>) {
+    fn snapshot(&self) -> (Overview, Option<NodeView>) {
         let (mut overview, node) = (self.server.overview(), self.node.as_ref().and_then(|node| node.look()));
         let known = node.as_ref().map_or(0, |node| node.status.last_token);
         overview.last_token = overview.last_token.max(known);

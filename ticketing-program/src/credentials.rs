@@ -1,7 +1,7 @@
 //! Loads and reloads the server's secret, admin token, certificate and key.
 
 mod file;
-mod slips;
+mod mistakes;
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 
 use crate::failure::Failure;
 use crate::guessable::may_be_placeholder;
-use crate::openness::openness;
+use crate::permissions::permission_warning;
 use crate::secret::{self, ADMIN_TOKEN, SECRET, SecretSource};
 
 const READ_TOKEN: &str = "read-only admin token";
@@ -200,12 +200,14 @@ impl Credentials {
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));
         loaded.warnings.extend(self.admin_read_token.warning(READ_TOKEN));
         loaded.warnings.extend(self.secret.hint(&loaded.secret));
-        loaded.warnings.extend(self.named.as_deref().and_then(|path| openness(path, "credentials")));
+        loaded
+            .warnings
+            .extend(self.named.as_deref().and_then(|path| permission_warning(path, "credentials")));
         if loaded.secret.is_empty() && access.named().is_some_and(|named| named.as_slice().is_empty()) {
             loaded.warnings.push("the credentials file has no entries, so no client can connect".to_owned());
         }
         if let Some((_, key)) = &self.tls {
-            loaded.warnings.extend(openness(key, "key"));
+            loaded.warnings.extend(permission_warning(key, "key"));
         }
         Ok((loaded, access))
     }

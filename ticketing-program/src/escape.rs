@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_terminal_would_act_on_is_escaped() {
+    fn terminal_control_characters_are_escaped() {
         let text = "a\x1b[31m\r\n\0\u{2028}\u{202e}é\u{feff}\"\\";
         assert_eq!(
             Escaped(text).to_string(),

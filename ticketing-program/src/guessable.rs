@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn passphrases_and_generated_secrets_are_not() {
+    fn passphrases_and_generated_secrets_are_not_guessable() {
         for text in [
             "correct horse battery staple",
             "#hunter2-hunter2-2",

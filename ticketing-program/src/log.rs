@@ -23,9 +23,9 @@ use crate::thread::start_thread;
 use ticketing_host::calendar::Second;
 
 /// The maximum number of queued lines.
-const QUEUE: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// The maximum time that a flush waits for stderr.
-const FLUSH: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The log levels, from most to least severe.
 const LEVELS: [Level; 5] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE];
@@ -76,7 +76,7 @@ pub struct LogHandle {
     queue: SyncSender<Job>,
     level: Arc<AtomicUsize>,
     /// The level at startup.
-    first_level: Level,
+    initial_level: Level,
 }
 
 impl LogHandle {
@@ -84,8 +84,8 @@ impl LogHandle {
     pub fn flush(&self) {
         let is_done = Arc::new(AtomicBool::new(false));
         let job = Job::Flush(Arc::clone(&is_done), thread::current());
-        let end = Instant::now() + FLUSH;
-        let mut left = if self.queue.try_send(job).is_ok() { FLUSH } else { Duration::ZERO };
+        let end = Instant::now() + FLUSH_TIMEOUT;
+        let mut left = if self.queue.try_send(job).is_ok() { FLUSH_TIMEOUT } else { Duration::ZERO };
         while !is_done.load(Ordering::Acquire) && !left.is_zero() {
             thread::park_timeout(left);
             left = end.saturating_duration_since(Instant::now());
@@ -115,7 +115,7 @@ impl LogHandle {
 
     /// Restores the initial log level.
     pub fn log_as_before(&self) {
-        self.set_level(self.first_level);
+        self.set_level(self.initial_level);
     }
 }
 
@@ -137,11 +137,11 @@ impl Log {
         level: Level,
         sink: impl io::Write + Send + 'static,
     ) -> Result<(Self, LogHandle), Failure> {
-        let (queue, jobs) = mpsc::sync_channel(QUEUE);
+        let (queue, jobs) = mpsc::sync_channel(QUEUE_CAPACITY);
         start_thread("log", move || write_all(&jobs, sink))?;
         let index = LEVELS.iter().position(|&known| known == level).unwrap_or_default();
         let shared = Arc::new(AtomicUsize::new(index));
-        let handle = LogHandle { queue: queue.clone(), level: Arc::clone(&shared), first_level: level };
+        let handle = LogHandle { queue: queue.clone(), level: Arc::clone(&shared), initial_level: level };
         Ok((Self { format, level: shared, queue }, handle))
     }
 }

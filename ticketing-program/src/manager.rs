@@ -17,13 +17,13 @@ use crate::failure::Failure;
 use crate::thread::start_thread;
 
 /// The maximum interval between status updates.
-const PAUSE: Duration = Duration::from_secs(5);
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Sends `sd_notify(3)` messages to the service manager, if there is one.
 #[derive(Clone, Copy, Debug)]
 pub struct Manager {
-    is_there: bool,
+    is_present: bool,
 }
 
 /// A status snapshot of a server.
@@ -41,7 +41,7 @@ impl Manager {
     /// Detects the service manager from `NOTIFY_SOCKET`: a path or, on Linux, an abstract `@name`.
     #[must_use]
     pub fn find() -> Self {
-        Self { is_there: env::var_os(NOTIFY_SOCKET).is_some() }
+        Self { is_present: env::var_os(NOTIFY_SOCKET).is_some() }
     }
 
     /// Sends `READY=1` and starts a thread that sends status updates and watchdog pings.
@@ -56,15 +56,15 @@ impl Manager {
     /// Fails if the thread cannot be spawned.
     pub fn ready(self, look: impl Fn() -> Option<Look> + Send + 'static) -> Result<(), Failure> {
         self.send(&[NotifyState::Ready]);
-        if !self.is_there {
+        if !self.is_present {
             return Ok(());
         }
         // `sd_watchdog_enabled(3)` recommends pinging at half the timeout.
-        let pause = watchdog_enabled().map_or(PAUSE, |patience| PAUSE.min(patience / 2));
+        let interval = watchdog_enabled().map_or(STATUS_INTERVAL, |timeout| STATUS_INTERVAL.min(timeout / 2));
         let watch = move || {
             while let Some(look) = look() {
                 self.send(&[NotifyState::Watchdog, NotifyState::Status(&look.to_string())]);
-                thread::sleep(pause);
+                thread::sleep(interval);
             }
         };
         start_thread("manager", watch)
@@ -86,7 +86,7 @@ impl Manager {
     }
 
     fn send(self, states: &[NotifyState<'_>]) {
-        if self.is_there
+        if self.is_present
             && let Some(socket) = env::var_os(NOTIFY_SOCKET)
             && let Err(error) = notify(&socket, states)
         {

@@ -12,7 +12,7 @@ use ticketing_proto::server::Wire;
 
 use crate::settings::Settings;
 use crate::values::{
-    first_token, http_listen_address, lease, limit, listen_addresses, part_of_second, switch,
+    first_token, http_listen_address, lease, limit, listen_addresses, subsecond_millis, switch,
 };
 
 pub use help::{ENDING, NOTES, READY};
@@ -34,7 +34,7 @@ pub struct ServerOption {
     pub summary: &'static str,
     /// The description for `--help`: one paragraph without a final period.
     pub help: &'static str,
-    takes: Takes,
+    kind: ValueKind,
     default: Option<&'static str>,
 }
 
@@ -55,7 +55,7 @@ pub enum Form {
 
 /// The type of an option's value, and the function that stores it.
 #[derive(Debug)]
-enum Takes {
+enum ValueKind {
     Text(&'static str, fn(&mut Draft, &str) -> Result<(), String>),
     List(&'static str, fn(&mut Draft, &str) -> Result<(), String>),
     Path(&'static str, fn(&mut Draft) -> &mut Option<PathBuf>),
@@ -99,7 +99,7 @@ pub const OPTIONS: &[ServerOption] = &[
                and key files. Lists the prefixes of each named credential. Also fails on certificate problems \
                that a starting server only logs, such as expiry. Does not check whether an address or the \
                state directory is in use",
-        takes: Takes::Switch(|draft| &mut draft.settings.is_check),
+        kind: ValueKind::Switch(|draft| &mut draft.settings.is_check),
         default: None,
     },
     ServerOption {
@@ -109,7 +109,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "Address for client connections",
         help: "IPv4 or IPv6 address for client connections. Repeat the option or use commas for several \
                addresses. Port 0 selects a free port",
-        takes: Takes::List("ADDR", |draft, text| {
+        kind: ValueKind::List("ADDR", |draft, text| {
             draft.listen.extend(listen_addresses(text)?);
             Ok(())
         }),
@@ -121,7 +121,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Listeners",
         summary: "Do not offer the extended protocol",
         help: "Do not offer the extended protocol. Clients cannot renew leases, resume acquires or set labels",
-        takes: Takes::Switch(|draft| &mut draft.is_base_protocol),
+        kind: ValueKind::Switch(|draft| &mut draft.is_base_protocol),
         default: None,
     },
     ServerOption {
@@ -130,7 +130,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Security",
         summary: "File with the client secret",
         help: "File with the secret that clients authenticate with (at least 16 bytes)",
-        takes: Takes::Path("FILE", |draft| &mut draft.secret_file),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.secret_file),
         default: None,
     },
     ServerOption {
@@ -141,7 +141,7 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "File with one `NAME SECRET PREFIX...` per line. A client with that secret can use only keys \
                that start with one of the prefixes; `*` covers all keys. Repeat a name to rotate its secret. \
                The shared secret, if set, stays valid for all keys",
-        takes: Takes::Path("FILE", |draft| &mut draft.credentials_file),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.credentials_file),
         default: None,
     },
     ServerOption {
@@ -151,7 +151,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "PEM certificate chain; enables TLS",
         help: "PEM file with the server certificate and any intermediate certificates. With --tls-key, \
                requires TLS on all client and admin connections",
-        takes: Takes::Path("FILE", |draft| &mut draft.tls_cert),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.tls_cert),
         default: None,
     },
     ServerOption {
@@ -160,7 +160,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Security",
         summary: "PEM private key",
         help: "PEM file with the certificate's unencrypted private key",
-        takes: Takes::Path("FILE", |draft| &mut draft.tls_key),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.tls_key),
         default: None,
     },
     ServerOption {
@@ -170,7 +170,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "Allow non-loopback addresses without a secret",
         help: "Allow listening on non-loopback addresses without a secret. Anyone who can reach the server \
                can then acquire and release locks",
-        takes: Takes::Switch(|draft| &mut draft.settings.allow_no_secret),
+        kind: ValueKind::Switch(|draft| &mut draft.settings.allow_no_secret),
         default: None,
     },
     ServerOption {
@@ -182,7 +182,7 @@ pub const OPTIONS: &[ServerOption] = &[
                prevents granting a lock that may still be held. Only one server can use it at a time. \
                Without it, the first token is derived from the clock and a random number: tokens are very \
                unlikely to repeat, but their order across restarts is not guaranteed",
-        takes: Takes::Path("DIR", |draft| &mut draft.settings.state_dir),
+        kind: ValueKind::Path("DIR", |draft| &mut draft.settings.state_dir),
         default: None,
     },
     ServerOption {
@@ -192,7 +192,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "Lowest fencing token to grant",
         help: "First fencing token to grant, instead of one derived from the clock. With existing state or \
                in a cluster, this is a lower bound",
-        takes: Takes::Number(|draft, text| {
+        kind: ValueKind::Number(|draft, text| {
             draft.settings.first_token = Some(first_token(text)?.get());
             Ok(())
         }),
@@ -207,7 +207,7 @@ pub const OPTIONS: &[ServerOption] = &[
                holders may still be using them. By default, a server with --state-dir first waits for the \
                longest lease that may be in use. After a clean shutdown it restores its holds and does not \
                need to wait",
-        takes: Takes::Switch(|draft| &mut draft.settings.no_quarantine),
+        kind: ValueKind::Switch(|draft| &mut draft.settings.no_quarantine),
         default: None,
     },
     ServerOption {
@@ -219,7 +219,7 @@ pub const OPTIONS: &[ServerOption] = &[
                are closed immediately. The server raises its open file limit to fit. If the hard limit is \
                too low, it lowers this value and logs a warning, to reserve descriptors for storage, peers \
                and the admin API",
-        takes: Takes::Limit(|limits| &mut limits.connections),
+        kind: ValueKind::Limit(|limits| &mut limits.connections),
         default: None,
     },
     ServerOption {
@@ -228,7 +228,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Pending handshakes",
         help: "Limit on unauthenticated connections. Excess connections are closed immediately",
-        takes: Takes::Limit(|limits| &mut limits.unauthenticated),
+        kind: ValueKind::Limit(|limits| &mut limits.unauthenticated),
         default: None,
     },
     ServerOption {
@@ -239,7 +239,7 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Limit on held keys. When usage reaches 90% of the limit, acquires of new keys fail with \
                `busy` until usage drops below 75%. The same thresholds apply to --max-acquires and \
                --max-waiters",
-        takes: Takes::Limit(|limits| &mut limits.keys),
+        kind: ValueKind::Limit(|limits| &mut limits.keys),
         default: None,
     },
     ServerOption {
@@ -248,7 +248,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Acquires in flight",
         help: "Limit on acquires in flight, including waiters",
-        takes: Takes::Limit(|limits| &mut limits.acquires),
+        kind: ValueKind::Limit(|limits| &mut limits.acquires),
         default: None,
     },
     ServerOption {
@@ -257,7 +257,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Waiters in total",
         help: "Limit on waiters across all keys",
-        takes: Takes::Limit(|limits| &mut limits.waiters),
+        kind: ValueKind::Limit(|limits| &mut limits.waiters),
         default: None,
     },
     ServerOption {
@@ -266,7 +266,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Waiters per key",
         help: "Limit on waiters for one key",
-        takes: Takes::Limit(|limits| &mut limits.waiters_per_key),
+        kind: ValueKind::Limit(|limits| &mut limits.waiters_per_key),
         default: None,
     },
     ServerOption {
@@ -275,7 +275,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Acquires per connection",
         help: "Limit on acquires in flight on one connection",
-        takes: Takes::Limit(|limits| &mut limits.acquires_per_connection),
+        kind: ValueKind::Limit(|limits| &mut limits.acquires_per_connection),
         default: None,
     },
     ServerOption {
@@ -287,7 +287,7 @@ pub const OPTIONS: &[ServerOption] = &[
                list and break locks. A bare port binds to 127.0.0.1. Uses TLS if --tls-cert is set. \
                Without --admin-token-file, requests are not authenticated and the address must be \
                loopback. ticketing-mio must be built with the `admin` feature",
-        takes: Takes::Text("ADDR", |draft, text| {
+        kind: ValueKind::Text("ADDR", |draft, text| {
             let (address, is_https) = http_listen_address(text)?;
             (draft.settings.admin, draft.needs_tls) = (Some(address), is_https);
             Ok(())
@@ -301,7 +301,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "File with the admin bearer token",
         help: "File with the admin token (at least 16 bytes). Requests must send it as `Authorization: \
                Bearer TOKEN`, except for /livez and /readyz",
-        takes: Takes::Path("FILE", |draft| &mut draft.admin_token_file),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.admin_token_file),
         default: None,
     },
     ServerOption {
@@ -311,7 +311,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "File with a read-only admin token",
         help: "File with a second admin token for monitoring. It cannot break locks or change the cluster. \
                Requires --admin-token-file",
-        takes: Takes::Path("FILE", |draft| &mut draft.admin_read_token_file),
+        kind: ValueKind::Path("FILE", |draft| &mut draft.admin_read_token_file),
         default: None,
     },
     ServerOption {
@@ -322,7 +322,7 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Address for clients of the binary V3 protocol (the ticketing 0.4 crate), in the format of \
                --listen. Clients of all protocols share the same locks. If this option or --listen-t2 is \
                set, a standalone server does not use the default of --listen",
-        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::V3, text)),
+        kind: ValueKind::List("ADDR", |draft, text| listen_over(draft, Wire::V3, text)),
         default: None,
     },
     ServerOption {
@@ -332,7 +332,7 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "Address for T2 clients (ticketing 0.3)",
         help: "Address for clients of the text T2 protocol (ticketing 0.3 for Rust and Python), in the \
                format of --listen",
-        takes: Takes::List("ADDR", |draft, text| listen_over(draft, Wire::T2, text)),
+        kind: ValueKind::List("ADDR", |draft, text| listen_over(draft, Wire::T2, text)),
         default: None,
     },
     ServerOption {
@@ -343,7 +343,7 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Maximum lease for T2 clients, in seconds (1 to 65535). A request for a longer lease times \
                out immediately and is logged. With --state-dir, longer leases also lengthen the quarantine \
                after a crash",
-        takes: Takes::Number(|draft, text| {
+        kind: ValueKind::Number(|draft, text| {
             draft.settings.wires.t2_max_lease = lease(text)?;
             Ok(())
         }),
@@ -357,8 +357,8 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Send V3 timeout responses this many milliseconds early (0 to 999). A V3 client that gets no \
                response by its deadline closes the connection and loses all requests in flight. Increase \
                this value if responses take longer to arrive",
-        takes: Takes::Number(|draft, text| {
-            draft.settings.wires.v3_early_timeout = part_of_second(text)?;
+        kind: ValueKind::Number(|draft, text| {
+            draft.settings.wires.v3_early_timeout = subsecond_millis(text)?;
             Ok(())
         }),
         default: Some("100"),
@@ -369,7 +369,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Logging",
         summary: "text or json",
         help: "Format of the log on stderr: text, or json for one object per line",
-        takes: Takes::Text("FORMAT", |draft, text| {
+        kind: ValueKind::Text("FORMAT", |draft, text| {
             draft.settings.log_format = text.parse()?;
             Ok(())
         }),
@@ -381,7 +381,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Logging",
         summary: "error, warn, info, debug or trace",
         help: "Minimum log level: error, warn, info, debug or trace",
-        takes: Takes::Text("LEVEL", |draft, text| {
+        kind: ValueKind::Text("LEVEL", |draft, text| {
             let name = if text.eq_ignore_ascii_case("warning") { "warn" } else { text };
             let level = name.parse().ok().filter(|_| name.bytes().all(|byte| byte.is_ascii_alphabetic()));
             draft.settings.log_level =
@@ -414,30 +414,30 @@ impl ServerOption {
     /// Returns the type of the option's value.
     #[must_use]
     pub const fn form(&self) -> Form {
-        match self.takes {
-            Takes::Text(..) => Form::Text,
-            Takes::List(..) => Form::List,
-            Takes::Path(..) => Form::Path,
-            Takes::Number(_) | Takes::Limit(_) => Form::Number,
-            Takes::Switch(_) => Form::Switch,
+        match self.kind {
+            ValueKind::Text(..) => Form::Text,
+            ValueKind::List(..) => Form::List,
+            ValueKind::Path(..) => Form::Path,
+            ValueKind::Number(_) | ValueKind::Limit(_) => Form::Number,
+            ValueKind::Switch(_) => Form::Switch,
         }
     }
 
     /// Returns the value's placeholder in help, or `None` for a switch.
     #[must_use]
     pub const fn value_name(&self) -> Option<&'static str> {
-        match self.takes {
-            Takes::Text(name, _) | Takes::List(name, _) | Takes::Path(name, _) => Some(name),
-            Takes::Number(_) | Takes::Limit(_) => Some("N"),
-            Takes::Switch(_) => None,
+        match self.kind {
+            ValueKind::Text(name, _) | ValueKind::List(name, _) | ValueKind::Path(name, _) => Some(name),
+            ValueKind::Number(_) | ValueKind::Limit(_) => Some("N"),
+            ValueKind::Switch(_) => None,
         }
     }
 
     /// Returns the default value to show in help, if any.
     #[must_use]
     pub fn default(&self) -> Option<String> {
-        match self.takes {
-            Takes::Limit(field) => Some(field(&mut Limits::default()).to_string()),
+        match self.kind {
+            ValueKind::Limit(field) => Some(field(&mut Limits::default()).to_string()),
             _ => self.default.map(str::to_owned),
         }
     }
@@ -460,14 +460,16 @@ impl ServerOption {
         let text = || {
             value.to_str().map(str::trim_ascii).ok_or_else(|| format!("`{}` is not UTF-8", value.display()))
         };
-        match self.takes {
-            Takes::Text(_, set) | Takes::List(_, set) | Takes::Number(set) => set(draft, text()?)?,
-            Takes::Path(..) if value.as_encoded_bytes().trim_ascii().is_empty() => {
+        match self.kind {
+            ValueKind::Text(_, set) | ValueKind::List(_, set) | ValueKind::Number(set) => {
+                set(draft, text()?)?;
+            }
+            ValueKind::Path(..) if value.as_encoded_bytes().trim_ascii().is_empty() => {
                 return Err("the path is empty; set it or remove the setting".to_owned());
             }
-            Takes::Path(_, field) => *field(draft) = Some(value.into()),
-            Takes::Limit(field) => *field(&mut draft.settings.limits) = limit(text()?)?.get(),
-            Takes::Switch(field) => *field(draft) = switch(text()?)?,
+            ValueKind::Path(_, field) => *field(draft) = Some(value.into()),
+            ValueKind::Limit(field) => *field(&mut draft.settings.limits) = limit(text()?)?.get(),
+            ValueKind::Switch(field) => *field(draft) = switch(text()?)?,
         }
         Ok(())
     }
@@ -487,11 +489,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_help_calls_the_default_is_the_default() {
+    fn documented_defaults_match_the_actual_defaults() {
         for option in OPTIONS {
             let Some(default) = option.default() else { continue };
             let mut draft = Draft::default();
-            option.set(&mut draft, default.as_ref()).expect("a default is good");
+            option.set(&mut draft, default.as_ref()).expect("the default is valid");
             let Draft { mut settings, listen, .. } = draft;
             if option.name == "listen" {
                 settings.listen = listen;
@@ -518,7 +520,7 @@ mod tests {
             assert_ne!(option.name, "secret");
             assert_ne!(option.variable(), crate::secret::SECRET_VARIABLE);
         }
-        let file = ServerOption::find(SECRET_FILE).expect("the secret has a file");
+        let file = ServerOption::find(SECRET_FILE).expect("the option exists");
         assert_eq!(file.variable(), crate::secret::SECRET_FILE_VARIABLE);
     }
 }

@@ -10,7 +10,7 @@ use ticketing_proto::wire::auth::Secret;
 
 use crate::failure::Failure;
 use crate::guessable::guessable;
-use crate::openness::openness;
+use crate::permissions::permission_warning;
 
 /// The environment variable that contains the secret.
 pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
@@ -125,7 +125,7 @@ impl SecretSource {
     #[must_use]
     pub fn warning(&self, what: &str) -> Option<String> {
         match self {
-            Self::File(path) => openness(path, what),
+            Self::File(path) => permission_warning(path, what),
             Self::None | Self::Variable(_) => None,
         }
     }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn one_line_end_at_the_end_is_not_part_of_the_secret() {
+    fn one_trailing_newline_is_stripped() {
         let cases: [(&[u8], &[u8]); 7] = [
             (b"secret", b"secret"),
             (b"secret\n", b"secret"),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_is_named_never_gives_no_secret() {
+    fn empty_or_missing_source_is_an_error() {
         for content in [&b""[..], b"\n", b"\r\n"] {
             let (_dir, path) = secret_file(content);
             assert_eq!(read(&path, SECRET).expect_err("an empty secret").code, crate::failure::USAGE);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_beats_the_environment_and_the_environment_beats_the_configuration() {
+    fn secret_precedence_is_flag_then_environment_then_file() {
         let (_dir, path) = secret_file(b"from the flag\n");
         let (_other, other) = secret_file(b"from the file\n");
         let other_text = other.to_str().expect("UTF-8");
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_earlier_names_of_the_variables_count_where_the_new_ones_are_not_set() {
+    fn former_variable_names_are_a_fallback() {
         let found = |set: &[(&str, &str)]| {
             let lookup =
                 |name: &str| set.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into());
@@ -293,9 +293,9 @@ mod tests {
         let both =
             [("TICKETING_SECRET", "new"), ("TICKETING_TOKEN", "old"), ("TICKETING_TOKEN_FILE", "/old")];
         assert!(found(&both) == Ok(Secret::new(*b"new")));
-        let unusable = found(&[("TICKETING_TOKEN_FILE", "/nonexistent")]).expect_err("there is no such file");
+        let unusable = found(&[("TICKETING_TOKEN_FILE", "/nonexistent")]).expect_err("the file is missing");
         assert!(unusable.message.contains("/nonexistent"), "{}", unusable.message);
-        let empty = found(&[("TICKETING_TOKEN", "")]).expect_err("it is set to nothing");
+        let empty = found(&[("TICKETING_TOKEN", "")]).expect_err("the variable is empty");
         assert!(empty.message.starts_with("TICKETING_TOKEN contains"), "{}", empty.message);
     }
 }

@@ -18,7 +18,7 @@ use crate::credentials::{Credentials, Loaded};
 use crate::failure::{Failure, SYSTEM, output};
 use crate::first_token;
 use crate::log::{Log, LogFormat, LogHandle};
-use crate::state::{self, Legacy, StateDir, has_node_log};
+use crate::state::{self, StandaloneState, StateDir, has_node_log};
 
 /// The server configuration, as produced by [`resolve`](crate::resolve).
 #[derive(Debug)]
@@ -182,8 +182,8 @@ impl Settings {
     /// See [`check_files`](Self::check_files).
     pub fn check_node_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
-        let legacy = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
-        self.bootstrap_token(legacy.as_ref()).map(drop)
+        let standalone = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
+        self.bootstrap_token(standalone.as_ref()).map(drop)
     }
 
     /// Implements `--check-config`: prints warnings to stderr, runs `checks`, and prints each credential's
@@ -248,24 +248,24 @@ impl Settings {
     /// Fails if the system clock is wrong on the node's first start, the tokens are exhausted, or the state
     /// directory is unusable.
     pub fn node_start(&self) -> Result<NodeStart, Failure> {
-        let legacy = self.state_dir.as_deref().map_or(Ok(None), Legacy::open)?;
-        let first = self.bootstrap_token(legacy.as_ref())?;
+        let standalone = self.state_dir.as_deref().map_or(Ok(None), StandaloneState::open)?;
+        let first = self.bootstrap_token(standalone.as_ref())?;
         if let Some(warning) = self.copy_warning() {
             warn!("{warning}");
         }
-        let leases = |legacy: &Legacy| {
-            if self.no_quarantine { Duration::ZERO } else { legacy.leases(self.max_lease()) }
+        let leases = |standalone: &StandaloneState| {
+            if self.no_quarantine { Duration::ZERO } else { standalone.leases(self.max_lease()) }
         };
         Ok(NodeStart {
             first_token: first.map(token).transpose()?,
             least_token: self.first_token.map(token).transpose()?,
-            earlier_leases: legacy.as_ref().map(leases),
-            _lock: legacy.and_then(|legacy| legacy.lock),
+            earlier_leases: standalone.as_ref().map(leases),
+            _lock: standalone.and_then(|standalone| standalone.lock),
         })
     }
 
     /// Returns the first token of a new cluster, given the state of a former standalone server.
-    fn bootstrap_token(&self, standalone: Option<&Legacy>) -> Result<Option<u64>, Failure> {
+    fn bootstrap_token(&self, standalone: Option<&StandaloneState>) -> Result<Option<u64>, Failure> {
         let first = match standalone {
             Some(standalone) => standalone.first(self.first_token),
             None => self.first_token.map_or_else(first_token::from_clock, Ok),
@@ -303,12 +303,12 @@ impl Settings {
     pub fn node_server_config(&self) -> Result<ServerConfig, Failure> {
         let tokens = TokenRange { next: token(1)?, last: token(u64::MAX)? };
         let mut config = ServerConfig::new(self.loaded.secret.clone(), tokens);
-        self.complete(&mut config);
+        self.apply_common(&mut config);
         Ok(config)
     }
 
     /// Applies the settings that standalone servers and cluster nodes share.
-    fn complete(&self, config: &mut ServerConfig) {
+    fn apply_common(&self, config: &mut ServerConfig) {
         config.credentials = self.credentials.access().named().cloned();
         config.is_base_only = self.is_base_protocol();
         config.limits = self.limits;
@@ -360,7 +360,7 @@ impl Settings {
                 (if self.no_quarantine { config.without_quarantine() } else { config }, Life(Some(dir)))
             }
         };
-        self.complete(&mut config);
+        self.apply_common(&mut config);
         Ok((config, life))
     }
 }

@@ -158,24 +158,24 @@ mod tests {
     }
 
     fn error(arguments: &[(&str, &str)], environment: &[(&str, &str)]) -> String {
-        let failure = resolved(arguments, environment, &[]).expect_err("it is wrong");
+        let failure = resolved(arguments, environment, &[]).expect_err("invalid input");
         assert_eq!(failure.code, USAGE);
         failure.message
     }
 
     #[test]
-    fn a_flag_beats_its_variable_and_that_beats_the_file() {
+    fn precedence_is_flag_then_environment_then_file() {
         let file = [("max-keys", "7"), ("max-waiters", "8"), ("max-acquires", "9"), ("listen", "[::1]:9")];
         let environment = [
             ("TICKETING_MAX_KEYS", "5"),
             ("TICKETING_MAX_WAITERS", "6"),
             ("TICKETING_LISTEN", "[::1]:1 [::1]:2"),
         ];
-        let settings = resolved(&[("max-keys", "4")], &environment, &file).expect("good");
+        let settings = resolved(&[("max-keys", "4")], &environment, &file).expect("valid");
         assert_eq!(settings.limits, Limits { keys: 4, waiters: 6, acquires: 9, ..Limits::default() });
-        assert_eq!(settings.listen.len(), 2, "a list takes the place of another");
+        assert_eq!(settings.listen.len(), 2, "a list replaces one of lower precedence");
         let flags = [("listen", "127.0.0.1:3"), ("listen", "127.0.0.1:4,127.0.0.1:5")];
-        let settings = resolved(&flags, &environment, &[]).expect("good");
+        let settings = resolved(&flags, &environment, &[]).expect("valid");
         assert_eq!(settings.listen.iter().map(SocketAddr::port).collect::<Vec<_>>(), [3, 4, 5]);
         // An overridden value is not validated.
         assert!(resolved(&[("max-keys", "4")], &[("TICKETING_MAX_KEYS", "many")], &[]).is_ok());
@@ -186,18 +186,18 @@ mod tests {
     }
 
     #[test]
-    fn who_names_an_address_for_one_wire_has_no_other_one_by_default() {
+    fn v3_or_t2_address_disables_the_default_listener() {
         let v3 = ("listen-v3", "127.0.0.1:5225");
         let t2 = ("listen-t2", "[::1]:1,[::1]:2");
-        let settings = resolved(&[v3], &[], &[t2]).expect("good");
+        let settings = resolved(&[v3], &[], &[t2]).expect("valid");
         assert_eq!(settings.listen, []);
         let wires: Vec<Wire> = settings.listen_over.iter().map(|&(wire, _)| wire).collect();
         assert_eq!(wires, [Wire::V3, Wire::T2, Wire::T2]);
-        assert_eq!(resolved(&[v3, ("listen", "127.0.0.1:1")], &[], &[]).expect("good").listen.len(), 1);
+        assert_eq!(resolved(&[v3, ("listen", "127.0.0.1:1")], &[], &[]).expect("valid").listen.len(), 1);
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_source() {
+    fn errors_name_the_source_of_the_value() {
         let rule = "0 is not a whole number from 1 to 4294967295";
         assert_eq!(error(&[("max-keys", "0")], &[]), format!("--max-keys: {rule}"));
         assert_eq!(error(&[], &[("TICKETING_MAX_KEYS", "0")]), format!("TICKETING_MAX_KEYS: {rule}"));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_a_secret_is_needed_or_an_explicit_word() {
+    fn non_loopback_address_requires_a_secret_or_an_opt_out() {
         for address in ["0.0.0.0:1", "[::]:1", "192.0.2.1:1", "[2001:db8::1]:1"] {
             assert!(error(&[("listen-v3", address)], &[]).contains(address));
             let open = ("listen", address);
@@ -230,12 +230,12 @@ mod tests {
     }
 
     #[test]
-    fn operators_beyond_loopback_need_a_token_and_a_token_needs_an_address() {
+    fn admin_address_and_token_are_validated_together() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("token");
         std::fs::write(&path, "sixteen bytes or more").expect("a file");
         let token = ("admin-token-file", path.to_str().expect("UTF-8"));
-        let loopback = resolved(&[("admin", "5226")], &[], &[]).expect("good").admin;
+        let loopback = resolved(&[("admin", "5226")], &[], &[]).expect("valid").admin;
         assert_eq!(loopback, Some(SocketAddr::from(([127, 0, 0, 1], 5226))));
         assert!(error(&[("admin", "0.0.0.0:5226")], &[]).contains("--admin-token-file"));
         assert!(resolved(&[("admin", "0.0.0.0:5226"), token], &[], &[]).is_ok());
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_file_of_the_command_line_beats_the_environment_and_that_beats_the_configuration() {
+    fn secret_file_follows_the_usual_precedence() {
         let variable = [("TICKETING_SECRET_FILE", "/nonexistent/variable")];
         let file = [("secret-file", "/nonexistent/file")];
         let message = |arguments: &[(&str, &str)], environment: &[(&str, &str)]| {

@@ -72,7 +72,7 @@ pub(crate) const BLOCK: u64 = 1 << 20;
 
 const STATE: &str = "tokens";
 /// The temporary file for atomic replacement.
-const NEW: &str = "tokens.new";
+const TEMPORARY: &str = "tokens.new";
 /// The holds saved at a clean shutdown.
 const HOLDS: &str = "holds";
 const LOCK: &str = "lock";
@@ -125,7 +125,7 @@ pub(crate) struct StateDir {
     /// The maximum lease, in seconds, that is known to be durable.
     leases: u64,
     /// Set at shutdown. All later writes fail.
-    is_over: bool,
+    is_closed: bool,
     disk: Box<dyn Disk>,
 }
 
@@ -141,7 +141,7 @@ impl StateDir {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(unusable(path, "cannot be created", &error)),
         }
-        check_is_no_nodes(path)?;
+        check_not_a_node(path)?;
         let dir = File::open(path).map_err(|error| unusable(path, "cannot be opened", &error))?;
         let lock = lock(path)?;
         let found = read_durable(path, &mut *disk)?;
@@ -157,7 +157,7 @@ impl StateDir {
             has_stable_ids: true,
             state,
             leases,
-            is_over: false,
+            is_closed: false,
             disk,
         })
     }
@@ -206,7 +206,7 @@ impl StateDir {
     /// Durably reserves the block of tokens that starts at `next`, and returns its last token.
     pub(crate) fn reserve(&mut self, next: u64) -> io::Result<u64> {
         let tokens = next.saturating_add(BLOCK - 1);
-        self.put(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
+        self.persist(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
         Ok(tokens)
     }
 
@@ -215,10 +215,10 @@ impl StateDir {
         let kept = left.holds.as_ref().map_or(Ok(()), |holds| {
             let tokens = self.state.map_or(0, |state| state.tokens);
             self.write(0o600, |_| [&tokens.to_be_bytes()[..], holds].concat())?;
-            self.put_in_place(HOLDS)
+            self.rename_into_place(HOLDS)
         });
         let ended = self.record_leases(left.longest);
-        self.is_over = true;
+        self.is_closed = true;
         kept.and(ended)
     }
 
@@ -227,33 +227,33 @@ impl StateDir {
     pub(crate) fn restore(&mut self) {
         // A copy keeps the id of its original, so that the next start also recognizes it.
         if let Some(Found { state, is_copy }) = self.found
-            && let Err(error) = self.put(State { file: state.file.filter(|_| is_copy), ..state })
+            && let Err(error) = self.persist(State { file: state.file.filter(|_| is_copy), ..state })
         {
             warn!(%error, "failed to restore the state; the next start waits for earlier leases to expire");
         }
-        self.is_over = true;
+        self.is_closed = true;
     }
 
     /// Atomically replaces the state file. After a failure, the disk may contain either version, so this run
     /// relies only on what both guarantee.
     ///
     /// Records the id of the new file, unless `state` has one.
-    fn put(&mut self, state: State) -> io::Result<()> {
-        if self.is_over {
+    fn persist(&mut self, state: State) -> io::Result<()> {
+        if self.is_closed {
             return Err(io::Error::other("the server has shut down"));
         }
         let records_id = self.has_stable_ids && state.file.is_none();
         self.write(0o666, |new| {
-            State { file: records_id.then_some(new).or(state.file), ..state }.written().into_bytes()
+            State { file: records_id.then_some(new).or(state.file), ..state }.encode().into_bytes()
         })?;
         // Until the rename is durable, a crash may leave either version.
         self.leases = self.leases.min(state.leases);
-        self.put_in_place(STATE)?;
+        self.rename_into_place(STATE)?;
         // Some network and FUSE file systems change the id on a rename. Every restart would then look like a restore.
         if records_id && is_copy(&self.path) {
             warn!(path = %self.path.display(), "a restored backup cannot be recognized on this file system");
             self.has_stable_ids = false;
-            return self.put(state);
+            return self.persist(state);
         }
         (self.state, self.leases) = (Some(state), state.leases);
         Ok(())
@@ -261,7 +261,7 @@ impl StateDir {
 
     /// Writes and syncs the temporary file.
     fn write(&mut self, mode: u32, contents: impl FnOnce(FileId) -> Vec<u8>) -> io::Result<()> {
-        let path = self.path.join(NEW);
+        let path = self.path.join(TEMPORARY);
         let write = || {
             // A file left by a failed write would keep its permissions.
             if path.is_file() {
@@ -269,16 +269,18 @@ impl StateDir {
             }
             let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&path)?;
             let bytes = contents(FileId::of(&file)?);
-            Steps { disk: &mut *self.disk, file: &mut file }.write_all(&bytes)?;
+            DiskWriter { disk: &mut *self.disk, file: &mut file }.write_all(&bytes)?;
             self.disk.sync(&file)
         };
         write().map_err(|error| with_path("write", &path, &error))
     }
 
     /// Renames the temporary file to `name` and syncs the directory.
-    fn put_in_place(&mut self, name: &str) -> io::Result<()> {
+    fn rename_into_place(&mut self, name: &str) -> io::Result<()> {
         let path = self.path.join(name);
-        self.disk.rename(&self.path.join(NEW), &path).map_err(|error| with_path("replace", &path, &error))?;
+        self.disk
+            .rename(&self.path.join(TEMPORARY), &path)
+            .map_err(|error| with_path("replace", &path, &error))?;
         self.disk.sync(&self.dir).map_err(|error| with_path("sync", &self.path, &error))
     }
 }
@@ -369,7 +371,7 @@ impl Record for StateDir {
 
     fn record_leases(&mut self, longest: Duration) -> io::Result<()> {
         let leases = longest.as_secs() + u64::from(longest.subsec_nanos() > 0);
-        self.put(State { leases, file: None, ..self.state.unwrap_or_default() })
+        self.persist(State { leases, file: None, ..self.state.unwrap_or_default() })
     }
 
     fn leases_on_record(&self) -> Duration {
@@ -378,12 +380,12 @@ impl Record for StateDir {
 }
 
 /// Adapts [`Disk::write`] to `io::Write`.
-struct Steps<'a> {
+struct DiskWriter<'a> {
     disk: &'a mut dyn Disk,
     file: &'a mut File,
 }
 
-impl io::Write for Steps<'_> {
+impl io::Write for DiskWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.disk.write(self.file, bytes)
     }
@@ -419,16 +421,16 @@ pub(crate) fn is_copy(path: &Path) -> bool {
 /// Checks that the state directory is usable or can be created. Neither changes nor locks it, because a
 /// server may be using it.
 pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
-    check_is_no_nodes(path)?;
+    check_not_a_node(path)?;
     check_access(path, 1)?;
     first(path, read(path)?, given).map(drop)
 }
 
 /// Like [`check`], for a cluster node. Returns the state of a former standalone server, if any.
-pub(crate) fn check_for_node(path: &Path) -> Result<Option<Legacy>, Failure> {
+pub(crate) fn check_for_node(path: &Path) -> Result<Option<StandaloneState>, Failure> {
     // Unlike a standalone server, a node creates missing parent directories.
     check_access(path, usize::MAX)?;
-    Ok(read(path)?.map(|found| Legacy { path: path.to_owned(), found, lock: None }))
+    Ok(read(path)?.map(|found| StandaloneState { path: path.to_owned(), found, lock: None }))
 }
 
 /// Checks that the directory is usable, or could be created along with at most `max_missing - 1` parents.
@@ -453,7 +455,7 @@ fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
 
 /// Rejects a cluster node's directory, because a standalone server would grant locks that the cluster's
 /// clients hold.
-fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
+fn check_not_a_node(path: &Path) -> Result<(), Failure> {
     if !has_node_log(path) {
         return Ok(());
     }
@@ -465,14 +467,14 @@ fn check_is_no_nodes(path: &Path) -> Result<(), Failure> {
 
 /// The state that a cluster node inherits from a standalone server that used its directory (`CL-18`).
 #[derive(Debug)]
-pub(crate) struct Legacy {
+pub(crate) struct StandaloneState {
     path: PathBuf,
     found: Found,
     /// Prevents the standalone server from running.
     pub(crate) lock: Option<File>,
 }
 
-impl Legacy {
+impl StandaloneState {
     /// Locks the directory and reads its standalone state, if it has any.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         if !path.join(STATE).exists() {

@@ -115,7 +115,7 @@ pub(crate) fn lease(text: &str) -> Result<LeaseSecs, String> {
 }
 
 /// Parses a duration of 0 to 999 whole milliseconds.
-pub(crate) fn part_of_second(text: &str) -> Result<Duration, String> {
+pub(crate) fn subsecond_millis(text: &str) -> Result<Duration, String> {
     // A bare number is in milliseconds here, so `0.5` is ambiguous.
     let has_unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let parsed =
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_to_listen_on_is_an_ip_address() {
+    fn listen_address_must_be_an_ip_address() {
         let address = |text: &str| listen_address(text).map(|address| address.to_string());
         assert_eq!(address("0.0.0.0:0"), Ok("0.0.0.0:0".to_owned()));
         assert_eq!(address("127.0.0.1"), Ok("127.0.0.1:5225".to_owned()));
@@ -147,20 +147,20 @@ mod tests {
     }
 
     #[test]
-    fn spans_name_value_and_rule() {
+    fn duration_errors_name_the_value_and_the_range() {
         assert_eq!(lease("65535").map(LeaseSecs::secs), Ok(65535));
         assert_eq!(lease("0"), Err("0 is not a whole number of seconds from 1 to 65535".to_owned()));
-        assert!(lease("65536").is_err() && lease("1.5s").is_err() && part_of_second("0.5").is_err());
+        assert!(lease("65536").is_err() && lease("1.5s").is_err() && subsecond_millis("0.5").is_err());
         assert_eq!(lease("2m").map(LeaseSecs::secs), Ok(120));
-        assert_eq!(part_of_second("0.25s"), Ok(Duration::from_millis(250)));
-        assert_eq!(part_of_second("0"), Ok(Duration::ZERO));
-        assert_eq!(part_of_second("999"), Ok(Duration::from_millis(999)));
+        assert_eq!(subsecond_millis("0.25s"), Ok(Duration::from_millis(250)));
+        assert_eq!(subsecond_millis("0"), Ok(Duration::ZERO));
+        assert_eq!(subsecond_millis("999"), Ok(Duration::from_millis(999)));
         let rule = "1000 is not a whole number of milliseconds from 0 to 999";
-        assert_eq!(part_of_second("1000"), Err(rule.to_owned()));
+        assert_eq!(subsecond_millis("1000"), Err(rule.to_owned()));
     }
 
     #[test]
-    fn a_switch_is_written_in_several_ways() {
+    fn booleans_accept_several_spellings() {
         for (text, is_on) in
             [("true", true), ("1", true), ("Yes", true), ("on", true), ("0", false), ("FALSE", false)]
         {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_zero_names_value_and_rule() {
+    fn limit_errors_name_the_value_and_the_range() {
         assert_eq!(limit("0"), Err("0 is not a whole number from 1 to 4294967295".to_owned()));
         assert!(limit("-1").is_err());
         assert!(limit("4294967296").is_err());

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_named() {
+    fn errors_name_the_cause() {
         for (address, cause) in [
             ("tcp://127.0.0.1:5225", "remove `tcp://`"),
             ("a:1/", "'/'"),

@@ -16,7 +16,7 @@ pub(crate) struct Threads(Arc<Inner>);
 
 struct Inner {
     name: &'static str,
-    most: usize,
+    max_threads: usize,
     queue: Mutex<Queue>,
 }
 
@@ -29,17 +29,17 @@ struct Queue {
 }
 
 /// A job's result, shared by the worker thread and the waiting caller.
-struct Answer<T> {
+struct JobResult<T> {
     value: Mutex<Option<T>>,
-    is_over: Signal,
+    done: Signal,
 }
 
 /// Wakes the caller on drop, whether the job completed, panicked or never ran.
-struct Asked<T>(Arc<Answer<T>>);
+struct NotifyOnDrop<T>(Arc<JobResult<T>>);
 
 impl Threads {
-    pub(crate) fn new(name: &'static str, most: usize) -> Self {
-        Self(Arc::new(Inner { name, most, queue: Mutex::default() }))
+    pub(crate) fn new(name: &'static str, max_threads: usize) -> Self {
+        Self(Arc::new(Inner { name, max_threads, queue: Mutex::default() }))
     }
 
     /// Runs `work` when a thread is free. Skips it if the returned future is dropped before it starts.
@@ -50,22 +50,22 @@ impl Threads {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let answer = Arc::new(Answer { value: Mutex::new(None), is_over: Signal::default() });
-        let asked = Asked(Arc::clone(&answer));
-        self.begin(Box::new(move || {
+        let result = Arc::new(JobResult { value: Mutex::new(None), done: Signal::default() });
+        let guard = NotifyOnDrop(Arc::clone(&result));
+        self.submit(Box::new(move || {
             // The caller holds the other reference for as long as it is waiting.
-            if Arc::strong_count(&asked.0) > 1 {
+            if Arc::strong_count(&guard.0) > 1 {
                 let value = work();
-                *asked.0.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+                *guard.0.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
             }
         }))?;
-        answer.is_over.notified().await;
-        answer.take().ok_or_else(|| io::Error::other("a thread panicked"))
+        result.done.notified().await;
+        result.take().ok_or_else(|| io::Error::other("a thread panicked"))
     }
 
-    fn begin(&self, work: Work) -> io::Result<()> {
+    fn submit(&self, work: Work) -> io::Result<()> {
         let mut queue = self.0.lock();
-        if queue.running == self.0.most {
+        if queue.running == self.0.max_threads {
             queue.waiting.push_back(work);
             return Ok(());
         }
@@ -77,9 +77,9 @@ impl Threads {
             let mut queue = self.0.lock();
             queue.running -= 1;
             // No thread is left to run the queued jobs, so drop them to wake their callers.
-            let left = if queue.running == 0 { mem::take(&mut queue.waiting) } else { VecDeque::new() };
+            let orphaned = if queue.running == 0 { mem::take(&mut queue.waiting) } else { VecDeque::new() };
             drop(queue);
-            drop(left);
+            drop(orphaned);
         })
     }
 }
@@ -104,15 +104,15 @@ impl Inner {
     }
 }
 
-impl<T> Answer<T> {
+impl<T> JobResult<T> {
     fn take(&self) -> Option<T> {
         self.value.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-impl<T> Drop for Asked<T> {
+impl<T> Drop for NotifyOnDrop<T> {
     fn drop(&mut self) {
-        self.0.is_over.notify();
+        self.0.done.notify();
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_told_and_its_thread_works_on() {
+    fn panic_is_reported_and_the_pool_keeps_working() {
         let threads = Threads::new("test", 1);
         let error = wait(threads.run(|| panic!("on purpose"))).unwrap_err();
         assert_eq!(error.to_string(), "a thread panicked");
@@ -149,11 +149,11 @@ mod tests {
     }
 
     #[test]
-    fn work_waits_for_a_place_and_is_not_begun_when_nobody_waits_for_it() {
+    fn jobs_queue_at_the_limit_and_abandoned_ones_are_skipped() {
         let threads = Threads::new("test", 1);
-        let (go, gone) = channel::<()>();
-        let mut first = Box::pin(threads.run(move || gone.recv().is_err()));
-        let mut abandoned = Box::pin(threads.run(|| panic!("nobody waits for it")));
+        let (unblock, blocked) = channel::<()>();
+        let mut first = Box::pin(threads.run(move || blocked.recv().is_err()));
+        let mut abandoned = Box::pin(threads.run(|| panic!("an abandoned job must not run")));
         let mut last = Box::pin(threads.run(|| 7));
         let cx = &mut Context::from_waker(Waker::noop());
         assert!(first.as_mut().poll(cx).is_pending());
@@ -161,7 +161,7 @@ mod tests {
         assert!(last.as_mut().poll(cx).is_pending());
         assert_eq!(threads.0.lock().waiting.len(), 2);
         drop(abandoned);
-        drop(go);
+        drop(unblock);
         assert!(wait(first).unwrap());
         assert_eq!(wait(last).unwrap(), 7);
     }

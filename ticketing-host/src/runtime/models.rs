@@ -33,13 +33,13 @@ pub(crate) fn check(preemptions: usize, model: impl Fn() + Send + Sync + 'static
     builder.check(move || {
         let model = Arc::clone(&model);
         // The model's main thread also needs the larger stack.
-        spawn(move || model()).join().expect("it does not panic");
+        spawn(move || model()).join().expect("the thread does not panic");
     });
 }
 
 /// Spawns a loom thread with a stack of [`STACK`] words.
 pub(crate) fn spawn<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    thread::Builder::new().stack_size(STACK).spawn(run).expect("loom has room")
+    thread::Builder::new().stack_size(STACK).spawn(run).expect("loom's thread limit is not reached")
 }
 
 /// Runs `task` to completion on the current loom thread.
@@ -50,7 +50,7 @@ pub(crate) fn run(task: impl Future<Output = ()>) {
     let mut task = pin!(task);
     block_on(poll_fn(|context| {
         let poll = task.as_mut().poll(context);
-        WOKEN.take().into_iter().for_each(Waker::wake);
+        DEFERRED_WAKEUPS.take().into_iter().for_each(Waker::wake);
         poll
     }));
 }
@@ -71,10 +71,10 @@ pub(crate) fn poll_beside(others: JoinHandle<()>, mut poll: impl FnMut(&mut Cont
     let waker = Arc::clone(&flag).into();
     let mut context = Context::from_waker(&waker);
     let is_ready = poll(&mut context).is_ready();
-    others.join().expect("it does not panic");
+    others.join().expect("the thread does not panic");
     if !is_ready {
         assert!(flag.0.load(Ordering::Relaxed), "nobody has woken it");
-        assert!(poll(&mut context).is_ready(), "it was woken for nothing");
+        assert!(poll(&mut context).is_ready(), "still pending after the wakeup");
     }
 }
 
@@ -87,7 +87,7 @@ impl Runtime for Model {
     type Timer = Never;
 
     fn spawn(_: impl Future<Output = ()> + Send + 'static) {
-        panic!("a model has threads and no tasks");
+        panic!("models use threads instead of spawned tasks");
     }
 
     fn give_way(cx: &mut Context<'_>) {
@@ -114,14 +114,14 @@ thread_local! {
     /// Wakeups deferred until the current poll returns. Loom may switch threads at a wakeup, and all loom
     /// threads share one OS thread, so a switch during a poll would expose thread-local buffers that are in
     /// use.
-    static WOKEN: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
+    static DEFERRED_WAKEUPS: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
     static CONNECTS_TO: Cell<Option<Script>> = const { Cell::new(None) };
     static ARMED: Cell<Option<Instant>> = const { Cell::new(None) };
     static SOCKETS: (TcpStream, TcpStream) = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
-        let address = listener.local_addr().expect("it is bound");
-        let ours = TcpStream::connect(address).expect("it listens");
-        (ours, listener.accept().expect("it is connected").0)
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bound to loopback");
+        let address = listener.local_addr().expect("a local address");
+        let ours = TcpStream::connect(address).expect("connected");
+        (ours, listener.accept().expect("a connected socket").0)
     };
 }
 
@@ -141,26 +141,26 @@ pub(crate) struct Script {
     /// The results of future reads. An empty chunk is EOF.
     input: VecDeque<Vec<u8>>,
     /// Maps the bytes of each write to the chunks that the peer sends in response.
-    answer: fn(&[u8]) -> Vec<Vec<u8>>,
+    respond: fn(&[u8]) -> Vec<Vec<u8>>,
     reader: Option<Waker>,
     /// A real socket for socket options and other system calls. It carries no data.
     socket: TcpStream,
 }
 
 impl Script {
-    pub(crate) fn new(input: impl IntoIterator<Item = Vec<u8>>, answer: fn(&[u8]) -> Vec<Vec<u8>>) -> Self {
+    pub(crate) fn new(input: impl IntoIterator<Item = Vec<u8>>, respond: fn(&[u8]) -> Vec<Vec<u8>>) -> Self {
         let socket = SOCKETS.with(|(ours, _)| ours.try_clone()).expect("a descriptor is free");
-        Self { input: input.into_iter().collect(), answer, reader: None, socket }
+        Self { input: input.into_iter().collect(), respond, reader: None, socket }
     }
 }
 
 impl Stream for Script {
-    fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         let Some(bytes) = self.input.pop_front() else {
             self.reader = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        space[..bytes.len()].copy_from_slice(&bytes);
+        buf[..bytes.len()].copy_from_slice(&bytes);
         if bytes.is_empty() {
             self.input.push_front(Vec::new());
         }
@@ -180,11 +180,11 @@ impl Stream for Script {
     }
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let answers = (self.answer)(bytes);
-        if !answers.is_empty() {
-            WOKEN.set(WOKEN.take().into_iter().chain(self.reader.take()).collect());
+        let responses = (self.respond)(bytes);
+        if !responses.is_empty() {
+            DEFERRED_WAKEUPS.set(DEFERRED_WAKEUPS.take().into_iter().chain(self.reader.take()).collect());
         }
-        self.input.extend(answers);
+        self.input.extend(responses);
         Ok(bytes.len())
     }
 

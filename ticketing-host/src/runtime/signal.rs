@@ -14,7 +14,7 @@ pub(crate) struct Signal(Mutex<State>);
 #[derive(Default, Debug)]
 enum State {
     #[default]
-    Quiet,
+    Idle,
     Waiting(Waker),
     Notified,
 }
@@ -32,8 +32,8 @@ impl Signal {
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (next, poll) = match *state {
-            State::Notified => (State::Quiet, Poll::Ready(())),
-            State::Quiet | State::Waiting(_) => (State::Waiting(cx.waker().clone()), Poll::Pending),
+            State::Notified => (State::Idle, Poll::Ready(())),
+            State::Idle | State::Waiting(_) => (State::Waiting(cx.waker().clone()), Poll::Pending),
         };
         let before = mem::replace(&mut *state, next);
         drop(state);
@@ -57,7 +57,7 @@ mod models {
     use crate::sync::AtomicBool;
 
     /// One thread sets a flag and notifies, in the given order. The other waits until the flag is set.
-    fn notify_beside(sets_first: bool) {
+    fn race_notify(sets_first: bool) {
         check(3, move || {
             let shared = Arc::new((Signal::default(), AtomicBool::new(false)));
             let notifying = {
@@ -82,13 +82,13 @@ mod models {
     }
 
     #[test]
-    fn what_is_so_before_the_notification_is_seen() {
-        notify_beside(true);
+    fn store_before_notify_is_observed() {
+        race_notify(true);
     }
 
     #[test]
     #[should_panic(expected = "nobody has woken it")]
-    fn what_is_notified_before_it_is_so_may_be_missed() {
-        notify_beside(false);
+    fn notify_before_store_can_lose_the_wakeup() {
+        race_notify(false);
     }
 }

@@ -39,11 +39,11 @@ impl Upstream {
             has_changed = true;
         }
         if connection.wants_leader_data() {
-            let mut space = [0; READ_BUFFER_LEN];
-            match self.0.poll_read(cx, &mut space) {
+            let mut buf = [0; READ_BUFFER_LEN];
+            match self.0.poll_read(cx, &mut buf) {
                 Poll::Pending => return has_changed,
                 Poll::Ready(Ok(0) | Err(_)) => connection.handle_leader_closed(clock.now()),
-                Poll::Ready(Ok(len)) => connection.handle_leader_data(clock.now(), &space[..len]),
+                Poll::Ready(Ok(len)) => connection.handle_leader_data(clock.now(), &buf[..len]),
             }
             has_changed = true;
         }

@@ -9,8 +9,8 @@ use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
+use super::admin::Overseen;
 use super::local::{Backlog, Caller};
-use super::oversight::Overseen;
 use super::shared::Shared;
 use super::stream::LocalStream;
 
@@ -139,7 +139,7 @@ trait Control: Overseen {
 impl<L: Locks + Oversight + Send> Control for Shared<L> {
     fn left(&self) -> Option<Left> {
         let now = self.clock.now();
-        (!self.is_serving()).then(|| self.look(|hub| hub.locks().left(now)))
+        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now)))
     }
 
     fn shut_down(&self) {
@@ -151,7 +151,7 @@ impl<L: Locks + Oversight + Send> Control for Shared<L> {
     }
 
     fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
-        if !self.is_broken() {
+        if !self.is_poisoned() {
             self.call(|hub| {
                 hub.set_tls(tls);
                 hub.set_credentials(secret, named);
@@ -160,15 +160,15 @@ impl<L: Locks + Oversight + Send> Control for Shared<L> {
     }
 
     fn usage(&self) -> Usage {
-        self.look(Hub::usage)
+        self.read(Hub::usage)
     }
 
     fn connections(&self) -> usize {
-        self.look(Hub::connections)
+        self.read(Hub::connections)
     }
 
     fn statistics(&self) -> Statistics {
-        self.look(Hub::statistics)
+        self.read(Hub::statistics)
     }
 
     fn readiness(&self) -> Result<(), NotReady> {

@@ -117,21 +117,21 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
         if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
             shared.register(connection.id(), waker.insert(cx.waker().clone()).clone());
         }
-        if shared.is_cut() {
+        if shared.is_aborted() {
             return Poll::Ready(Ok(()));
         }
         let (clock, start) = (shared.clock, shared.clock.now());
         let is_due = connection.poll_timeout().is_some_and(|deadline| deadline <= start);
-        let (mut space, mut is_drained) = ([0; READ_BUFFER_LEN], false);
+        let (mut buf, mut is_drained) = ([0; READ_BUFFER_LEN], false);
         // One more read than the capacity needs, because the ring buffer may wrap.
         for _ in 0..=CAPACITY / READ_BUFFER_LEN {
             if is_drained || !connection.wants_read() {
                 break;
             }
-            match stream.poll_read(cx, &mut space)? {
+            match stream.poll_read(cx, &mut buf)? {
                 Poll::Pending => is_drained = true,
                 Poll::Ready(0) => shared.call(|hub| hub.receive_eof(clock.now(), connection)),
-                Poll::Ready(len) => shared.call(|hub| hub.receive(clock.now(), connection, &space[..len])),
+                Poll::Ready(len) => shared.call(|hub| hub.receive(clock.now(), connection, &buf[..len])),
             }
         }
         // A follower does not decode the requests that it forwards, so only the leader can log this.
@@ -168,7 +168,7 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
 impl<R: Runtime, L: Locks> Drop for Peer<R, L> {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take() {
-            self.shared.end(connection);
+            self.shared.disconnect(connection);
         }
     }
 }

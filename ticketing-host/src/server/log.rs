@@ -19,7 +19,7 @@ const EVENTS_PER_SECOND: u32 = 10;
 /// The rate limit for lock events. It is low enough that a flood cannot fill a disk within hours.
 const LOCK_EVENTS_PER_SECOND: u32 = 100;
 /// The maximum number of characters of a key that are logged.
-const KEY_SHOWN: usize = 64;
+const MAX_KEY_CHARS: usize = 64;
 
 /// Emits a server's `tracing` events and rate-limits those that clients can trigger.
 ///
@@ -28,9 +28,9 @@ const KEY_SHOWN: usize = 64;
 pub struct Log {
     accept_failed: Limiter,
     refused: Limiter,
-    faults: Limiter,
-    ends: Limiter,
-    begins: Limiter,
+    errors: Limiter,
+    closes: Limiter,
+    accepts: Limiter,
     leases: Limiter,
     forbidden: Limiter,
     locks: Limiter<LOCK_EVENTS_PER_SECOND>,
@@ -98,7 +98,7 @@ impl Log {
     /// Logs an accepted connection.
     pub fn accepted(&self, peer: SocketAddr, wire: Wire, connection: ConnectionId) {
         if enabled!(Level::DEBUG)
-            && let Some(suppressed) = self.begins.admit(Instant::now())
+            && let Some(suppressed) = self.accepts.admit(Instant::now())
         {
             let (connection, wire) = (connection.value(), wire.as_str());
             debug!(connection, %peer, wire, suppressed, "connection accepted");
@@ -137,7 +137,7 @@ impl Log {
         for Notice { key, connection, event } in notices {
             let Some(suppressed) = self.locks.admit(Instant::now()) else { continue };
             let connection = connection.map(ConnectionId::value);
-            let key = shown(&key);
+            let key = truncated(&key);
             match event {
                 Event::Queued { wait } => {
                     let wait = wait.map(|wait| wait.as_secs());
@@ -191,7 +191,7 @@ impl Log {
 
     /// Logs a failure to set up an accepted connection.
     pub fn not_set_up(&self, peer: SocketAddr, error: &io::Error) {
-        if let Some(suppressed) = self.faults.admit(Instant::now()) {
+        if let Some(suppressed) = self.errors.admit(Instant::now()) {
             warn!(%peer, %error, suppressed, "failed to set up connection");
         }
     }
@@ -199,16 +199,16 @@ impl Log {
     /// Logs a closed connection, with its transport error if there was one.
     pub fn ended(&self, peer: SocketAddr, reason: Option<CloseReason>, error: Option<&io::Error>) {
         let reason = reason.unwrap_or(CloseReason::Disconnected);
-        let (limiter, weight) = match reason {
+        let (limiter, level) = match reason {
             // One side rejected the other. Retrying cannot succeed until a secret or certificate changes.
             CloseReason::AuthFailed
             | CloseReason::OtherCluster
-            | CloseReason::Tls(TlsError::Refused { .. }) => (&self.faults, Level::WARN),
+            | CloseReason::Tls(TlsError::Refused { .. }) => (&self.errors, Level::WARN),
             CloseReason::Ended
             | CloseReason::Disconnected
             | CloseReason::NotActive
-            | CloseReason::ForwardingEnded => (&self.ends, Level::DEBUG),
-            _ => (&self.faults, Level::INFO),
+            | CloseReason::ForwardingEnded => (&self.closes, Level::DEBUG),
+            _ => (&self.errors, Level::INFO),
         };
         let now = Instant::now();
         let admitted = match reason {
@@ -219,7 +219,7 @@ impl Log {
         };
         let Some(suppressed) = admitted else { return };
         let error = error.map(tracing::field::display);
-        match weight {
+        match level {
             Level::WARN => warn!(%peer, %reason, error, suppressed, "connection closed"),
             Level::INFO => info!(%peer, %reason, error, suppressed, "connection closed"),
             _ => debug!(%peer, %reason, error, suppressed, "connection closed"),
@@ -229,9 +229,9 @@ impl Log {
 
 /// Truncates a key for the log. Log the result with `Debug`, which quotes it and escapes invisible
 /// characters.
-fn shown(key: &Key) -> String {
+fn truncated(key: &Key) -> String {
     let text = String::from_utf8_lossy(key.as_bytes());
-    match text.char_indices().nth(KEY_SHOWN) {
+    match text.char_indices().nth(MAX_KEY_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.into_owned(),
     }
@@ -275,9 +275,9 @@ impl<const PER_SECOND: u32> Limiter<PER_SECOND> {
 
     fn admit_unless(&self, now: Instant, is_reported: impl FnOnce(&mut Window) -> bool) -> Option<u64> {
         let mut window = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let is_over =
+        let is_expired =
             window.start.is_none_or(|start| now.saturating_duration_since(start) >= Duration::from_secs(1));
-        if is_over {
+        if is_expired {
             window.start = Some(now);
             window.admitted = 0;
             window.causes.clear();
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_events_a_second_are_told_and_the_others_counted() {
+    fn excess_events_are_suppressed_and_counted() {
         let limiter = Limiter::<EVENTS_PER_SECOND>::default();
         let start = Instant::now();
         for _ in 0..EVENTS_PER_SECOND {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_whose_connections_end_for_one_reason_is_told_of_once_a_second() {
+    fn each_host_and_close_reason_is_logged_once_per_second() {
         let limiter = Limiter::<EVENTS_PER_SECOND>::default();
         let start = Instant::now();
         let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));

@@ -15,10 +15,10 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::{Acquire, Release, Request};
 
 use super::ServerConfig;
+use super::background::run_timer;
 use super::peer::Task;
 use super::serve::wait_until;
 use super::shared::{Clock, Shared};
-use super::upkeep::keep_time;
 use crate::runtime::models::{Model, Script, armed, check, poll_beside, run, spawn};
 
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -56,7 +56,7 @@ fn release() -> Vec<u8> {
 /// Returns an authenticated connection that has received `requests` but has no task yet.
 fn connection(shared: &Shared, requests: &[u8]) -> Connection {
     let now = shared.clock.now();
-    let mut connection = shared.call(|hub| hub.accept(now, [7; 32])).expect("there is room");
+    let mut connection = shared.call(|hub| hub.accept(now, [7; 32])).expect("spare capacity");
     let response = [b"x".repeat(43).as_slice(), b"\n", requests].concat();
     shared.call(|hub| hub.receive(now, &mut connection, &response));
     connection
@@ -83,12 +83,12 @@ fn silent() -> Script {
 #[derive(Clone, Copy)]
 enum Order {
     RegisterFirst,
-    LookFirst,
+    UpdateFirst,
 }
 
 /// OP-5
 #[test]
-fn a_release_wakes_a_waiter_whose_task_begins() {
+fn release_wakes_a_waiter_whose_task_is_starting() {
     check(3, || {
         let shared = shared();
         let holder = connection(&shared, &acquire());
@@ -97,13 +97,13 @@ fn a_release_wakes_a_waiter_whose_task_begins() {
         let waiter = task(&shared, waiter, until_granted());
         let releasing = spawn(|| run(holder));
         run(waiter);
-        releasing.join().expect("it does not panic");
+        releasing.join().expect("the thread does not panic");
         assert!(shared.is_drained());
     });
 }
 
 /// Models the same release and grant with a minimal waiter task that registers its waker in the given order.
-fn hand_over(order: Order) {
+fn release_to_waiter(order: Order) {
     check(3, move || {
         let shared = shared();
         let holder = connection(&shared, &acquire());
@@ -122,7 +122,7 @@ fn hand_over(order: Order) {
                 register();
             }
             shared.call(|hub| hub.update(shared.clock.now(), &mut waiter));
-            if matches!(order, Order::LookFirst) {
+            if matches!(order, Order::UpdateFirst) {
                 register();
             }
             let mut output = Vec::new();
@@ -135,44 +135,44 @@ fn hand_over(order: Order) {
 }
 
 #[test]
-fn a_waiter_that_registers_before_it_looks_gets_its_grant() {
-    hand_over(Order::RegisterFirst);
+fn registering_before_the_update_delivers_the_grant() {
+    release_to_waiter(Order::RegisterFirst);
 }
 
 #[test]
 #[should_panic(expected = "nobody has woken it")]
-fn a_waiter_that_looks_before_it_registers_may_miss_its_grant() {
-    hand_over(Order::LookFirst);
+fn updating_before_registering_can_miss_the_grant() {
+    release_to_waiter(Order::UpdateFirst);
 }
 
 #[test]
-fn a_cut_ends_a_task_that_begins() {
+fn abort_stops_a_task_that_is_starting() {
     check(3, || {
         let shared = shared();
         let quiet = connection(&shared, &[]);
         let quiet = task(&shared, quiet, silent());
-        let cutting = {
+        let aborting = {
             let shared = Arc::clone(&shared);
-            spawn(move || shared.cut())
+            spawn(move || shared.abort())
         };
         run(quiet);
-        cutting.join().expect("it does not panic");
+        aborting.join().expect("the thread does not panic");
         assert!(shared.is_drained());
     });
 }
 
 #[test]
 #[should_panic(expected = "nobody has woken it")]
-fn a_task_that_registers_after_its_last_look_may_miss_the_cut() {
+fn checking_before_registering_can_miss_the_abort() {
     check(3, || {
         let shared = shared();
         let id = connection(&shared, &[]).id();
-        let cutting = {
+        let aborting = {
             let shared = Arc::clone(&shared);
-            spawn(move || shared.cut())
+            spawn(move || shared.abort())
         };
-        poll_beside(cutting, |context| {
-            if shared.is_cut() {
+        poll_beside(aborting, |context| {
+            if shared.is_aborted() {
                 return Poll::Ready(());
             }
             shared.register(id, context.waker().clone());
@@ -183,7 +183,7 @@ fn a_task_that_registers_after_its_last_look_may_miss_the_cut() {
 
 /// TR-8
 #[test]
-fn the_end_of_the_last_connection_ends_a_server_that_shuts_down() {
+fn shutdown_completes_when_the_last_connection_closes() {
     check(3, || {
         let shared = shared();
         let quiet = connection(&shared, &[]);
@@ -194,32 +194,32 @@ fn the_end_of_the_last_connection_ends_a_server_that_shuts_down() {
             spawn(move || shared.shut_down())
         };
         block_on(async {
-            wait_until(&shared, Shared::is_shutting_down).await.expect("nothing panics");
-            wait_until(&shared, Shared::is_drained).await.expect("nothing panics");
+            wait_until(&shared, Shared::is_shutting_down).await.expect("the hub does not panic");
+            wait_until(&shared, Shared::is_drained).await.expect("the hub does not panic");
         });
-        ending.join().expect("it does not panic");
-        stopping.join().expect("it does not panic");
+        ending.join().expect("the thread does not panic");
+        stopping.join().expect("the thread does not panic");
     });
 }
 
 /// EX-1: the first hold creates the first deadline.
 #[test]
-fn an_earlier_deadline_reaches_the_task_that_keeps_time() {
+fn earlier_deadline_wakes_the_timer_task() {
     check(3, || {
         let shared = shared();
         let mut holder = connection(&shared, &[]);
-        let asking = {
+        let acquiring = {
             let shared = Arc::clone(&shared);
             spawn(move || {
                 let now = shared.clock.now();
                 shared.call(|hub| hub.receive(now, &mut holder, &[acquire(), acquire()].concat()));
             })
         };
-        let mut keeping = Box::pin(keep_time::<Model>(Arc::clone(&shared)));
+        let mut timer = Box::pin(run_timer::<Model>(Arc::clone(&shared)));
         block_on(poll_fn(|context| {
-            assert!(keeping.as_mut().poll(context).is_pending());
+            assert!(timer.as_mut().poll(context).is_pending());
             if armed().is_some() { Poll::Ready(()) } else { Poll::Pending }
         }));
-        asking.join().expect("it does not panic");
+        acquiring.join().expect("the thread does not panic");
     });
 }

@@ -25,9 +25,9 @@ const _: () = assert!(ROUNDS_PER_TURN.is_multiple_of(READS_PER_WRITE), "a turn m
 
 thread_local! {
     /// The write buffer. It is thread-local so that idle connections need none.
-    static BATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static WRITE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// The read buffer, thread-local for the same reason. It is taken out of the cell while in use.
-    static SPACE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static READ_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// Serves one connection until it closes. Dropping the task at any point removes the connection from the hub.
@@ -71,7 +71,7 @@ impl<R: Runtime, L: Locks> Future for Task<R, L> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let Self { shared, peer } = self.get_mut();
         let Some(this) = peer else { return Poll::Ready(()) };
-        let result = if shared.is_cut() { Ok(()) } else { ready!(this.poll(shared, context)) };
+        let result = if shared.is_aborted() { Ok(()) } else { ready!(this.poll(shared, context)) };
         shared.log.ended(this.address, this.connection.close_reason(), result.as_ref().err());
         if let Some(Peer { connection, stream, .. }) = peer.take() {
             if connection.close_reason() == Some(CloseReason::WriteStalled) {
@@ -79,7 +79,7 @@ impl<R: Runtime, L: Locks> Future for Task<R, L> {
                 let _ = reset_at_close(stream.socket());
             }
             // Update the table first, so that the client's waiters are gone by the time it sees the close.
-            shared.end(connection);
+            shared.disconnect(connection);
             drop(stream);
         }
         Poll::Ready(())
@@ -89,7 +89,7 @@ impl<R: Runtime, L: Locks> Future for Task<R, L> {
 impl<R: Runtime, L: Locks> Drop for Task<R, L> {
     fn drop(&mut self) {
         if let Some(peer) = self.peer.take() {
-            self.shared.end(peer.connection);
+            self.shared.disconnect(peer.connection);
         }
     }
 }
@@ -98,23 +98,23 @@ impl<R: Runtime> Peer<R> {
     /// Runs one bounded turn. Returns `Ready` when the connection has closed or the transport has failed.
     fn poll(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.register(shared, context);
-        if shared.is_cut() {
+        if shared.is_aborted() {
             // An abort just before the waker was registered did not wake this task.
             return Poll::Ready(Ok(()));
         }
-        self.judge(shared)?;
+        self.handle_timeout(shared)?;
         // The hub may have woken this task, so the first round must fetch its updates. Passing input to the
         // hub also fetches them.
-        let mut is_to_ask = true;
+        let mut needs_update = true;
         for round in 1..=ROUNDS_PER_TURN {
             let wanted_read = self.connection.wants_read();
             let read = if wanted_read { self.poll_receive(shared, context)? } else { Poll::Pending };
             let is_read = read.is_ready();
-            if !is_read && (is_to_ask || self.connection.wants_update()) {
+            if !is_read && (needs_update || self.connection.wants_update()) {
                 let now = shared.clock.now();
                 shared.call(|hub| hub.update(now, &mut self.connection));
             }
-            is_to_ask = false;
+            needs_update = false;
             let has_forwarded = self.connection.is_forwarded() && self.forward(shared, context);
             if read == Poll::Ready(READ_BUFFER_LEN) && !round.is_multiple_of(READS_PER_WRITE) {
                 // The buffer was filled, so more input is likely. Read it first to send the replies in fewer
@@ -137,7 +137,7 @@ impl<R: Runtime> Peer<R> {
             let forwards_again = has_forwarded || had_output && self.connection.wants_leader_data();
             if !is_read && !reads_again && !forwards_again && !self.connection.wants_update() {
                 ready!(self.poll_timer(shared.clock, context));
-                self.judge(shared)?;
+                self.handle_timeout(shared)?;
             }
         }
         R::give_way(context);
@@ -167,13 +167,13 @@ impl<R: Runtime> Peer<R> {
         shared: &Shared<impl Locks>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let mut space = SPACE.take();
-        space.resize(READ_BUFFER_LEN, 0);
-        let read = self.stream.poll_read(context, &mut space);
+        let mut buf = READ_BUFFER.take();
+        buf.resize(READ_BUFFER_LEN, 0);
+        let read = self.stream.poll_read(context, &mut buf);
         if let Poll::Ready(Ok(len)) = read {
-            self.receive(shared, &space[..len]);
+            self.receive(shared, &buf[..len]);
         }
-        SPACE.set(space);
+        READ_BUFFER.set(buf);
         read
     }
 
@@ -199,7 +199,7 @@ impl<R: Runtime> Peer<R> {
     /// After a pause of this process, the runtime may report the timer before the socket's readiness. This
     /// method therefore writes and reads directly first, so that only a peer that really made no progress
     /// times out.
-    fn judge(&mut self, shared: &Shared<impl Locks>) -> io::Result<()> {
+    fn handle_timeout(&mut self, shared: &Shared<impl Locks>) -> io::Result<()> {
         let Some(deadline) = self.connection.poll_timeout() else { return Ok(()) };
         let now = shared.clock.now();
         if now < deadline {
@@ -211,27 +211,27 @@ impl<R: Runtime> Peer<R> {
             }
             result => Poll::Ready(result),
         })?;
-        self.read_rest(shared, Connection::wants_read)?;
+        self.read_pending(shared, Connection::wants_read)?;
         shared.call(|hub| hub.handle_connection_timeout(now, &mut self.connection));
         Ok(())
     }
 
     /// Reads pending input while `is_wanted` holds, up to a limit. Ignores the runtime's cached readiness.
-    fn read_rest(
+    fn read_pending(
         &mut self,
         shared: &Shared<impl Locks>,
         is_wanted: impl Fn(&Connection) -> bool,
     ) -> io::Result<()> {
-        let mut space = SPACE.take();
-        space.resize(READ_BUFFER_LEN, 0);
+        let mut buf = READ_BUFFER.take();
+        buf.resize(READ_BUFFER_LEN, 0);
         for _ in 0..READS_OF_OVERDUE {
             if !is_wanted(&self.connection) {
                 break;
             }
-            let Some(len) = read_now(self.stream.socket(), &mut space)? else { break };
-            self.receive(shared, &space[..len]);
+            let Some(len) = read_now(self.stream.socket(), &mut buf)? else { break };
+            self.receive(shared, &buf[..len]);
         }
-        SPACE.set(space);
+        READ_BUFFER.set(buf);
         Ok(())
     }
 
@@ -251,7 +251,7 @@ impl<R: Runtime> Peer<R> {
         {
             self.connection.handle_unacknowledged(now, len);
         }
-        let written = BATCH.with_borrow_mut(|batch| {
+        let written = WRITE_BUFFER.with_borrow_mut(|batch| {
             loop {
                 batch.clear();
                 if !self.connection.poll_transmit(batch) {
@@ -271,7 +271,7 @@ impl<R: Runtime> Peer<R> {
         if written.is_err() {
             // Execute the requests that the peer sent before it disconnected, if they can still be read
             // (TR-10).
-            let _ = self.read_rest(shared, |connection| connection.close_reason().is_none());
+            let _ = self.read_pending(shared, |connection| connection.close_reason().is_none());
         }
         written
     }

@@ -50,9 +50,9 @@ pub trait Record: Send {
 }
 
 /// Adapts a token reservation callback to [`Record`]. It cannot persist lease durations.
-pub(super) struct Tokens<F>(pub(super) F);
+pub(super) struct TokenStore<F>(pub(super) F);
 
-impl<F: FnMut() -> io::Result<Token> + Send> Record for Tokens<F> {
+impl<F: FnMut() -> io::Result<Token> + Send> Record for TokenStore<F> {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         self.0()
     }
@@ -126,7 +126,7 @@ impl Recorder {
     }
 
     /// Creates the result of an update that could not be attempted, which leaves the stored state unchanged.
-    pub(super) fn not_put(&self, entry: Entry, error: io::Error) -> Recorded {
+    pub(super) fn not_attempted(&self, entry: Entry, error: io::Error) -> Recorded {
         match self.record.lock() {
             Ok(record) => Recorded { entry, result: Err(error), leases: record.leases_on_record() },
             Err(_) => Recorded::ended(entry),
@@ -206,13 +206,13 @@ mod tests {
 
     /// The lease of a restored hold may exceed the persisted maximum.
     #[test]
-    fn what_is_on_record_does_not_follow_from_the_holds_of_before() {
+    fn restored_holds_do_not_raise_the_persisted_lease() {
         let [key, other] = [b"k", b"o"].map(|name| KeyRef::new(name).unwrap());
         let (now, lease) = (Instant::ORIGIN, LeaseSecs::new(1).unwrap());
         let token = |value| Token::new(value).unwrap();
         let mut holds = Holds::new(token(1), [1, 2]);
         holds.apply(&Command::Grant { keys: Keys::one(key), lease });
-        let record = Arc::new(Mutex::new(Tokens(|| Err(io::ErrorKind::StorageFull.into()))));
+        let record = Arc::new(Mutex::new(TokenStore(|| Err(io::ErrorKind::StorageFull.into()))));
         let config = ServerConfig::new(Secret::default(), TokenRange { next: token(7), last: token(9) });
         let earlier = Earlier::Known { longest: Duration::ZERO, holds };
         let parts = config.with_record(record, earlier).into_parts().unwrap();
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(
             hub.with(now, |locks| locks.acquire(now, acquire, other)),
             None,
-            "it waits for the record"
+            "the reply waits until the lease is persisted"
         );
         let entry = Entry::wanted(&hub).unwrap();
         assert_eq!((entry, hub.readiness(now)), (Entry::Leases(Duration::from_secs(1)), Ok(())));

@@ -12,10 +12,10 @@ use ticketing_proto::server::{Credentials, Hub, Role, ServerConfig as CoreConfig
 use ticketing_proto::time::Instant;
 
 use super::handle::ServerHandle;
-use super::lead::LeadHandle;
+use super::leader::LeadHandle;
 use super::local::{self, LocalListener};
 use super::shared::{Clock, Shared};
-use super::{Listening, Parts, ServerConfig, listen, upkeep};
+use super::{Listening, Parts, ServerConfig, accept, background};
 use crate::runtime::{Runtime, Task};
 
 /// A lock server with bound listeners. `L` is [`Table`] for a standalone server or [`Leader`] for a cluster
@@ -29,10 +29,10 @@ pub struct Server<R: Runtime, L: Locks = Table> {
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
     /// Spawns the task that persists state, if the server has a store. Called when serving starts.
-    keep_locks: Option<Begin<L>>,
+    spawn_recorder: Option<SpawnTask<L>>,
 }
 
-type Begin<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> Task + Send>;
+type SpawnTask<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> Task + Send>;
 
 impl<R: Runtime> Server<R> {
     /// Binds `addresses` and [`ServerConfig::listen`]. Connections wait in the backlog until the server runs.
@@ -55,8 +55,8 @@ impl<R: Runtime> Server<R> {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
         }
-        server.keep_locks = recorder.map(|recorder| -> Begin<Table> {
-            Box::new(|shared| Task::spawn::<R>(upkeep::keep_record::<R>(shared, recorder)))
+        server.spawn_recorder = recorder.map(|recorder| -> SpawnTask<Table> {
+            Box::new(|shared| Task::spawn::<R>(background::run_recorder::<R>(shared, recorder)))
         });
         Ok(server)
     }
@@ -107,10 +107,10 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         let listeners = listeners.collect::<io::Result<_>>()?;
         let shared = Shared::new(clock, hub, low_water);
         if is_overseen {
-            shared.oversee();
+            shared.track_holders();
         }
         let local = LocalListener::default();
-        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), keep_locks: None })
+        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_recorder: None })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.
@@ -138,13 +138,13 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// # Errors
     /// Fails, and closes all connections, if the server panics internally.
     pub async fn serve(self) -> io::Result<()> {
-        let Self { listeners, local, addresses, others, shared, keep_locks } = self;
-        let _end = EndAll(Arc::clone(&shared));
+        let Self { listeners, local, addresses, others, shared, spawn_recorder } = self;
+        let _abort = AbortOnDrop(Arc::clone(&shared));
         shared.is_serving.store(true, Ordering::Release);
-        let _time = Task::spawn::<R>(upkeep::keep_time::<R>(Arc::clone(&shared)));
-        let _locks = keep_locks.map(|begin| begin(Arc::clone(&shared)));
+        let _timer = Task::spawn::<R>(background::run_timer::<R>(Arc::clone(&shared)));
+        let _recorder = spawn_recorder.map(|spawn| spawn(Arc::clone(&shared)));
         let accept =
-            |(wire, listener)| Task::spawn::<R>(listen::accept::<R, L>(wire, listener, Arc::clone(&shared)));
+            |(wire, listener)| Task::spawn::<R>(accept::accept::<R, L>(wire, listener, Arc::clone(&shared)));
         let local = Task::spawn::<R>(local::accept::<R, L>(local, Arc::clone(&shared)));
         let accepting: Vec<Task> = listeners.into_iter().map(accept).chain([local]).collect();
         shared.log.serving(&addresses, &others);
@@ -166,13 +166,13 @@ impl<R: Runtime, L: Locks> fmt::Debug for Server<R, L> {
 /// panicked.
 pub(super) async fn wait_until<L: Locks>(
     shared: &Shared<L>,
-    is_so: impl Fn(&Shared<L>) -> bool,
+    condition: impl Fn(&Shared<L>) -> bool,
 ) -> io::Result<()> {
     loop {
-        if shared.is_broken() {
+        if shared.is_poisoned() {
             return Err(io::Error::other("internal error: the server panicked and must be restarted"));
         }
-        if is_so(shared) {
+        if condition(shared) {
             return Ok(());
         }
         shared.changed.notified().await;
@@ -180,11 +180,11 @@ pub(super) async fn wait_until<L: Locks>(
 }
 
 /// Closes all connections on drop.
-struct EndAll<L: Locks>(Arc<Shared<L>>);
+struct AbortOnDrop<L: Locks>(Arc<Shared<L>>);
 
-impl<L: Locks> Drop for EndAll<L> {
+impl<L: Locks> Drop for AbortOnDrop<L> {
     fn drop(&mut self) {
         self.0.is_serving.store(false, Ordering::Release);
-        self.0.cut();
+        self.0.abort();
     }
 }

@@ -46,13 +46,13 @@ pub(super) struct Shared<L = Table> {
     /// Whether `serve` is running.
     pub(super) is_serving: AtomicBool,
     /// Whether all connections must close immediately.
-    is_cut: AtomicBool,
+    is_aborted: AtomicBool,
     /// Notified when the hub gets an earlier deadline.
     pub(super) deadline_moved: Signal,
     /// Notified when fewer tokens remain than the low watermark.
     pub(super) tokens_low: Signal,
     /// Notified when the lock backend has an entry to persist or replicate.
-    pub(super) entry_waits: Signal,
+    pub(super) entry_ready: Signal,
     /// Wakes `serve` when a shutdown starts, the last connection closes, or the hub panics.
     pub(super) changed: Signal,
 }
@@ -77,10 +77,10 @@ impl<L: Locks> Shared<L> {
             addresses: Addresses::default(),
             forwarder: OnceLock::new(),
             is_serving: AtomicBool::new(false),
-            is_cut: AtomicBool::new(false),
+            is_aborted: AtomicBool::new(false),
             deadline_moved: Signal::default(),
             tokens_low: Signal::default(),
-            entry_waits: Signal::default(),
+            entry_ready: Signal::default(),
             changed: Signal::default(),
         }
     }
@@ -94,8 +94,8 @@ impl<L: Locks> Shared<L> {
     }
 
     /// Reads the hub without waking any task. After a panic, the state may be inconsistent.
-    pub(super) fn look<R>(&self, look: impl FnOnce(&Hub<L>) -> R) -> R {
-        look(&self.core.lock().unwrap_or_else(PoisonError::into_inner).hub)
+    pub(super) fn read<R>(&self, read: impl FnOnce(&Hub<L>) -> R) -> R {
+        read(&self.core.lock().unwrap_or_else(PoisonError::into_inner).hub)
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -104,11 +104,11 @@ impl<L: Locks> Shared<L> {
 
     /// Checks whether the server would grant a free lock now.
     pub(super) fn readiness(&self) -> Result<(), NotReady> {
-        if !self.is_serving() || self.is_broken() {
+        if !self.is_serving() || self.is_poisoned() {
             return Err(NotReady::NotServing);
         }
         let now = self.clock.now();
-        self.look(|hub| hub.readiness(now))
+        self.read(|hub| hub.readiness(now))
     }
 
     /// Registers the waker to wake when the hub has an update for connection `id`.
@@ -117,9 +117,9 @@ impl<L: Locks> Shared<L> {
     }
 
     /// Removes a closed connection from the hub.
-    pub(super) fn end(&self, connection: Connection) {
+    pub(super) fn disconnect(&self, connection: Connection) {
         self.addresses.forget(connection.id());
-        if self.is_broken() {
+        if self.is_poisoned() {
             return;
         }
         let now = self.clock.now();
@@ -147,7 +147,7 @@ impl<L: Locks> Shared<L> {
 
     /// Starts a graceful shutdown. A second call closes all connections immediately.
     pub(super) fn shut_down(&self) {
-        if self.is_broken() {
+        if self.is_poisoned() {
             return;
         }
         let now = self.clock.now();
@@ -158,14 +158,14 @@ impl<L: Locks> Shared<L> {
             }
         });
         if is_second {
-            self.cut();
+            self.abort();
         }
         self.changed.notify();
     }
 
     /// Replaces the TLS configuration and the secret for new connections.
     pub(super) fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
-        if self.is_broken() {
+        if self.is_poisoned() {
             return;
         }
         self.call(|hub| {
@@ -183,8 +183,8 @@ impl<L: Locks> Shared<L> {
     }
 
     /// Closes all connections immediately.
-    pub(super) fn cut(&self) {
-        self.is_cut.store(true, Ordering::Release);
+    pub(super) fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Release);
         // The waker map stays valid even if the hub has panicked.
         let core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let wakers: Vec<Waker> = core.wakers.values().cloned().collect();
@@ -192,18 +192,18 @@ impl<L: Locks> Shared<L> {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    pub(super) fn is_cut(&self) -> bool {
-        self.is_cut.load(Ordering::Acquire)
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Ordering::Acquire)
     }
 
     /// Returns whether a call on the hub has panicked.
-    pub(super) fn is_broken(&self) -> bool {
+    pub(super) fn is_poisoned(&self) -> bool {
         self.core.is_poisoned()
     }
 
     fn with_core<R>(&self, call: impl FnOnce(&mut Core<L>) -> R) -> R {
         // Declared before the guard, so that the mutex is already poisoned when `serve` wakes.
-        let _notify = NotifyOfPanic(&self.changed);
+        let _notify = NotifyOnPanic(&self.changed);
         let is_watched = self.log.tells_of_locks();
         let mut core = self.lock();
         core.hub.watch(is_watched);
@@ -223,20 +223,20 @@ impl<L: Locks> Shared<L> {
             self.tokens_low.notify();
         }
         if has_entry {
-            self.entry_waits.notify();
+            self.entry_ready.notify();
         }
         result
     }
 
     fn lock(&self) -> MutexGuard<'_, Core<L>> {
-        self.core.lock().expect("no call on the hub panics")
+        self.core.lock().expect("no earlier call on the hub has panicked")
     }
 }
 
 /// Wakes `serve` if a call on the hub panics in any task, so that the server stops.
-struct NotifyOfPanic<'a>(&'a Signal);
+struct NotifyOnPanic<'a>(&'a Signal);
 
-impl Drop for NotifyOfPanic<'_> {
+impl Drop for NotifyOnPanic<'_> {
     fn drop(&mut self) {
         if thread::panicking() {
             self.0.notify();
@@ -270,7 +270,7 @@ impl<L: Locks> Core<L> {
 
 impl<L: Locks> fmt::Debug for Shared<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("is_cut", &self.is_cut()).finish_non_exhaustive()
+        f.debug_struct("Shared").field("is_cut", &self.is_aborted()).finish_non_exhaustive()
     }
 }
 
@@ -285,7 +285,7 @@ mod tests {
     use crate::server::{ServerConfig, fresh_tokens};
 
     #[test]
-    fn a_panic_of_the_hub_is_told_though_no_connection_ends_of_it() {
+    fn hub_panic_notifies_the_server_without_a_disconnect() {
         let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
         let clock = Clock::new();
         let hub = Hub::new(clock.now(), config.into_parts().unwrap().core).unwrap();
@@ -293,13 +293,13 @@ mod tests {
         let is_notified = || shared.changed.poll(&Context::from_waker(Waker::noop())).is_ready();
 
         shared.call(|hub| hub.handle_timeout(clock.now()));
-        assert!(!is_notified() && !shared.is_broken());
+        assert!(!is_notified() && !shared.is_poisoned());
         let panic = catch_unwind(AssertUnwindSafe(|| shared.call(|_| panic!("on purpose"))));
         assert!(panic.is_err());
-        assert!(is_notified() && shared.is_broken());
+        assert!(is_notified() && shared.is_poisoned());
         // Later calls on the poisoned hub must still work, so that the connections can be closed.
         shared.shut_down();
-        shared.cut();
-        assert!(shared.is_cut());
+        shared.abort();
+        assert!(shared.is_aborted());
     }
 }

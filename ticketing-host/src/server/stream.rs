@@ -53,13 +53,13 @@ impl LocalStream {
     }
 
     /// Reads once and returns the number of bytes read, or 0 at end of stream.
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut pipe = lock(&self.input);
         if pipe.bytes.is_empty() && !pipe.is_closed {
             pipe.blocked = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let read = pipe.bytes.read(space);
+        let read = pipe.bytes.read(buf);
         unlock_and_wake(pipe);
         Poll::Ready(read)
     }

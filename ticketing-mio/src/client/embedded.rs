@@ -25,7 +25,7 @@ use ticketing_proto::time::Instant;
 
 use super::connect::Connecting;
 use super::lookup::{Lookups, Resolver};
-use crate::poll::FULL_OR_EMPTY_AFTER_PART;
+use crate::poll::SHORT_IO_CLEARS_READINESS;
 
 /// The number of connections that a client opens if it has a single address (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
@@ -67,11 +67,11 @@ struct Peer {
 }
 
 enum State {
-    LookingUp,
+    Resolving,
     Connecting(Connecting),
     Open(Stream),
     /// The close was reported to the broker, which will emit a `Disconnect` event.
-    Over,
+    Closed,
 }
 
 struct Stream {
@@ -80,7 +80,7 @@ struct Stream {
     is_readable: bool,
     /// Whether the peer has closed or the socket has failed. Reading must then continue until EOF or an
     /// error.
-    has_end: bool,
+    is_read_closed: bool,
     outgoing: Outgoing,
 }
 
@@ -130,8 +130,8 @@ impl EmbeddedClient {
         let Token(token) = event.token();
         let Some(slot) = token.checked_sub(self.tokens.start) else { return };
         let Some(Some(Peer { state: State::Open(stream), .. })) = self.peers.0.get_mut(slot) else { return };
-        stream.has_end |= event.is_read_closed() || event.is_error();
-        stream.is_readable |= event.is_readable() || stream.has_end;
+        stream.is_read_closed |= event.is_read_closed() || event.is_error();
+        stream.is_readable |= event.is_readable() || stream.is_read_closed;
         if event.is_writable() || event.is_write_closed() || event.is_error() {
             stream.outgoing.set_can_write(true);
         }
@@ -143,13 +143,13 @@ impl EmbeddedClient {
         let _ = self.shared.take_call();
         self.has_more = false;
         while let Some((id, found)) = self.lookups.poll() {
-            self.looked_up(id, found);
+            self.handle_lookup(id, found);
         }
         let due = self.shared.due();
         for slot in 0..self.peers.0.len() {
             self.connect(slot);
             if due.is_some() {
-                self.look_once_more(slot);
+                self.force_read(slot);
             }
             self.read(slot);
             self.close_if_silent(slot);
@@ -182,13 +182,13 @@ impl EmbeddedClient {
 
     /// Closes the client and sends pending releases if that is possible without blocking. A closed client
     /// sends no acquires. Then reports each connection as disconnected, and closes it as the broker requests.
-    fn take_last_turn(&mut self) {
+    fn final_turn(&mut self) {
         self.shared.close();
         self.turn();
         for (id, _) in open(&mut self.peers.0) {
             self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
         }
-        self.carry_out_events();
+        self.handle_broker_events();
     }
 
     /// Closes the sockets and wakes all callers that wait for the close or for a result.
@@ -197,11 +197,11 @@ impl EmbeddedClient {
         self.shared.abandon();
     }
 
-    fn looked_up(&mut self, id: ConnectionId, found: io::Result<Vec<SocketAddr>>) {
+    fn handle_lookup(&mut self, id: ConnectionId, found: io::Result<Vec<SocketAddr>>) {
         // Ignore the result if the connection was abandoned during the lookup.
-        let of_it = |peer: &Option<Peer>| peer.as_ref().is_some_and(|peer| peer.id == id);
-        let Some(slot) = self.peers.0.iter().position(of_it) else { return };
-        let Some(Peer { address, state: state @ State::LookingUp, .. }) = &mut self.peers.0[slot] else {
+        let is_match = |peer: &Option<Peer>| peer.as_ref().is_some_and(|peer| peer.id == id);
+        let Some(slot) = self.peers.0.iter().position(is_match) else { return };
+        let Some(Peer { address, state: state @ State::Resolving, .. }) = &mut self.peers.0[slot] else {
             return;
         };
         match found {
@@ -210,7 +210,7 @@ impl EmbeddedClient {
                 let token = Token(self.tokens.start + slot);
                 *state = State::Connecting(Connecting::new(addresses, turns, token));
             }
-            Err(error) => self.not_connected(slot, &error),
+            Err(error) => self.connect_failed(slot, &error),
         }
     }
 
@@ -219,19 +219,19 @@ impl EmbeddedClient {
         let State::Connecting(connecting) = state else { return };
         match connecting.poll(&self.registry) {
             None => {}
-            Some(Ok((socket, its_turn))) => {
+            Some(Ok((socket, attempt))) => {
                 let id = *id;
-                if its_turn.greeting_deadline().is_none() {
+                if attempt.greeting_deadline().is_none() {
                     self.addresses.connected(*address, &self.shared);
                 }
-                *turn = Some(its_turn);
+                *turn = Some(attempt);
                 // Assume that the socket is readable, because its event may have arrived while it was
                 // connecting.
                 let outgoing = Outgoing::default();
-                *state = State::Open(Stream { socket, is_readable: true, has_end: false, outgoing });
+                *state = State::Open(Stream { socket, is_readable: true, is_read_closed: false, outgoing });
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
-            Some(Err(error)) => self.not_connected(slot, &error),
+            Some(Err(error)) => self.connect_failed(slot, &error),
         }
     }
 
@@ -239,23 +239,23 @@ impl EmbeddedClient {
     fn close_if_silent(&mut self, slot: usize) {
         let deadline = self.peers.turn(slot).and_then(Turn::greeting_deadline);
         let Some(deadline) = deadline.filter(|&deadline| deadline <= clock::now()) else { return };
-        self.look_once_more(slot);
+        self.force_read(slot);
         self.read(slot);
         if let Some(error) = self.peers.turn(slot).and_then(|turn| turn.greeting_error(deadline)) {
-            self.not_connected(slot, &error);
+            self.connect_failed(slot, &error);
         }
     }
 
-    fn not_connected(&mut self, slot: usize, error: &io::Error) {
+    fn connect_failed(&mut self, slot: usize, error: &io::Error) {
         let Some(Peer { id, address, state, .. }) = &mut self.peers.0[slot] else { return };
         let (id, address) = (*id, *address);
-        *state = State::Over;
+        *state = State::Closed;
         self.addresses.failed(address, error, &self.shared);
         self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
     }
 
     /// Forces a read, because after a pause of this process there may be input that mio has not reported yet.
-    fn look_once_more(&mut self, slot: usize) {
+    fn force_read(&mut self, slot: usize) {
         if let Some(Peer { state: State::Open(stream), .. }) = &mut self.peers.0[slot] {
             stream.is_readable = true;
         }
@@ -285,10 +285,11 @@ impl EmbeddedClient {
                 Err(_) => broker.handle_disconnected(now, *id),
             });
             let Ok(len @ 1..) = outcome else {
-                *state = State::Over;
+                *state = State::Closed;
                 return;
             };
-            stream.is_readable = len == self.input.len() || stream.has_end || !FULL_OR_EMPTY_AFTER_PART;
+            stream.is_readable =
+                len == self.input.len() || stream.is_read_closed || !SHORT_IO_CLEARS_READINESS;
         }
         self.has_more = true;
     }
@@ -299,7 +300,7 @@ impl EmbeddedClient {
             self.output.clear();
             let (has_offer, _) =
                 self.shared.exchange(&mut self.events, &mut self.peers, due.take(), round, &mut self.output);
-            self.carry_out_events();
+            self.handle_broker_events();
             if !has_offer {
                 self.has_more |= round == WRITES_PER_TURN;
                 return;
@@ -312,14 +313,14 @@ impl EmbeddedClient {
         }
     }
 
-    fn carry_out_events(&mut self) {
+    fn handle_broker_events(&mut self) {
         let mut events = mem::take(&mut self.events);
         for event in events.drain(..) {
             match event {
                 Event::Connect { connection, address } => {
                     let free = self.peers.0.iter().position(Option::is_none);
                     let slot = free.expect("there are as many slots as the broker has connections");
-                    let state = State::LookingUp;
+                    let state = State::Resolving;
                     self.peers.0[slot] = Some(Peer { id: connection, address, state, turn: None });
                     self.lookups.begin(connection, self.addresses.text(address));
                     self.has_more = true;
@@ -331,8 +332,8 @@ impl EmbeddedClient {
                     }
                 }
                 Event::Disconnect { connection, failure, was_useful, wants_reset } => {
-                    let of_it = |peer: &mut Peer| peer.id == connection;
-                    let Some(peer) = self.peers.0.iter_mut().find_map(|peer| peer.take_if(of_it)) else {
+                    let is_match = |peer: &mut Peer| peer.id == connection;
+                    let Some(peer) = self.peers.0.iter_mut().find_map(|peer| peer.take_if(is_match)) else {
                         continue;
                     };
                     if let State::Open(stream) = &peer.state
@@ -363,7 +364,7 @@ impl Drop for EmbeddedClient {
     /// Closes the connections and fails pending requests, even during a panic.
     fn drop(&mut self) {
         if !self.is_over && self.shared.has_last_turn() {
-            self.take_last_turn();
+            self.final_turn();
         }
         self.end();
     }
@@ -390,7 +391,7 @@ impl Connections for Peers {
 /// Returns the established connections.
 fn open(peers: &mut [Option<Peer>]) -> impl Iterator<Item = (ConnectionId, &mut Stream)> {
     peers.iter_mut().flatten().filter_map(|peer| match &mut peer.state {
-        State::LookingUp | State::Connecting(_) | State::Over => None,
+        State::Resolving | State::Connecting(_) | State::Closed => None,
         State::Open(stream) => Some((peer.id, stream)),
     })
 }

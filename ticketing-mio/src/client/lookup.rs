@@ -21,30 +21,30 @@ pub(super) struct Lookups {
     /// Replaces the system resolver, if set.
     resolver: Option<Resolver>,
     waker: Arc<Waker>,
-    sender: Sender<Found>,
-    results: Receiver<Found>,
+    sender: Sender<LookupResult>,
+    results: Receiver<LookupResult>,
     running: Vec<(ConnectionId, Box<str>)>,
     waiting: VecDeque<(ConnectionId, Box<str>)>,
     /// Results for IP address literals, which need no lookup.
-    known: VecDeque<(ConnectionId, SocketAddr)>,
+    literals: VecDeque<(ConnectionId, SocketAddr)>,
 }
 
 /// A lookup result and the connection that requested it, which may have closed since.
-pub(super) type Found = (ConnectionId, io::Result<Vec<SocketAddr>>);
+pub(super) type LookupResult = (ConnectionId, io::Result<Vec<SocketAddr>>);
 
 impl Lookups {
     pub(super) fn new(resolver: Option<Resolver>, waker: Arc<Waker>) -> Self {
         let (sender, results) = channel();
-        let (waiting, known) = (VecDeque::new(), VecDeque::new());
-        Self { resolver, waker, sender, results, running: Vec::new(), waiting, known }
+        let (waiting, literals) = (VecDeque::new(), VecDeque::new());
+        Self { resolver, waker, sender, results, running: Vec::new(), waiting, literals }
     }
 
     pub(super) fn begin(&mut self, id: ConnectionId, address: &str) {
         match address.parse() {
-            Ok(address) if self.resolver.is_none() => self.known.push_back((id, address)),
+            Ok(address) if self.resolver.is_none() => self.literals.push_back((id, address)),
             _ => self.waiting.push_back((id, address.into())),
         }
-        self.start_some();
+        self.start_queued();
     }
 
     /// Cancels a queued lookup. A running lookup continues and still counts against the limit.
@@ -52,49 +52,49 @@ impl Lookups {
         self.waiting.retain(|&(waiting, _)| waiting != id);
     }
 
-    pub(super) fn poll(&mut self) -> Option<Found> {
-        if let Some((id, address)) = self.known.pop_front() {
+    pub(super) fn poll(&mut self) -> Option<LookupResult> {
+        if let Some((id, address)) = self.literals.pop_front() {
             return Some((id, Ok(vec![address])));
         }
         let found = self.results.try_recv().ok()?;
         self.running.retain(|&(running, _)| running != found.0);
-        self.start_some();
+        self.start_queued();
         Some(found)
     }
 
-    fn start_some(&mut self) {
-        let has_room = |running: &[(_, Box<str>)], address: &str| {
+    fn start_queued(&mut self) {
+        let has_capacity = |running: &[(_, Box<str>)], address: &str| {
             running.iter().filter(|(_, running)| **running == *address).count() < MAX_LOOKUPS
         };
-        while let Some(at) = self.waiting.iter().position(|(_, address)| has_room(&self.running, address))
+        while let Some(at) = self.waiting.iter().position(|(_, address)| has_capacity(&self.running, address))
             && let Some((id, address)) = self.waiting.remove(at)
         {
             self.running.push((id, address.clone()));
-            let answer =
-                Answer { id, found: None, sender: self.sender.clone(), waker: Arc::clone(&self.waker) };
+            let guard =
+                LookupGuard { id, found: None, sender: self.sender.clone(), waker: Arc::clone(&self.waker) };
             let resolver = self.resolver.clone();
             let builder = thread::Builder::new().name("ticketing-lookup".into());
             // If spawning fails, the closure is dropped, which reports the lookup as failed.
-            drop(builder.spawn(move || answer.look_up(resolver.as_deref(), &address)));
+            drop(builder.spawn(move || guard.look_up(resolver.as_deref(), &address)));
         }
     }
 }
 
 /// Sends the lookup result on drop, so that a panic or a failed spawn is also reported.
-struct Answer {
+struct LookupGuard {
     id: ConnectionId,
     found: Option<io::Result<Vec<SocketAddr>>>,
-    sender: Sender<Found>,
+    sender: Sender<LookupResult>,
     waker: Arc<Waker>,
 }
 
-impl Answer {
+impl LookupGuard {
     fn look_up(mut self, resolver: Option<&Resolve>, address: &str) {
         self.found = Some(resolver.map_or_else(|| names::look_up(address), |resolver| resolver(address)));
     }
 }
 
-impl Drop for Answer {
+impl Drop for LookupGuard {
     fn drop(&mut self) {
         let found = self
             .found
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_hang_keep_no_other_name_waiting() {
+    fn hung_lookups_do_not_delay_other_names() {
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
         let resolver = |address: &str| {

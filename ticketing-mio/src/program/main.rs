@@ -13,7 +13,7 @@ fn main() -> ExitCode {
     use std::io::{self, Write as _};
 
     let command = options::parse(std::env::args_os().skip(1), |name| std::env::var_os(name));
-    ExitCode::from(command.and_then(serve::carry_out).unwrap_or_else(|failure| {
+    ExitCode::from(command.and_then(serve::execute).unwrap_or_else(|failure| {
         // A closed stderr must not change the exit code.
         drop(io::stderr().write_all(format!("ticketing-mio: {}\n", failure.message).as_bytes()));
         failure.code

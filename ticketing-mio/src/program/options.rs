@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_stands_behind_its_flag_or_behind_a_sign_in_it() {
+    fn value_follows_a_space_or_an_equals_sign() {
         let flags = ["--max-keys=9", "--listen", "127.0.0.1:3", "--allow-no-secret", "--max-keys", "8"];
         let settings = settings(&flags, &[("TICKETING_MAX_KEYS", "7"), ("TICKETING_MAX_WAITERS", "6")]);
         assert_eq!(settings.limits, Limits { keys: 8, waiters: 6, ..Limits::default() });
@@ -162,8 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
-        let error = |arguments: &[&str]| parsed(arguments, &[]).expect_err("it is wrong").message;
+    fn errors_name_the_invalid_argument() {
+        let error = |arguments: &[&str]| parsed(arguments, &[]).expect_err("invalid input").message;
         assert_eq!(error(&["--max-kyes", "5"]), "unknown option `--max-kyes`; see --help");
         assert_eq!(error(&["serve"]), "unknown option `serve`; see --help");
         assert_eq!(error(&["--max-keys"]), "--max-keys requires a value (N)");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn help_has_every_option_and_beats_everything() {
+    fn help_lists_every_option_and_ignores_later_arguments() {
         assert!(matches!(parsed(&["--help", "--nonsense"], &[]), Ok(Command::Help)));
         assert!(matches!(parsed(&["-V"], &[]), Ok(Command::Version)));
         assert!(settings(&["--check-config"], &[]).is_check);
@@ -183,7 +183,7 @@ mod tests {
             let earlier = option.earlier_name.unwrap_or("no earlier name");
             assert!(!help.contains(&format!("--{earlier}")), "{earlier} is not shown");
         }
-        assert!(help.lines().all(|line| line.len() <= LINE), "it fits a terminal");
+        assert!(help.lines().all(|line| line.len() <= LINE), "lines fit the terminal width");
         assert!(help.contains("[default: 127.0.0.1:5225]\n          IPv4 or IPv6 address"));
     }
 

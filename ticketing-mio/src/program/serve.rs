@@ -16,7 +16,7 @@ use tracing::info;
 use crate::options::{Command, help, short_help};
 
 /// Executes `command` and returns the exit code.
-pub(crate) fn carry_out(command: Command) -> Result<u8, Failure> {
+pub(crate) fn execute(command: Command) -> Result<u8, Failure> {
     #[cfg(not(feature = "admin"))]
     if let Command::Serve(settings) = &command
         && settings.admin.is_some()
@@ -57,8 +57,8 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
             return Err(failure);
         }
     };
-    let last_look = server.handle();
-    let ended = server.run().map_err(Failure::internal).and_then(|()| life.finish(|| last_look.left()));
+    let handle = server.handle();
+    let ended = server.run().map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
     log.flush();
     ended
 }
@@ -72,7 +72,7 @@ fn start(
 ) -> Result<Server, Failure> {
     let bound = Server::bind(settings.listen.as_slice(), config);
     let server = bound.map_err(|error| Failure::new(SYSTEM, error))?;
-    let (handle, looked_at) = (server.handle(), server.handle());
+    let (handle, status_handle) = (server.handle(), server.handle());
     #[cfg(feature = "admin")]
     let admin = settings.admin.map(|address| {
         Admin::start_with(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
@@ -82,7 +82,7 @@ fn start(
     let (credentials, signal_log) = (settings.credentials.clone(), log.clone());
     let manager = Manager::find();
     start_thread("signals", move || {
-        let read_again = || {
+        let reload = || {
             manager.reloading(|| {
                 credentials.reload(|loaded, access| {
                     #[cfg(feature = "admin")]
@@ -97,23 +97,23 @@ fn start(
             manager.stopping();
             handle.shut_down();
         };
-        handle_signals(signals, shut_down, read_again, &signal_log);
+        handle_signals(signals, shut_down, reload, &signal_log);
     })?;
     let ready = ready_line("ticketing-mio", server.local_addrs(), server.other_addrs());
     print_line(format_args!("{ready}"));
     manager.ready(move || {
-        let (readiness, usage) = (looked_at.readiness(), looked_at.usage());
-        Some(Look { readiness, usage, connections: looked_at.connections() })
+        let (readiness, usage) = (status_handle.readiness(), status_handle.usage());
+        Some(Look { readiness, usage, connections: status_handle.connections() })
     })?;
     Ok(server)
 }
 
 /// Handles signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.
-fn handle_signals(mut signals: Signals, shut_down: impl Fn(), read_again: impl Fn(), log: &LogHandle) {
+fn handle_signals(mut signals: Signals, shut_down: impl Fn(), reload: impl Fn(), log: &LogHandle) {
     let mut is_stopping = false;
     for signal in signals.forever() {
         match signal {
-            SIGHUP => read_again(),
+            SIGHUP => reload(),
             SIGUSR1 => log.log_more(),
             SIGUSR2 => log.log_as_before(),
             SIGXFSZ => {}

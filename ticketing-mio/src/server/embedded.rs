@@ -21,9 +21,9 @@ use ticketing_proto::time::Instant;
 
 use super::handle::{ServerHandle, Shared};
 use super::peers::{Peer, Peers};
-use super::record::Keeper;
+use super::record::StateWriter;
 use super::{Clock, Server};
-use crate::poll::FULL_OR_EMPTY_AFTER_PART;
+use crate::poll::SHORT_IO_CLEARS_READINESS;
 
 /// The maximum number of reads from one connection per turn.
 const READS_PER_TURN: usize = 4;
@@ -60,7 +60,7 @@ pub struct EmbeddedServer {
     clock: Clock,
     log: Log,
     shared: Arc<Shared>,
-    keeper: Option<Keeper>,
+    state_writer: Option<StateWriter>,
     registry: Registry,
     tokens: Range<usize>,
     /// The listeners use the first mio tokens of the range, and connections use the rest.
@@ -71,9 +71,9 @@ pub struct EmbeddedServer {
     accept_pause: Option<Instant>,
     peers: Peers,
     /// The slots of the connections that are queued for reading.
-    readers: VecDeque<usize>,
+    read_queue: VecDeque<usize>,
     /// The slots of the connections that are queued for writing.
-    senders: VecDeque<usize>,
+    write_queue: VecDeque<usize>,
     input: Box<[u8; READ_BUFFER_LEN]>,
     output: Vec<u8>,
 }
@@ -96,7 +96,7 @@ impl EmbeddedServer {
         log.serving(&addresses, &others);
         // This cannot fail, because a server is embedded only once.
         let _ = shared.waker.set(Arc::clone(&waker));
-        let keeper = recorder.map(|recorder| Keeper::start(recorder, waker)).transpose()?;
+        let state_writer = recorder.map(|recorder| StateWriter::start(recorder, waker)).transpose()?;
         let mut listeners: Vec<_> =
             listeners.into_iter().map(|(wire, socket)| Listener { wire, socket, is_ready: true }).collect();
         for (listener, token) in listeners.iter_mut().zip(tokens.clone()) {
@@ -108,15 +108,15 @@ impl EmbeddedServer {
             clock,
             log,
             shared,
-            keeper,
+            state_writer,
             registry,
             first_slot: tokens.start + listeners.len(),
             tokens,
             listeners,
             accept_pause: None,
             peers: Peers::default(),
-            readers: VecDeque::new(),
-            senders: VecDeque::new(),
+            read_queue: VecDeque::new(),
+            write_queue: VecDeque::new(),
             input: Box::new([0; READ_BUFFER_LEN]),
             output: Vec::new(),
         })
@@ -136,9 +136,9 @@ impl EmbeddedServer {
             return;
         };
         if let Some(peer) = self.peers.at(slot) {
-            peer.note(event);
-            peer.queue_to_read(slot, &mut self.readers);
-            peer.queue_to_write(slot, &mut self.senders);
+            peer.handle_event(event);
+            peer.queue_to_read(slot, &mut self.read_queue);
+            peer.queue_to_write(slot, &mut self.write_queue);
         }
     }
 
@@ -152,10 +152,10 @@ impl EmbeddedServer {
         core.change(self.clock.now(), |hub| hub.watch(is_watched));
         self.apply_shutdown(core);
         self.accept(core);
-        for _ in 0..self.readers.len() {
-            if let Some(slot) = self.readers.pop_front() {
+        for _ in 0..self.read_queue.len() {
+            if let Some(slot) = self.read_queue.pop_front() {
                 if let Some(peer) = self.peers.at(slot) {
-                    peer.is_reader = false;
+                    peer.in_read_queue = false;
                 }
                 self.receive(core, slot, READS_PER_TURN);
             }
@@ -164,8 +164,8 @@ impl EmbeddedServer {
         if core.poll_timeout().is_some_and(|at| at <= now) {
             core.handle_timeout(now);
         }
-        if let Some(keeper) = &mut self.keeper {
-            keeper.turn(now, core, &self.log);
+        if let Some(state_writer) = &mut self.state_writer {
+            state_writer.turn(now, core, &self.log);
         }
         // Write last, so that all replies to one read go out in one write.
         self.handle_core_events(core);
@@ -176,7 +176,7 @@ impl EmbeddedServer {
     }
 
     fn send_all(&mut self, core: &mut Core) {
-        while let Some(slot) = self.senders.pop_front() {
+        while let Some(slot) = self.write_queue.pop_front() {
             self.send(core, slot);
             self.handle_core_events(core);
         }
@@ -188,10 +188,11 @@ impl EmbeddedServer {
         let now = self.clock.now();
         let can_accept = self.listeners.iter().any(|listener| listener.is_ready);
         let accept = can_accept.then_some(self.accept_pause.unwrap_or(now));
-        let read = (!self.readers.is_empty()).then_some(now);
+        let read = (!self.read_queue.is_empty()).then_some(now);
         let core = self.shared.lock();
-        let keeper = self.keeper.as_ref().and_then(|keeper| keeper.next_timeout(now, &core));
-        let next = [core.poll_timeout(), accept, read, keeper].into_iter().flatten().min();
+        let state_writer =
+            self.state_writer.as_ref().and_then(|state_writer| state_writer.next_timeout(now, &core));
+        let next = [core.poll_timeout(), accept, read, state_writer].into_iter().flatten().min();
         next.map(|at| at.saturating_since(now))
     }
 
@@ -199,7 +200,7 @@ impl EmbeddedServer {
     /// closed.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.shared.stops.load(Ordering::Acquire) > 0
+        self.shared.shutdown_requests.load(Ordering::Acquire) > 0
             && self.listeners.is_empty()
             && self.shared.lock().is_drained()
     }
@@ -211,14 +212,14 @@ impl EmbeddedServer {
     }
 
     fn apply_shutdown(&mut self, core: &mut Core) {
-        let stops = self.shared.stops.load(Ordering::Acquire);
-        if stops > 0 && !self.listeners.is_empty() {
+        let shutdown_requests = self.shared.shutdown_requests.load(Ordering::Acquire);
+        if shutdown_requests > 0 && !self.listeners.is_empty() {
             self.log.shutting_down();
             // Dropping the listeners closes their sockets.
             self.listeners.clear();
             core.shut_down(self.clock.now());
         }
-        if stops > 1 {
+        if shutdown_requests > 1 {
             for id in self.peers.ids() {
                 core.handle_disconnected(self.clock.now(), id);
             }
@@ -286,7 +287,7 @@ impl EmbeddedServer {
 
     /// Reads from a connection at most `reads` times.
     fn receive(&mut self, core: &mut Core, slot: usize, reads: usize) {
-        let Self { clock, peers, readers, input, .. } = self;
+        let Self { clock, peers, read_queue, input, .. } = self;
         let Some(peer) = peers.at(slot) else { return };
         for _ in 0..reads {
             if !peer.is_readable || !core.wants_read(peer.id) {
@@ -298,7 +299,8 @@ impl EmbeddedServer {
                     core.handle_eof(clock.now(), peer.id);
                 }
                 Ok(len) => {
-                    peer.is_readable = len == input.len() || peer.has_end || !FULL_OR_EMPTY_AFTER_PART;
+                    peer.is_readable =
+                        len == input.len() || peer.is_read_closed || !SHORT_IO_CLEARS_READINESS;
                     core.handle_data(clock.now(), peer.id, &input[..len]);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => peer.is_readable = false,
@@ -310,7 +312,7 @@ impl EmbeddedServer {
                 }
             }
         }
-        peer.queue_to_read(slot, readers);
+        peer.queue_to_read(slot, read_queue);
     }
 
     /// Writes a connection's pending output until none is left or the socket is full. The work is bounded
@@ -318,7 +320,7 @@ impl EmbeddedServer {
     fn send(&mut self, core: &mut Core, slot: usize) {
         let Self { clock, peers, input, output, .. } = self;
         let Some(peer) = peers.at(slot) else { return };
-        peer.is_sender = false;
+        peer.in_write_queue = false;
         let now = clock.now();
         if core.wants_unacknowledged(now, peer.id)
             && let Some(len) = socket::unacknowledged(&peer.stream)
@@ -327,8 +329,8 @@ impl EmbeddedServer {
         }
         while peer.is_writable {
             output.clear();
-            peer.is_sending = core.poll_transmit(peer.id, output);
-            if !peer.is_sending {
+            peer.has_output = core.poll_transmit(peer.id, output);
+            if !peer.has_output {
                 // If this fails, the next read reports the error.
                 let _ = peer.writer.flush(&peer.stream);
                 return;
@@ -338,7 +340,7 @@ impl EmbeddedServer {
             let len = *written.as_ref().unwrap_or(&0);
             core.handle_transmitted(clock.now(), peer.id, len);
             match written {
-                Ok(len) => peer.is_writable = len == output.len() || !FULL_OR_EMPTY_AFTER_PART,
+                Ok(len) => peer.is_writable = len == output.len() || !SHORT_IO_CLEARS_READINESS,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => peer.is_writable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -359,8 +361,8 @@ impl EmbeddedServer {
 
     /// Retries I/O and then handles the connection's timeout. After a pause of this process, the socket may
     /// be ready although mio has not reported it.
-    fn look_once_more(&mut self, core: &mut Core, id: ConnectionId) {
-        let Some((slot, peer)) = self.peers.of(id) else { return };
+    fn handle_overdue(&mut self, core: &mut Core, id: ConnectionId) {
+        let Some((slot, peer)) = self.peers.by_id(id) else { return };
         (peer.is_writable, peer.is_readable) = (true, true);
         self.send(core, slot);
         self.receive(core, slot, READS_OF_OVERDUE);
@@ -371,35 +373,35 @@ impl EmbeddedServer {
         while let Some(event) = core.poll_event() {
             match event {
                 ServerEvent::Transmit(id) => {
-                    if let Some((slot, peer)) = self.peers.of(id) {
-                        peer.is_sending = true;
-                        peer.queue_to_write(slot, &mut self.senders);
+                    if let Some((slot, peer)) = self.peers.by_id(id) {
+                        peer.has_output = true;
+                        peer.queue_to_write(slot, &mut self.write_queue);
                     }
                 }
-                ServerEvent::Overdue(id) => self.look_once_more(core, id),
+                ServerEvent::Overdue(id) => self.handle_overdue(core, id),
                 ServerEvent::ResumeRead(id) => {
-                    if let Some((slot, peer)) = self.peers.of(id) {
-                        peer.queue_to_read(slot, &mut self.readers);
+                    if let Some((slot, peer)) = self.peers.by_id(id) {
+                        peer.queue_to_read(slot, &mut self.read_queue);
                     }
                 }
                 ServerEvent::LongLease { connection, lease } => {
-                    if let Some((_, peer)) = self.peers.of(connection) {
+                    if let Some((_, peer)) = self.peers.by_id(connection) {
                         self.log.long_lease(peer.address, lease);
                     }
                 }
                 ServerEvent::Forbidden(id) => {
-                    if let Some((_, peer)) = self.peers.of(id) {
+                    if let Some((_, peer)) = self.peers.by_id(id) {
                         self.log.forbidden(peer.address, core.credential(id));
                     }
                 }
                 ServerEvent::FastKeepalive { connection, is_enabled } => {
-                    if let Some((_, peer)) = self.peers.of(connection) {
+                    if let Some((_, peer)) = self.peers.by_id(connection) {
                         // On failure the previous setting stays, which only detects a dead host later.
                         let _ = socket::set_fast_keepalive(&peer.stream, is_enabled);
                     }
                 }
                 ServerEvent::ShutdownWrite(id) => {
-                    if let Some((_, peer)) = self.peers.of(id) {
+                    if let Some((_, peer)) = self.peers.by_id(id) {
                         // If this fails, the connection is already closed, which the next read reports.
                         let _ = peer.stream.shutdown(Shutdown::Write);
                     }
@@ -452,7 +454,7 @@ mod tests {
 
     /// Otherwise each timeout would queue a flooding connection again, and its reads would starve the others.
     #[test]
-    fn a_connection_has_one_place_among_those_to_be_read() {
+    fn connection_is_queued_for_reading_at_most_once() {
         let mut poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
         let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
@@ -463,7 +465,7 @@ mod tests {
         peer.write_all(&[&[b'x'; 43][..], b"\n"].concat()).unwrap();
         peer.set_nonblocking(true).unwrap();
         let mut events = Events::with_capacity(8);
-        while server.readers.is_empty() {
+        while server.read_queue.is_empty() {
             flood(&peer);
             poll.poll(&mut events, Some(Duration::from_millis(10))).unwrap();
             events.iter().for_each(|event| server.handle_event(event));
@@ -473,8 +475,8 @@ mod tests {
             let id = server.peers.ids()[0];
             flood(&peer);
             let shared = Arc::clone(&server.shared);
-            server.look_once_more(&mut shared.lock_for_turn(), id);
-            assert_eq!(server.readers.len(), 1);
+            server.handle_overdue(&mut shared.lock_for_turn(), id);
+            assert_eq!(server.read_queue.len(), 1);
         }
     }
 }

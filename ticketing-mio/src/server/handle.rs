@@ -17,7 +17,7 @@ use ticketing_proto::wire::auth::Secret;
 use super::Clock;
 
 /// The maximum number of times that the loop yields to waiting handles before a turn.
-const STEPS_BACK: usize = 16;
+const MAX_YIELDS: usize = 16;
 
 /// A handle to shut down, reload and inspect a server from any thread. It is cheap to clone and may outlive
 /// the server.
@@ -40,7 +40,7 @@ impl ServerHandle {
     /// a final `Enot_active` and has 5 s to read its pending replies. The server stops when the last
     /// connection has closed.
     pub fn shut_down(&self) {
-        self.shared.stops.fetch_add(1, Ordering::Release);
+        self.shared.shutdown_requests.fetch_add(1, Ordering::Release);
         self.shared.wake();
     }
 
@@ -68,19 +68,19 @@ impl ServerHandle {
     /// Returns the lock table's usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        self.shared.visit(|core| core.hub().usage())
+        self.shared.with_core(|core| core.hub().usage())
     }
 
     /// Returns the number of connections, including those that are closing.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.shared.visit(|core| core.hub().connections())
+        self.shared.with_core(|core| core.hub().connections())
     }
 
     /// Returns the statistics collected since the server was bound.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
-        self.shared.visit(|core| core.hub().statistics())
+        self.shared.with_core(|core| core.hub().statistics())
     }
 
     /// Returns the holds to restore after a restart with
@@ -90,7 +90,7 @@ impl ServerHandle {
     #[must_use]
     pub fn left(&self) -> Option<Left> {
         let is_serving = self.shared.is_serving.load(Ordering::Acquire);
-        (!is_serving).then(|| self.shared.visit(|core| core.hub().locks().left(self.shared.clock.now())))
+        (!is_serving).then(|| self.shared.with_core(|core| core.hub().locks().left(self.shared.clock.now())))
     }
 
     /// Checks whether the server would grant a free lock now.
@@ -113,7 +113,7 @@ impl ServerHandle {
 pub(super) struct Shared {
     clock: Clock,
     /// The number of shutdown requests.
-    pub(super) stops: AtomicUsize,
+    pub(super) shutdown_requests: AtomicUsize,
     /// Whether the server is attached to an event loop.
     pub(super) is_serving: AtomicBool,
     /// The event loop's waker.
@@ -123,19 +123,19 @@ pub(super) struct Shared {
     /// Client addresses, tracked only for the admin API.
     pub(super) addresses: Addresses,
     /// The number of handles that are waiting for `core`.
-    visitors: AtomicUsize,
+    waiting_handles: AtomicUsize,
 }
 
 impl Shared {
     pub(super) fn new(clock: Clock, core: Core) -> Self {
         Self {
             clock,
-            stops: AtomicUsize::new(0),
+            shutdown_requests: AtomicUsize::new(0),
             is_serving: AtomicBool::new(false),
             waker: OnceLock::new(),
             core: Mutex::new(core),
             addresses: Addresses::default(),
-            visitors: AtomicUsize::new(0),
+            waiting_handles: AtomicUsize::new(0),
         }
     }
 
@@ -143,14 +143,14 @@ impl Shared {
         if !self.is_serving.load(Ordering::Acquire) {
             return Err(NotReady::NotServing);
         }
-        if self.stops.load(Ordering::Acquire) > 0 {
+        if self.shutdown_requests.load(Ordering::Acquire) > 0 {
             return Err(NotReady::ShuttingDown);
         }
-        self.visit(|core| core.hub().readiness(self.clock.now()))
+        self.with_core(|core| core.hub().readiness(self.clock.now()))
     }
 
     /// Starts tracking the connection and client address of each new hold.
-    pub(super) fn oversee(&self) {
+    pub(super) fn track_holders(&self) {
         self.addresses.remember();
         self.change(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
     }
@@ -158,8 +158,8 @@ impl Shared {
     /// Locks the core for a turn. A busy loop would starve the handles, so it first yields a few times while
     /// any are waiting.
     pub(super) fn lock_for_turn(&self) -> MutexGuard<'_, Core> {
-        for _ in 0..STEPS_BACK {
-            if self.visitors.load(Ordering::Relaxed) == 0 {
+        for _ in 0..MAX_YIELDS {
+            if self.waiting_handles.load(Ordering::Relaxed) == 0 {
                 break;
             }
             thread::yield_now();
@@ -174,16 +174,16 @@ impl Shared {
 
     /// Applies a handle's change to the hub and wakes the loop.
     fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
-        let result = self.visit(|core| core.change(self.clock.now(), change));
+        let result = self.with_core(|core| core.change(self.clock.now(), change));
         // The change may have produced output or an earlier deadline.
         self.wake();
         result
     }
 
-    fn visit<R>(&self, act: impl FnOnce(&mut Core) -> R) -> R {
-        self.visitors.fetch_add(1, Ordering::Relaxed);
+    fn with_core<R>(&self, act: impl FnOnce(&mut Core) -> R) -> R {
+        self.waiting_handles.fetch_add(1, Ordering::Relaxed);
         let mut core = self.lock();
-        self.visitors.fetch_sub(1, Ordering::Relaxed);
+        self.waiting_handles.fetch_sub(1, Ordering::Relaxed);
         act(&mut core)
     }
 
@@ -198,19 +198,19 @@ impl Shared {
 impl Overseen for Shared {
     fn overview(&self) -> Overview {
         let readiness = self.readiness();
-        self.visit(|core| Overview::new(self.clock.now(), core.hub(), readiness))
+        self.with_core(|core| Overview::new(self.clock.now(), core.hub(), readiness))
     }
 
     fn list(&self, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {
-        self.visit(|core| core.hub().locks().list(self.clock.now(), from, prefix, out))
+        self.with_core(|core| core.hub().locks().list(self.clock.now(), from, prefix, out))
     }
 
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
-        self.visit(|core| core.hub().locks().inspect(self.clock.now(), key, at_most))
+        self.with_core(|core| core.hub().locks().inspect(self.clock.now(), key, at_most))
     }
 
     fn list_labeled(&self, from: u32, prefix: &[u8], out: &mut Vec<Labeled<HoldView>>) -> Option<u32> {
-        self.visit(|core| list_labeled(core.hub().locks(), self.clock.now(), from, prefix, out))
+        self.with_core(|core| list_labeled(core.hub().locks(), self.clock.now(), from, prefix, out))
     }
 
     fn inspect_labeled(
@@ -218,11 +218,11 @@ impl Overseen for Shared {
         key: KeyRef<'_>,
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
-        self.visit(|core| inspect_labeled(core.hub().locks(), self.clock.now(), key, at_most))
+        self.with_core(|core| inspect_labeled(core.hub().locks(), self.clock.now(), key, at_most))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {
-        self.visit(|core| core.hub().locks().kept_for(key))
+        self.with_core(|core| core.hub().locks().kept_for(key))
     }
 
     fn break_hold(&self, key: KeyRef<'_>, token: Token) -> Result<bool, NotReady> {
@@ -234,7 +234,7 @@ impl Overseen for Shared {
     }
 
     fn connections_behind(&self, id: Option<ConnectionId>, at_most: usize) -> Vec<(ConnectionId, bool)> {
-        self.visit(|core| core.hub().connections_behind(id).take(at_most).collect())
+        self.with_core(|core| core.hub().connections_behind(id).take(at_most).collect())
     }
 
     fn addresses(&self) -> &Addresses {

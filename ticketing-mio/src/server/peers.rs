@@ -22,13 +22,13 @@ pub(super) struct Peer {
     pub(super) is_writable: bool,
     /// Whether the peer has closed or the socket has failed. Reading must then continue until EOF or an
     /// error.
-    pub(super) has_end: bool,
+    pub(super) is_read_closed: bool,
     /// Whether the core has output for this connection.
-    pub(super) is_sending: bool,
+    pub(super) has_output: bool,
     /// Whether the connection is in the read queue.
-    pub(super) is_reader: bool,
+    pub(super) in_read_queue: bool,
     /// Whether the connection is in the write queue.
-    pub(super) is_sender: bool,
+    pub(super) in_write_queue: bool,
     /// The I/O error that closed the connection, if any.
     pub(super) error: Option<io::Error>,
 }
@@ -42,33 +42,33 @@ impl Peer {
             address,
             is_readable: false,
             is_writable: true,
-            has_end: false,
-            is_sending: false,
-            is_reader: false,
-            is_sender: false,
+            is_read_closed: false,
+            has_output: false,
+            in_read_queue: false,
+            in_write_queue: false,
             error: None,
         }
     }
 
     /// Records a readiness event. A hang-up also marks the socket writable: while backpressure pauses reading
     /// (`AD-5`), output is pending, so the next write detects the close.
-    pub(super) fn note(&mut self, event: &Event) {
-        self.has_end |= event.is_read_closed() || event.is_error();
-        self.is_readable |= event.is_readable() || self.has_end;
+    pub(super) fn handle_event(&mut self, event: &Event) {
+        self.is_read_closed |= event.is_read_closed() || event.is_error();
+        self.is_readable |= event.is_readable() || self.is_read_closed;
         self.is_writable |= event.is_writable() || event.is_write_closed() || event.is_error();
     }
 
-    pub(super) fn queue_to_read(&mut self, slot: usize, readers: &mut VecDeque<usize>) {
-        if self.is_readable && !self.is_reader {
-            self.is_reader = true;
-            readers.push_back(slot);
+    pub(super) fn queue_to_read(&mut self, slot: usize, read_queue: &mut VecDeque<usize>) {
+        if self.is_readable && !self.in_read_queue {
+            self.in_read_queue = true;
+            read_queue.push_back(slot);
         }
     }
 
-    pub(super) fn queue_to_write(&mut self, slot: usize, senders: &mut VecDeque<usize>) {
-        if self.is_sending && self.is_writable && !self.is_sender {
-            self.is_sender = true;
-            senders.push_back(slot);
+    pub(super) fn queue_to_write(&mut self, slot: usize, write_queue: &mut VecDeque<usize>) {
+        if self.has_output && self.is_writable && !self.in_write_queue {
+            self.in_write_queue = true;
+            write_queue.push_back(slot);
         }
     }
 }
@@ -102,7 +102,7 @@ impl Peers {
     }
 
     /// Returns the slot and state of connection `id`.
-    pub(super) fn of(&mut self, id: ConnectionId) -> Option<(usize, &mut Peer)> {
+    pub(super) fn by_id(&mut self, id: ConnectionId) -> Option<(usize, &mut Peer)> {
         let slot = *self.by_id.get(&id)?;
         Some((slot, self.at(slot)?))
     }

@@ -9,33 +9,33 @@ use tokio::time::{Instant, sleep_until};
 
 /// The time allowed from accept to the last byte of the response. For an event stream, it applies to each
 /// event.
-pub(super) const EXCHANGE: Duration = Duration::from_secs(20);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The peer address and deadline of a connection, which carries one request.
 #[derive(Clone)]
 pub(super) struct Exchange {
     pub(super) peer: SocketAddr,
-    end: Arc<watch::Sender<Instant>>,
+    deadline: Arc<watch::Sender<Instant>>,
 }
 
 impl Exchange {
     pub(super) fn begin(peer: SocketAddr) -> Self {
-        Self { peer, end: Arc::new(watch::Sender::new(Instant::now() + EXCHANGE)) }
+        Self { peer, deadline: Arc::new(watch::Sender::new(Instant::now() + REQUEST_TIMEOUT)) }
     }
 
     /// Restarts the timeout after the client has accepted an event.
-    pub(super) fn goes_on(&self) {
-        self.end.send_replace(Instant::now() + EXCHANGE);
+    pub(super) fn extend_deadline(&self) {
+        self.deadline.send_replace(Instant::now() + REQUEST_TIMEOUT);
     }
 
     /// Waits until the deadline has passed.
-    pub(super) async fn is_overdue(&self) {
+    pub(super) async fn timed_out(&self) {
         loop {
-            let end = *self.end.borrow();
-            if end <= Instant::now() {
+            let deadline = *self.deadline.borrow();
+            if deadline <= Instant::now() {
                 break;
             }
-            sleep_until(end).await;
+            sleep_until(deadline).await;
         }
     }
 }

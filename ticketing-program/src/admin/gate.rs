@@ -80,7 +80,7 @@ pub(super) fn check_token(
 
 impl Refusal {
     /// Returns the error message for the client.
-    pub(super) const fn why(self) -> &'static str {
+    pub(super) const fn message(self) -> &'static str {
         match self {
             Self::Host => "Host must be an IP address or localhost unless --admin-token-file is set",
             Self::Page => {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_a_page_may_have_chosen_are_refused_without_a_token() {
+    fn dns_names_are_rejected_without_a_token() {
         let check = |host: &str, token: &str| {
             check_host(&headers(&[("host", host)]), !token.is_empty()).map(<[u8]>::to_vec)
         };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_page_sends_is_refused_wherever_it_is_from() {
+    fn cross_origin_requests_are_rejected() {
         let check = |fields: &[(&str, &str)]| check_page(&headers(fields), b"127.0.0.1:5226");
         for field in [
             ("origin", "http://evil.example"),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_must_be_all_of_it_and_nothing_more() {
+    fn token_must_match_exactly() {
         let check_token =
             |headers: &HeaderMap, token: &Secret| check_token(headers, token, &secret(""), true);
         let check = |given: &str| check_token(&headers(&[("authorization", given)]), &secret("the token"));

@@ -16,22 +16,22 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::State;
 use super::exchange::Exchange;
+use super::history::History;
 use super::labeled::LabeledDetails;
-use super::past::Past;
+use super::scan::{self, Order};
 use super::schema::{Recent, Status};
 use super::view;
-use super::walk::{self, Order};
 
 /// The maximum number of event streams. It leaves most admin connections free for probes, scrapes and the
 /// CLI.
-pub(super) const PAGES: usize = 16;
+pub(super) const MAX_STREAMS: usize = 16;
 const PERIOD: Duration = Duration::from_secs(1);
 /// The number of queues in an event, and the number of waiters shown for each.
-const QUEUES: usize = 6;
-const WAITERS: usize = 5;
+const MAX_QUEUES: usize = 6;
+const MAX_WAITERS: usize = 5;
 /// Finding the longest queues scans every lock, so scans may take at most one part in this many of the
 /// elapsed time.
-const REST: u32 = 10;
+const SCAN_DUTY_DIVISOR: u32 = 10;
 
 /// An event of `/api/events`. It is a complete snapshot, independent of earlier events.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -47,47 +47,47 @@ struct Event {
 /// The broadcast channel shared by all event streams.
 pub(super) struct Live {
     events: watch::Sender<Bytes>,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Triggers an immediate event for a new subscriber.
-    newcomer: Notify,
+    subscribed: Notify,
 }
 
 impl Default for Live {
     fn default() -> Self {
-        let room = Arc::new(Semaphore::new(PAGES));
-        Self { events: watch::Sender::default(), room, newcomer: Notify::new() }
+        let permits = Arc::new(Semaphore::new(MAX_STREAMS));
+        Self { events: watch::Sender::default(), permits, subscribed: Notify::new() }
     }
 }
 
 impl Live {
     /// Opens an event stream, or returns `None` if the limit is reached. The stream closes when an admin
     /// token changes.
-    pub(super) fn watch(&self, state: &Arc<State>, exchange: Exchange) -> Option<Channel<Bytes>> {
-        let place = Arc::clone(&self.room).try_acquire_owned().ok()?;
+    pub(super) fn subscribe(&self, state: &Arc<State>, exchange: Exchange) -> Option<Channel<Bytes>> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         let (state, credentials) = (Arc::clone(state), state.credentials());
-        let is_let_in = move || {
+        let is_authorized = move || {
             let current = state.credentials();
             current.token == credentials.token && current.read_token == credentials.read_token
         };
         let mut events = self.events.subscribe();
-        self.newcomer.notify_one();
-        let (mut page, body) = Channel::new(1);
+        self.subscribed.notify_one();
+        let (mut sender, body) = Channel::new(1);
         tokio::spawn(async move {
-            while events.changed().await.is_ok() && is_let_in() {
+            while events.changed().await.is_ok() && is_authorized() {
                 let event = events.borrow_and_update().clone();
-                if page.send_data(event).await.is_err() {
+                if sender.send_data(event).await.is_err() {
                     break;
                 }
-                exchange.goes_on();
+                exchange.extend_deadline();
             }
-            drop(place);
+            drop(permit);
         });
         Some(body)
     }
 
     /// Sends `event` to all subscribers.
-    pub(super) fn tell(&self, event: &impl Serialize) {
-        let text = serde_json::to_string(event).expect("plain structs have a form in JSON");
+    pub(super) fn publish(&self, event: &impl Serialize) {
+        let text = serde_json::to_string(event).expect("plain structs serialize to JSON");
         // Compact JSON contains no line feeds, so one `data` field is enough.
         self.events.send_replace(format!("data: {text}\n\n").into());
     }
@@ -95,26 +95,26 @@ impl Live {
 
 /// Samples the server every second, and publishes an event if there are subscribers. Never returns.
 pub(super) async fn run(state: Arc<State>) {
-    let (mut past, mut queues) = (Past::default(), Queues::default());
+    let (mut history, mut queues) = (History::default(), Queues::default());
     let mut second = interval(PERIOD);
     second.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = second.tick() => {}
-            () = state.live.newcomer.notified() => {}
+            () = state.live.subscribed.notified() => {}
         }
-        let (overview, node) = state.look();
-        let recent = past.note(&overview);
+        let (overview, node) = state.snapshot();
+        let recent = history.record(&overview);
         if state.live.events.receiver_count() == 0 {
-            queues.forget();
+            queues.clear();
             continue;
         }
         match overview.usage.waiters.used {
-            0 => queues.forget(),
-            _ => queues.look(&state.server).await,
+            0 => queues.clear(),
+            _ => queues.refresh(&state.server).await,
         }
         let status = view::status(&overview, node, state.credentials().certificate_end);
-        state.live.tell(&Event { status, recent, queues: queues.longest.clone() });
+        state.live.publish(&Event { status, recent, queues: queues.longest.clone() });
     }
 }
 
@@ -130,7 +130,7 @@ struct Queues {
 impl Queues {
     /// Starts a scan if one is due, and waits up to half a period for it. A slower scan continues in the
     /// background, so that it does not delay events.
-    async fn look(&mut self, server: &Arc<dyn Overseen>) {
+    async fn refresh(&mut self, server: &Arc<dyn Overseen>) {
         if self.search.is_none() && self.next.is_none_or(|next| next <= Instant::now()) {
             let server = Arc::clone(server);
             self.search = Some(spawn_blocking(move || {
@@ -143,21 +143,21 @@ impl Queues {
         {
             // Joining fails only when the runtime shuts down.
             let (longest, span) = found.unwrap_or_default();
-            (self.longest, self.next) = (longest, Some(Instant::now() + span * (REST - 1)));
+            (self.longest, self.next) = (longest, Some(Instant::now() + span * (SCAN_DUTY_DIVISOR - 1)));
             self.search = None;
         }
     }
 
     /// Discards the queues and any finished scan. Called when there are no waiters or no subscribers, because
     /// the results would become stale.
-    fn forget(&mut self) {
+    fn clear(&mut self) {
         self.longest.clear();
         self.search.take_if(|search| search.is_finished());
     }
 }
 
 fn longest(server: &dyn Overseen) -> Vec<LabeledDetails> {
-    let found = walk::first(server, "", Order::Queue, None, QUEUES).holds;
+    let found = scan::first(server, "", Order::Queue, None, MAX_QUEUES).holds;
     let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
-    queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), WAITERS)).collect()
+    queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), MAX_WAITERS)).collect()
 }

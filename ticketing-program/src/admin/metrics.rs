@@ -52,56 +52,56 @@ pub(super) fn render(
 }
 
 fn requests(page: &mut Page, overview: &Overview) {
-    let seen = &overview.statistics;
+    let stats = &overview.statistics;
     let outcomes = [
-        ("granted_at_once", seen.granted_at_once),
-        ("granted_after_wait", seen.granted_waiters),
-        ("timed_out", seen.timed_out),
-        ("busy", seen.busy),
-        ("left", seen.waiters_left),
-        ("taken_over", seen.taken_over),
+        ("granted_at_once", stats.granted_at_once),
+        ("granted_after_wait", stats.granted_waiters),
+        ("timed_out", stats.timed_out),
+        ("busy", stats.busy),
+        ("left", stats.waiters_left),
+        ("taken_over", stats.taken_over),
     ];
     let help = "Completed acquires by outcome. left: the connection closed or the server stopped serving. \
                 taken_over: the client resent the request.";
     page.counters("ticketing_acquires_total", help, "outcome", outcomes);
-    let outcomes = [("released", seen.released), ("not_held", seen.not_held)];
+    let outcomes = [("released", stats.released), ("not_held", stats.not_held)];
     page.counters("ticketing_releases_total", "Completed releases by outcome.", "outcome", outcomes);
     let help = "Requests left unanswered because their outcome was indeterminate.";
-    page.counter("ticketing_requests_unknown_total", help, seen.unknown);
+    page.counter("ticketing_requests_unknown_total", help, stats.unknown);
     let help = "Grants revoked because they could not be delivered.";
-    page.counter("ticketing_grants_taken_back_total", help, seen.grants_taken_back);
+    page.counter("ticketing_grants_taken_back_total", help, stats.grants_taken_back);
     let help = "Requests rejected because the credential does not cover the key.";
-    page.counter("ticketing_requests_forbidden_total", help, seen.forbidden);
+    page.counter("ticketing_requests_forbidden_total", help, stats.forbidden);
     let help = "Waiters removed because their client was silent for 10 s.";
-    page.counter("ticketing_silent_waiters_total", help, seen.silent_waiters);
+    page.counter("ticketing_silent_waiters_total", help, stats.silent_waiters);
     let help = "Acquires and renewals that failed because the state cannot be written.";
-    page.counter("ticketing_storage_failures_total", help, seen.storage_failures);
+    page.counter("ticketing_storage_failures_total", help, stats.storage_failures);
     let help = "Error responses sent to clients, by reason.";
-    let errors = Reason::ALL.map(|reason| (reason.as_str(), seen.errors_of(reason)));
+    let errors = Reason::ALL.map(|reason| (reason.as_str(), stats.errors_of(reason)));
     page.counters("ticketing_errors_total", help, "reason", errors);
 }
 
 fn extension(page: &mut Page, overview: &Overview) {
-    let seen = &overview.statistics;
-    let outcomes = [("renewed", seen.renewals), ("refused", seen.renewals_refused)];
+    let stats = &overview.statistics;
+    let outcomes = [("renewed", stats.renewals), ("refused", stats.renewals_refused)];
     page.counters("ticketing_renewals_total", "Lease renewals by outcome.", "outcome", outcomes);
-    let found = [("hold", seen.resumed_holds), ("waiter", seen.resumed_waiters)];
+    let found = [("hold", stats.resumed_holds), ("waiter", stats.resumed_waiters)];
     let help = "Acquires that were resumed, by whether they recovered a hold or a queue position.";
     page.counters("ticketing_resumes_total", help, "found", found);
-    page.counter("ticketing_cancels_total", "Acquires cancelled by their clients.", seen.cancelled);
+    page.counter("ticketing_cancels_total", "Acquires cancelled by their clients.", stats.cancelled);
     let help = "Acquires that the client had to resend because their stamp was stale.";
-    page.counter("ticketing_stale_stamps_total", help, seen.stale_stamps);
+    page.counter("ticketing_stale_stamps_total", help, stats.stale_stamps);
     let help = "Client connections that selected the extended protocol.";
-    page.counter("ticketing_extended_connections_total", help, seen.extended_connections);
+    page.counter("ticketing_extended_connections_total", help, stats.extended_connections);
 }
 
 fn locks(page: &mut Page, overview: &Overview) {
-    let (seen, Usage { acquires, keys, waiters }) = (&overview.statistics, overview.usage);
-    page.counter("ticketing_holds_expired_total", "Holds whose lease expired.", seen.expired);
-    page.counter("ticketing_holds_broken_total", "Holds broken by an operator.", seen.broken);
+    let (stats, Usage { acquires, keys, waiters }) = (&overview.statistics, overview.usage);
+    page.counter("ticketing_holds_expired_total", "Holds whose lease expired.", stats.expired);
+    page.counter("ticketing_holds_broken_total", "Holds broken by an operator.", stats.broken);
     let help = "Wait time of acquires that were granted after queueing.";
-    page.histogram("ticketing_wait_seconds", help, &seen.waits);
-    page.histogram("ticketing_hold_seconds", "Time for which locks were held.", &seen.holds);
+    page.histogram("ticketing_wait_seconds", help, &stats.waits);
+    page.histogram("ticketing_hold_seconds", "Time for which locks were held.", &stats.holds);
     page.gauge("ticketing_locks_held", "Keys held, or reserved for a multi-key waiter.", keys.used);
     page.gauge("ticketing_waiters", "Acquires waiting in a queue.", waiters.used);
     page.gauge("ticketing_acquires_in_flight", "Acquires whose response is pending.", acquires.used);
@@ -122,32 +122,32 @@ fn locks(page: &mut Page, overview: &Overview) {
 }
 
 fn connections(page: &mut Page, overview: &Overview) {
-    let seen = &overview.statistics;
+    let stats = &overview.statistics;
     let authenticated = overview.connections.saturating_sub(overview.unauthenticated);
     let states = [("authenticated", authenticated), ("unauthenticated", overview.unauthenticated)];
     page.gauges("ticketing_connections", "Open client connections by state.", "state", states);
-    page.counter("ticketing_connections_accepted_total", "Client connections accepted.", seen.accepted);
+    page.counter("ticketing_connections_accepted_total", "Client connections accepted.", stats.accepted);
     let help = "Open client connections by protocol.";
-    let open = Wire::ALL.map(|wire| (wire.as_str(), seen.over(wire).accepted - seen.over(wire).ended));
+    let open = Wire::ALL.map(|wire| (wire.as_str(), stats.over(wire).accepted - stats.over(wire).ended));
     page.gauges("ticketing_wire_connections", help, "wire", open);
     let help = "Frames received from clients, by protocol.";
-    let frames = Wire::ALL.map(|wire| (wire.as_str(), seen.over(wire).frames_in));
+    let frames = Wire::ALL.map(|wire| (wire.as_str(), stats.over(wire).frames_in));
     page.counters("ticketing_wire_received_frames_total", help, "wire", frames);
     let refused = [
-        ("too_many", seen.refused_connections),
-        ("too_many_unauthenticated", seen.refused_unauthenticated),
-        ("shutting_down", seen.refused_at_shutdown),
+        ("too_many", stats.refused_connections),
+        ("too_many_unauthenticated", stats.refused_unauthenticated),
+        ("shutting_down", stats.refused_at_shutdown),
     ];
     let help = "Connections rejected at accept, by reason.";
     page.counters("ticketing_connections_refused_total", help, "reason", refused);
     let failures =
-        HandshakeFailure::ALL.map(|failure| (failure.as_str(), seen.handshake_failures_of(failure)));
+        HandshakeFailure::ALL.map(|failure| (failure.as_str(), stats.handshake_failures_of(failure)));
     let help = "Connections closed before authentication, by reason.";
     page.counters("ticketing_handshake_failures_total", help, "reason", failures);
-    page.counter("ticketing_received_frames_total", "Frames received from clients.", seen.frames_in);
-    page.counter("ticketing_sent_frames_total", "Frames sent to clients.", seen.frames_out);
-    page.counter("ticketing_received_bytes_total", "Bytes received from clients.", seen.bytes_in);
-    page.counter("ticketing_sent_bytes_total", "Bytes sent to clients.", seen.bytes_out);
+    page.counter("ticketing_received_frames_total", "Frames received from clients.", stats.frames_in);
+    page.counter("ticketing_sent_frames_total", "Frames sent to clients.", stats.frames_out);
+    page.counter("ticketing_received_bytes_total", "Bytes received from clients.", stats.bytes_in);
+    page.counter("ticketing_sent_bytes_total", "Bytes sent to clients.", stats.bytes_out);
 }
 
 /// Appends the Raft metrics. Only the leader has samples for the lag of other members.
@@ -155,8 +155,8 @@ fn cluster(page: &mut Page, node: &NodeView) {
     let NodeView { status, writes, others, certificate_end } = node;
     let &NodeStatus { term, leaders_seen, voters, last_entry, applied, log_bytes, proposals, .. } = status;
     page.gauge("ticketing_cluster_leading", "Whether this node is the leader.", u8::from(status.is_leading));
-    let is_led = u8::from(status.leader.is_some());
-    page.gauge("ticketing_cluster_leader_known", "Whether this node knows the leader.", is_led);
+    let has_leader = u8::from(status.leader.is_some());
+    page.gauge("ticketing_cluster_leader_known", "Whether this node knows the leader.", has_leader);
     page.gauge("ticketing_cluster_term", "Current Raft term.", term);
     let help = "Leaders seen since this node started.";
     page.counter("ticketing_cluster_leaders_total", help, leaders_seen);

@@ -27,60 +27,64 @@ use super::diagnostics::Diagnosed;
 use super::exchange::Exchange;
 use super::gate::{Refusal, check_host, check_page, check_token};
 use super::labeled::LabeledLocks;
-use super::live::PAGES;
+use super::live::MAX_STREAMS;
+use super::scan::{self, Order};
 use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus};
 use super::view::{self, names, peer_of};
-use super::walk::{self, Order};
 use super::{State, web};
 use crate::escape::EscapedKey;
 
 /// The default page size.
-const PAGE: usize = 100;
+const DEFAULT_PAGE: usize = 100;
 /// The maximum page size.
 const MAX_PAGE: usize = 1000;
 /// The maximum number of waiters in a lock's details.
-const QUEUE: usize = 100;
+const MAX_WAITERS: usize = 100;
 /// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 4096;
 /// The maximum number of characters logged for an operator's name or reason.
-const MAX_SAID: usize = 200;
+const MAX_LOGGED_CHARS: usize = 200;
 
 /// A response with either a complete body or an event stream.
-pub(super) type Answer = Response<Either<Full<Bytes>, Channel<Bytes>>>;
+pub(super) type ApiResponse = Response<Either<Full<Bytes>, Channel<Bytes>>>;
 
 /// An error response: the HTTP status and the message.
-struct Wrong(StatusCode, String);
+struct ApiError(StatusCode, String);
 
-type Result<T> = std::result::Result<T, Wrong>;
+type Result<T> = std::result::Result<T, ApiError>;
 
-pub(super) async fn answer(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Answer {
-    let answered = respond(state, exchange, request).await;
-    answered.unwrap_or_else(|Wrong(status, error)| {
-        let mut answer = json(status, &Fault { error });
+pub(super) async fn handle(
+    state: &Arc<State>,
+    exchange: &Exchange,
+    request: Request<Incoming>,
+) -> ApiResponse {
+    let result = respond(state, exchange, request).await;
+    result.unwrap_or_else(|ApiError(status, error)| {
+        let mut response = json(status, &Fault { error });
         if status == StatusCode::UNAUTHORIZED {
-            answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if status == StatusCode::METHOD_NOT_ALLOWED {
-            answer.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, POST"));
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, POST"));
         }
-        answer
+        response
     })
 }
 
-async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<Answer> {
+async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
     let credentials = state.credentials();
     let host = check_host(request.headers(), !credentials.token.is_empty())?;
     let path = request.uri().path();
-    let is_look = matches!(*request.method(), Method::GET | Method::HEAD);
-    if let Some((content_type, content)) = web::file(path).filter(|_| is_look) {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    if let Some((content_type, content)) = web::file(path).filter(|_| is_read) {
         // Static files reveal nothing about this server, so other sites may link to them.
         return Ok(with_type(StatusCode::OK, content_type, content));
     }
     check_page(request.headers(), host)?;
     match path {
-        "/livez" if is_look => return Ok(text(StatusCode::OK, "live\n")),
-        "/readyz" if is_look => {
-            let (overview, node) = state.look();
+        "/livez" if is_read => return Ok(text(StatusCode::OK, "live\n")),
+        "/readyz" if is_read => {
+            let (overview, node) = state.snapshot();
             let (is_ready, remark) = readiness(overview.readiness, node.as_ref());
             let remark = remark.map(|remark| format!(": {remark}")).unwrap_or_default();
             return Ok(match is_ready {
@@ -88,11 +92,11 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
                 false => text(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready{remark}\n")),
             });
         }
-        _ => check_token(request.headers(), &credentials.token, &credentials.read_token, is_look)?,
+        _ => check_token(request.headers(), &credentials.token, &credentials.read_token, is_read)?,
     }
     let query = Query(request.uri().query().unwrap_or_default());
     if path.starts_with("/api/lock") {
-        check_knows_locks(state)?;
+        check_is_leader(state)?;
     }
     if request.method() == Method::POST && path == "/api/cluster" {
         return change_cluster(state, exchange, request).await;
@@ -101,8 +105,8 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         let key = named_key(path, "/break", query)?;
         return break_lock(state, exchange, key, request).await;
     }
-    if !is_look {
-        return Err(Wrong(
+    if !is_read {
+        return Err(ApiError(
             StatusCode::METHOD_NOT_ALLOWED,
             format!("method {} is not allowed; use GET, HEAD or POST", request.method()),
         ));
@@ -110,16 +114,16 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
     Ok(match path {
         "/metrics" => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", state.metrics()),
         "/api/status" => {
-            let (overview, node) = state.look();
+            let (overview, node) = state.snapshot();
             let status = view::status(&overview, node, credentials.certificate_end);
             let status = Diagnosed::new(status, state.diagnostics().into_iter().collect());
             let is_joint = state.node.as_ref().map(|node| node.is_joint());
             json(StatusCode::OK, &FullStatus { status, is_joint })
         }
         "/api/events" => {
-            let events = state.live.watch(state, exchange.clone()).ok_or_else(|| {
-                let why = format!("limit of {PAGES} event streams reached; close another web UI tab");
-                Wrong(StatusCode::SERVICE_UNAVAILABLE, why)
+            let events = state.live.subscribe(state, exchange.clone()).ok_or_else(|| {
+                let why = format!("limit of {MAX_STREAMS} event streams reached; close another web UI tab");
+                ApiError(StatusCode::SERVICE_UNAVAILABLE, why)
             })?;
             with_body(StatusCode::OK, "text/event-stream", Either::Right(events))
         }
@@ -128,21 +132,21 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => {
             let key = named_key(path, "", query)?;
-            let name = checked(&key)?;
-            let found = view::details(&*state.server, name, QUEUE);
+            let name = parse_key(&key)?;
+            let found = view::details(&*state.server, name, MAX_WAITERS);
             json(StatusCode::OK, &found.ok_or_else(|| not_held(&*state.server, name))?)
         }
     })
 }
 
 /// Fails on a cluster node that is not the leader, because only the leader tracks holders and waiters.
-fn check_knows_locks(state: &State) -> Result<()> {
+fn check_is_leader(state: &State) -> Result<()> {
     match state.server.overview().readiness {
         Err(why @ (NotReady::Moved | NotReady::NoLeader)) => {
             let leader = state.node.as_ref().and_then(|node| node.look()?.status.leader);
             let whom = leader.map_or_else(|| "the leader".to_owned(), |id| format!("node {id}"));
             let why = format!("lock state is unavailable on this node: {why}; query {whom}");
-            Err(Wrong(StatusCode::SERVICE_UNAVAILABLE, why))
+            Err(ApiError(StatusCode::SERVICE_UNAVAILABLE, why))
         }
         _ => Ok(()),
     }
@@ -153,29 +157,29 @@ async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<LabeledLocks> {
     let (from, limit) = (query.value("from")?.unwrap_or(0), query.limit()?);
     let after = query.text("after").map(Cow::into_owned);
     if after.is_some() && order != Some(Order::Key) {
-        return Err(bad("`after` requires order=key"));
+        return Err(bad_request("`after` requires order=key"));
     }
     let (prefix, server) = (prefix.into_owned(), Arc::clone(&state.server));
-    let walk = spawn_blocking(move || {
+    let scan = spawn_blocking(move || {
         let (found, next, rest) = match order {
             Some(order) => {
-                let found = walk::first(&*server, &prefix, order, after.as_deref(), limit);
+                let found = scan::first(&*server, &prefix, order, after.as_deref(), limit);
                 (found.holds, None, Some((found.before as u64, found.behind as u64)))
             }
             None => {
-                let (found, next) = walk::page(&*server, &prefix, from, limit);
+                let (found, next) = scan::page(&*server, &prefix, from, limit);
                 (found, next, None)
             }
         };
         let (before, behind) = rest.unzip();
         LabeledLocks {
-            locks: found.iter().map(|hold| view::shown(&*server, hold)).collect(),
+            locks: found.iter().map(|hold| view::lock_view(&*server, hold)).collect(),
             next,
             before,
             behind,
         }
     });
-    walk.await.map_err(|error| Wrong(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    scan.await.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
 fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
@@ -191,39 +195,39 @@ fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
 }
 
 fn node(state: &State) -> Result<&dyn Clustered> {
-    let alone = || Wrong(StatusCode::NOT_FOUND, "this server is not a cluster node".to_owned());
-    state.node.as_deref().ok_or_else(alone)
+    let standalone = || ApiError(StatusCode::NOT_FOUND, "this server is not a cluster node".to_owned());
+    state.node.as_deref().ok_or_else(standalone)
 }
 
 async fn change_cluster(
     state: &Arc<State>,
     exchange: &Exchange,
     request: Request<Incoming>,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let node = node(state)?;
-    let Change { change, by } = said(request).await?;
-    warn!(peer = %exchange.peer, by = shortened(by), %change, "cluster change requested");
+    let Change { change, by } = read_json(request).await?;
+    warn!(peer = %exchange.peer, by = truncated(by), %change, "cluster change requested");
     node.change(change.clone()).await?;
     Ok(json(StatusCode::OK, &change))
 }
 
 /// Reads and parses a JSON request body.
-async fn said<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T> {
+async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T> {
     // HTML forms cannot send this content type, which prevents cross-site form posts.
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|given| {
         given.as_bytes().split(|&byte| byte == b';').next().is_some_and(|given| given == b"application/json")
     });
     if !is_json {
         let why = "the Content-Type must be application/json".to_owned();
-        return Err(Wrong(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
+        return Err(ApiError(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
     let body = Limited::new(request.into_body(), MAX_BODY).collect().await;
-    let body = body.map_err(|error| Wrong(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
-    serde_json::from_slice(&body.to_bytes()).map_err(|error| bad(&error))
+    let body = body.map_err(|error| ApiError(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+    serde_json::from_slice(&body.to_bytes()).map_err(|error| bad_request(&error))
 }
 
-fn shortened(said: Option<String>) -> String {
-    said.unwrap_or_default().chars().take(MAX_SAID).collect()
+fn truncated(text: Option<String>) -> String {
+    text.unwrap_or_default().chars().take(MAX_LOGGED_CHARS).collect()
 }
 
 async fn break_lock(
@@ -231,25 +235,25 @@ async fn break_lock(
     exchange: &Exchange,
     key: String,
     request: Request<Incoming>,
-) -> Result<Answer> {
-    let Break { token, by, reason } = said(request).await?;
-    let seen = Token::new(token).ok_or_else(|| bad("token must not be 0"))?;
-    let name = checked(&key)?;
+) -> Result<ApiResponse> {
+    let Break { token, by, reason } = read_json(request).await?;
+    let seen = Token::new(token).ok_or_else(|| bad_request("token must not be 0"))?;
+    let name = parse_key(&key)?;
     // A token's key set never changes, so it is safe to read it before breaking the hold.
     let found = state.server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
     let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
     let is_broken = state.server.break_hold(name, seen);
-    if !is_broken.map_err(|error| Wrong(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))? {
+    if !is_broken.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))? {
         return Err(match state.server.inspect(name, 0) {
             None => not_held(&*state.server, name),
             Some((hold, _)) => {
                 let why =
                     format!("token {token} no longer holds the lock; the current token is {}", hold.token);
-                Wrong(StatusCode::CONFLICT, why)
+                ApiError(StatusCode::CONFLICT, why)
             }
         });
     }
-    let (by, reason) = (shortened(by), shortened(reason));
+    let (by, reason) = (truncated(by), truncated(reason));
     // Keys contain no spaces.
     warn!(peer = %exchange.peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
     Ok(json(StatusCode::OK, &Broken { key, token, others }))
@@ -266,17 +270,17 @@ impl<'a> Query<'a> {
 
     fn value<T: FromStr<Err: ToString>>(self, name: &str) -> Result<Option<T>> {
         let parse = |text: Cow<'_, str>| {
-            text.parse().map_err(|error: T::Err| bad(&format!("{name}: {}", error.to_string())))
+            text.parse().map_err(|error: T::Err| bad_request(&format!("{name}: {}", error.to_string())))
         };
         self.text(name).map(parse).transpose()
     }
 
     fn limit(self) -> Result<usize> {
-        let limit = self.value("limit")?.unwrap_or(PAGE);
+        let limit = self.value("limit")?.unwrap_or(DEFAULT_PAGE);
         if (1..=MAX_PAGE).contains(&limit) {
             Ok(limit)
         } else {
-            Err(bad(&format!("limit: {limit} is out of range (1 to {MAX_PAGE})")))
+            Err(bad_request(&format!("limit: {limit} is out of range (1 to {MAX_PAGE})")))
         }
     }
 }
@@ -287,26 +291,29 @@ impl<'a> Query<'a> {
 fn named_key(path: &str, action: &str, query: Query<'_>) -> Result<String> {
     let rest = path.strip_suffix(action).unwrap_or_default();
     if rest == "/api/lock" {
-        return query.text("key").map(Cow::into_owned).ok_or_else(|| bad("the `key` parameter is missing"));
+        return query
+            .text("key")
+            .map(Cow::into_owned)
+            .ok_or_else(|| bad_request("the `key` parameter is missing"));
     }
     let text = rest.strip_prefix("/api/locks/").ok_or_else(|| unknown(path))?;
-    let decoded = percent_decode_str(text).decode_utf8().map_err(|error| bad(&error))?;
+    let decoded = percent_decode_str(text).decode_utf8().map_err(|error| bad_request(&error))?;
     Ok(decoded.into_owned())
 }
 
-fn checked(key: &str) -> Result<KeyRef<'_>> {
-    KeyRef::new(key.as_bytes()).map_err(|error| bad(&error))
+fn parse_key(key: &str) -> Result<KeyRef<'_>> {
+    KeyRef::new(key.as_bytes()).map_err(|error| bad_request(&error))
 }
 
-fn bad(why: &(impl ToString + ?Sized)) -> Wrong {
-    Wrong(StatusCode::BAD_REQUEST, why.to_string())
+fn bad_request(why: &(impl ToString + ?Sized)) -> ApiError {
+    ApiError(StatusCode::BAD_REQUEST, why.to_string())
 }
 
-fn unknown(path: &str) -> Wrong {
-    Wrong(StatusCode::NOT_FOUND, format!("unknown path {path}"))
+fn unknown(path: &str) -> ApiError {
+    ApiError(StatusCode::NOT_FOUND, format!("unknown path {path}"))
 }
 
-fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> Wrong {
+fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> ApiError {
     let key = EscapedKey(name.as_str());
     let why = match server.kept_for(name) {
         0 => format!("{key} is not held"),
@@ -314,17 +321,17 @@ fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> Wrong {
             format!("{key} is not held, but is reserved for a multi-key acquire ({waiters} waiting)")
         }
     };
-    Wrong(StatusCode::NOT_FOUND, why)
+    ApiError(StatusCode::NOT_FOUND, why)
 }
 
-impl From<Refusal> for Wrong {
+impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         let status = if refusal == Refusal::Token { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
-        Self(status, refusal.why().to_owned())
+        Self(status, refusal.message().to_owned())
     }
 }
 
-impl From<NotDone> for Wrong {
+impl From<NotDone> for ApiError {
     fn from(why: NotDone) -> Self {
         match why {
             NotDone::Refused(why) => Self(StatusCode::CONFLICT, why),
@@ -333,17 +340,17 @@ impl From<NotDone> for Wrong {
     }
 }
 
-fn json(status: StatusCode, content: &impl Serialize) -> Answer {
-    let mut text = serde_json::to_vec(content).expect("plain structs have a form in JSON");
+fn json(status: StatusCode, content: &impl Serialize) -> ApiResponse {
+    let mut text = serde_json::to_vec(content).expect("plain structs serialize to JSON");
     text.push(b'\n');
     with_type(status, "application/json", text)
 }
 
-fn text(status: StatusCode, text: &str) -> Answer {
+fn text(status: StatusCode, text: &str) -> ApiResponse {
     with_type(status, "text/plain; charset=utf-8", text.to_owned())
 }
 
-fn with_type(status: StatusCode, content_type: &'static str, content: impl Into<Bytes>) -> Answer {
+fn with_type(status: StatusCode, content_type: &'static str, content: impl Into<Bytes>) -> ApiResponse {
     with_body(status, content_type, Either::Left(Full::new(content.into())))
 }
 
@@ -351,9 +358,9 @@ fn with_body(
     status: StatusCode,
     content_type: &'static str,
     body: Either<Full<Bytes>, Channel<Bytes>>,
-) -> Answer {
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
+) -> ApiResponse {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
     for (name, value) in [
         (CONTENT_TYPE, content_type),
         (CACHE_CONTROL, "no-store"),
@@ -361,7 +368,7 @@ fn with_body(
         (REFERRER_POLICY, "no-referrer"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ] {
-        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    answer
+    response
 }

@@ -20,18 +20,18 @@ use super::{State, routes};
 use crate::ADMIN_CONNECTIONS as CONNECTIONS;
 
 /// The timeout for reading a request's headers.
-const HEAD: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a request's headers, in bytes.
-const HEAD_LEN: usize = 16 * 1024;
+const MAX_HEADER_LEN: usize = 16 * 1024;
 /// The delay before retrying a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts and serves connections until the process exits.
 pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        let permit = Arc::clone(&room).acquire_owned().await.map_err(io::Error::other)?;
+        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let state = Arc::clone(&state);
@@ -60,12 +60,12 @@ async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchan
     let credentials = state.credentials();
     let exchanged = async {
         match &credentials.tls {
-            None => answer(stream, &exchange, state).await,
+            None => serve_http(stream, &exchange, state).await,
             #[cfg(feature = "tls")]
             Some(tls) => {
                 let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(tls.config()));
                 match acceptor.accept(stream).await {
-                    Ok(stream) => answer(stream, &exchange, state).await,
+                    Ok(stream) => serve_http(stream, &exchange, state).await,
                     Err(error) => {
                         debug!(%peer, %error, "TLS handshake failed on an admin connection");
                     }
@@ -77,20 +77,20 @@ async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchan
     };
     tokio::select! {
         () = exchanged => {}
-        () = exchange.is_overdue() => debug!(%peer, "admin request timed out"),
+        () = exchange.timed_out() => debug!(%peer, "admin request timed out"),
     }
 }
 
-async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: &Exchange, state: Arc<State>) {
+async fn serve_http(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: &Exchange, state: Arc<State>) {
     let peer = exchange.peer;
     let service = service_fn(|request| {
         let state = Arc::clone(&state);
-        async move { Ok::<_, Infallible>(routes::answer(&state, exchange, request).await) }
+        async move { Ok::<_, Infallible>(routes::handle(&state, exchange, request).await) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD)
-        .max_buf_size(HEAD_LEN)
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_LEN)
         // One request per connection lets a single deadline bound the connection's lifetime.
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service)

@@ -11,19 +11,19 @@ use ticketing_proto::lock::{GateUsage, WaiterView};
 
 use super::cluster::{NodeView, readiness};
 use super::labeled::{Labeled, LabeledDetails};
+use super::scan::Hold;
 use super::schema::{Gate, Lock, Status, Totals, Waiter};
-use super::walk::Hold;
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
 }
 
-pub(super) fn shown(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<Lock> {
+pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<Lock> {
     let lock = Lock {
         key: hold.key.as_str().to_owned(),
         token: hold.token.value(),
         others: names(&hold.others),
-        held_since: ago(hold.held_for),
+        held_since: timestamp_before(hold.held_for),
         held_seconds: seconds(hold.held_for),
         lease_left_seconds: seconds(hold.lease_left),
         waiters: hold.waiters,
@@ -42,15 +42,15 @@ fn labeled<T>(inner: T, label: Option<&Label>) -> Labeled<T> {
 pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LabeledDetails> {
     let (hold, queue) = server.inspect_labeled(key, at_most)?;
     let queue =
-        queue.iter().map(|(waiter, label)| labeled(shown_waiter(server, waiter), label.as_ref())).collect();
-    Some(LabeledDetails { lock: shown(server, &hold), queue })
+        queue.iter().map(|(waiter, label)| labeled(waiter_view(server, waiter), label.as_ref())).collect();
+    Some(LabeledDetails { lock: lock_view(server, &hold), queue })
 }
 
-fn shown_waiter(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
+fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
     Waiter {
         connection: waiter.connection.value(),
         peer: peer_of(server, waiter.connection),
-        waiting_since: ago(waiter.waited),
+        waiting_since: timestamp_before(waiter.waited),
         waited_seconds: seconds(waiter.waited),
         wait_left_seconds: waiter.wait_left.map(seconds),
         lease_seconds: waiter.lease.secs(),
@@ -62,7 +62,7 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
         let GateUsage { used, limit, is_closed } = usage;
         Gate { used, limit, is_closed }
     };
-    let seen = &overview.statistics;
+    let stats = &overview.statistics;
     let (is_ready, reason) = readiness(overview.readiness, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -78,14 +78,14 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
         certificate_end: certificate_end.map(utc),
         node: node.map(|node| node.status),
         totals: Totals {
-            granted_at_once: seen.granted_at_once,
-            granted_after_wait: seen.granted_waiters,
-            timed_out: seen.timed_out,
-            busy: seen.busy,
-            released: seen.released,
-            expired: seen.expired,
-            broken: seen.broken,
-            wait_seconds: seen.waits.sum(),
+            granted_at_once: stats.granted_at_once,
+            granted_after_wait: stats.granted_waiters,
+            timed_out: stats.timed_out,
+            busy: stats.busy,
+            released: stats.released,
+            expired: stats.expired,
+            broken: stats.broken,
+            wait_seconds: stats.waits.sum(),
         },
     }
 }
@@ -99,7 +99,7 @@ pub(super) fn seconds(span: Duration) -> f64 {
     span.as_millis() as f64 / 1e3
 }
 
-fn ago(span: Duration) -> String {
+fn timestamp_before(span: Duration) -> String {
     let then = SystemTime::now().checked_sub(span).unwrap_or(UNIX_EPOCH);
     utc(then.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
 }

@@ -10,7 +10,7 @@ use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, bearer_token, read_text
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
 
-use super::slips;
+use super::mistakes;
 use crate::escape::{Escaped, EscapedKey, classify, unescape_key};
 use crate::failure::Failure;
 
@@ -98,7 +98,7 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Line<'_>>, String> {
     let (name, written) = (visible(name)?, visible(fields.next().ok_or(FORMAT)?)?);
     let fields: Vec<_> =
         fields.take_while(|field| !field.starts_with('#')).map(visible).collect::<Result<_, _>>()?;
-    slips::check_identity(name, written, &fields).map_err(|why| format!("{why}; {FORMAT}"))?;
+    mistakes::check_identity(name, written, &fields).map_err(|why| format!("{why}; {FORMAT}"))?;
     let secret = Secret::new(written.as_bytes());
     if secret.len() < MIN_SECRET {
         return Err(format!("the secret is shorter than {MIN_SECRET} bytes; {FORMAT}"));
@@ -109,7 +109,7 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Line<'_>>, String> {
     let prefixes = fields.iter().map(|field| unescape_key(field.strip_suffix('*').unwrap_or(field)));
     // This bounds the number of fields for the next check.
     let credential = Credential::new(name, secret, prefixes).map_err(|error| error.to_string())?;
-    slips::check_prefixes(&fields)?;
+    mistakes::check_prefixes(&fields)?;
     Ok(Some(Line { number, credential, fields }))
 }
 
@@ -117,21 +117,21 @@ impl Line<'_> {
     fn describe(&self) -> String {
         let show = |(at, prefix): (usize, &str)| match prefix {
             "" => "all keys".to_owned(),
-            _ if slips::may_be_secret(&self.fields, at) => format!("(field {} is hidden)", at + 3),
+            _ if mistakes::may_be_secret(&self.fields, at) => format!("(field {} is hidden)", at + 3),
             _ => EscapedKey(prefix).to_string().replace('*', r"\u{2a}"),
         };
         let prefixes: Vec<_> = self.credential.prefixes().enumerate().map(show).collect();
         let name = self.credential.name();
-        let name = if slips::name_may_be_secret(name) { "with a hidden name" } else { name };
+        let name = if mistakes::name_may_be_secret(name) { "with a hidden name" } else { name };
         format!("credential {} (line {}) covers {}", Escaped(name), self.number, prefixes.join(" "))
     }
 
     /// Describes each field that is valid, but may have been meant as something else.
     fn warnings(&self) -> impl Iterator<Item = String> {
         let secret = String::from_utf8_lossy(self.credential.secret().expose());
-        let identity = slips::identity_warning(self.credential.name(), &secret).map(str::to_owned);
+        let identity = mistakes::identity_warning(self.credential.name(), &secret).map(str::to_owned);
         let prefixes = (0..self.fields.len()).filter_map(|at| {
-            let (field, suspicion) = (at + 3, slips::suspicion(&self.fields, at)?);
+            let (field, suspicion) = (at + 3, mistakes::suspicion(&self.fields, at)?);
             Some(format!("field {field} counts as a prefix but may be {suspicion}; append `*` to confirm it"))
         });
         identity.into_iter().chain(prefixes).map(|warning| format!("line {}: {warning}", self.number))
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_are_refused_by_line_number() {
+    fn mistakes_are_rejected_with_their_line_number() {
         let comments =
             ["//", "/*", ";", ";;", "--", "%", "!", "<!--", "REM", "-", "—", "(", "[", "|", "\\", "＃", "::"];
         let mut cases: Vec<_> =

@@ -11,7 +11,7 @@ fn fields() -> Fields {
 }
 
 #[test]
-fn what_peers_chose_is_escaped_in_both_formats() {
+fn untrusted_text_is_escaped_in_both_formats() {
     let text = text_line(UNIX_EPOCH, Level::WARN, &fields());
     assert_eq!(
         text,
@@ -29,8 +29,8 @@ fn what_peers_chose_is_escaped_in_both_formats() {
 }
 
 #[test]
-fn numbers_and_truth_values_are_such_in_json() {
-    let sink = Kept::default();
+fn numbers_and_booleans_are_unquoted_in_json() {
+    let sink = Captured::default();
     let (log, flusher) = Log::start(LogFormat::Json, Level::INFO, sink.clone()).expect("a thread");
     tracing::subscriber::with_default(log, || {
         tracing::info!(suppressed = 5_u32, change = -1, is_first = true, part = -0.5, odd = f64::NAN, peer = %7, "m");
@@ -42,7 +42,7 @@ fn numbers_and_truth_values_are_such_in_json() {
 }
 
 #[test]
-fn numbers_have_the_decimals_that_they_need() {
+fn decimals_have_no_trailing_zeros() {
     for (value, text) in [(0.0, "0"), (250.0, "250"), (0.000_000_001, "0.000000001"), (12.340_5, "12.3405")] {
         assert_eq!(decimal(value).as_deref(), Some(text));
     }
@@ -50,14 +50,14 @@ fn numbers_have_the_decimals_that_they_need() {
 }
 
 #[test]
-fn libraries_are_heard_from_debug_on() {
-    let sink = Kept::default();
+fn dependencies_are_logged_only_at_debug_level() {
+    let sink = Captured::default();
     let (log, handle) = Log::start(LogFormat::Text, Level::INFO, sink.clone()).expect("a thread");
-    let say = |number: u32| tracing::error!(target: "openraft::core", number, "unreachable");
+    let emit = |number: u32| tracing::error!(target: "openraft::core", number, "unreachable");
     tracing::subscriber::with_default(log, || {
-        say(1);
+        emit(1);
         handle.log_more();
-        say(2);
+        emit(2);
     });
     handle.flush();
     let text = String::from_utf8(sink.0.lock().expect("no panic").clone()).expect("UTF-8");
@@ -65,23 +65,23 @@ fn libraries_are_heard_from_debug_on() {
 }
 
 #[test]
-fn the_level_changes_while_it_runs_and_keys_keep_their_quotes() {
-    let sink = Kept::default();
+fn level_changes_at_runtime_and_keys_stay_quoted() {
+    let sink = Captured::default();
     let (log, handle) = Log::start(LogFormat::Text, Level::INFO, sink.clone()).expect("a thread");
-    let say = |number: u32| tracing::debug!(number, key = ?"a \"b\" c=\n", odd = %"\" x=", "said");
+    let emit = |number: u32| tracing::debug!(number, key = ?"a \"b\" c=\n", odd = %"\" x=", "said");
     tracing::subscriber::with_default(log, || {
-        say(1);
+        emit(1);
         handle.log_more();
         assert_eq!(handle.level(), Level::DEBUG);
-        say(2);
+        emit(2);
         handle.log_as_before();
-        say(3);
+        emit(3);
     });
     handle.flush();
     let text = String::from_utf8(sink.0.lock().expect("no panic").clone()).expect("UTF-8");
-    let said: Vec<&str> =
-        text.lines().filter_map(|line| line.split_once("DEBUG ")).map(|(_, said)| said).collect();
-    assert_eq!(said, [r#"said number=2 key="a \"b\" c=\u{a}" odd="\" x=""#], "{text}");
+    let lines: Vec<&str> =
+        text.lines().filter_map(|line| line.split_once("DEBUG ")).map(|(_, lines)| lines).collect();
+    assert_eq!(lines, [r#"said number=2 key="a \"b\" c=\u{a}" odd="\" x=""#], "{text}");
     assert_eq!(text.matches("log level").count(), 2, "{text}");
 }
 
@@ -91,7 +91,7 @@ fn different_values_are_logged_differently() {
         (LogFormat::Text, r#"a="\"b\"" b='b' c=\u{9} d="\\u{9}" e="न्\"""#),
         (LogFormat::Json, r#""a":"\"b\"","b":"'b'","c":"\u0009","d":"\\u{9}","e":"न्\"""#),
     ] {
-        let sink = Kept::default();
+        let sink = Captured::default();
         let (log, handle) = Log::start(format, Level::INFO, sink.clone()).expect("a thread");
         tracing::subscriber::with_default(log, || {
             tracing::info!(a = "\"b\"", b = "'b'", c = "\t", d = r"\u{9}", e = ?"न्\"");
@@ -104,9 +104,9 @@ fn different_values_are_logged_differently() {
 
 /// A sink that captures its output.
 #[derive(Clone, Default)]
-struct Kept(Arc<std::sync::Mutex<Vec<u8>>>);
+struct Captured(Arc<std::sync::Mutex<Vec<u8>>>);
 
-impl io::Write for Kept {
+impl io::Write for Captured {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().expect("no panic").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -148,7 +148,7 @@ impl io::Write for Stuck {
 }
 
 fn log_many(log: &Log) {
-    for _ in 0..3 * QUEUE {
+    for _ in 0..3 * QUEUE_CAPACITY {
         match log.queue.try_send(Job::Line("line\n".to_owned())) {
             Ok(()) | Err(_) => {}
         }
@@ -156,7 +156,7 @@ fn log_many(log: &Log) {
 }
 
 #[test]
-fn a_sink_that_fails_or_is_stuck_stops_nobody() {
+fn failing_or_stalled_sink_does_not_block_logging() {
     let (log, flusher) = Log::start(LogFormat::Text, Level::INFO, Failing { left: 1 }).expect("a thread");
     log_many(&log);
     flusher.flush();
@@ -166,6 +166,6 @@ fn a_sink_that_fails_or_is_stuck_stops_nobody() {
     log_many(&log);
     let start = Instant::now();
     flusher.flush();
-    assert!(start.elapsed() < FLUSH * 4);
+    assert!(start.elapsed() < FLUSH_TIMEOUT * 4);
     drop(unblock);
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{ServerOption, Takes};
+use super::{ServerOption, ValueKind};
 use crate::values::{http_listen_address, limit};
 
 /// The configuration of the HTTP lock API, as produced by [`resolve_http`](crate::resolve_http).
@@ -32,7 +32,7 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
         summary: "Address for HTTP clients",
         help: "Address for the HTTP lock API. A bare port binds to 127.0.0.1. Clients send their secret as a \
                bearer token. Uses TLS if --tls-cert is set",
-        takes: Takes::Text("ADDR", |draft, text| {
+        kind: ValueKind::Text("ADDR", |draft, text| {
             let (address, is_https) = http_listen_address(text)?;
             (draft.http.listen, draft.needs_tls) = (Some(address), is_https);
             Ok(())
@@ -45,7 +45,7 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
         group: "HTTP lock API",
         summary: "Limit on HTTP connections",
         help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one",
-        takes: Takes::Number(|draft, text| {
+        kind: ValueKind::Number(|draft, text| {
             draft.http.max_connections = limit(text)?.get();
             Ok(())
         }),
@@ -58,7 +58,7 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
         summary: "Allow a non-loopback address without TLS",
         help: "Allow --listen-http on a non-loopback address without TLS, for example behind a proxy that \
                terminates TLS. Secrets then cross the network unencrypted",
-        takes: Takes::Switch(|draft| &mut draft.http.allow_plaintext),
+        kind: ValueKind::Switch(|draft| &mut draft.http.allow_plaintext),
         default: None,
     },
 ];

@@ -66,7 +66,7 @@ impl fmt::Display for FileId {
 }
 
 impl State {
-    pub(super) fn written(self) -> String {
+    pub(super) fn encode(self) -> String {
         let Self { tokens, leases, file } = self;
         let file = file.map(|file| format!("{FILE}{file}\n")).unwrap_or_default();
         let text = format!("{VERSION}{CURRENT}\n{TOKENS}{tokens}\n{LEASES}{leases} s\n{file}");
@@ -76,36 +76,36 @@ impl State {
 
     /// Parses a state file. The error completes a sentence that starts with the file's path.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let number = |line: Option<&str>, before: &str, behind: &str| -> Option<u64> {
-            line?.strip_prefix(before)?.strip_suffix(behind)?.parse().ok()
+        let number = |line: Option<&str>, prefix: &str, suffix: &str| -> Option<u64> {
+            line?.strip_prefix(prefix)?.strip_suffix(suffix)?.parse().ok()
         };
         let Some(versioned) = text.strip_prefix(VERSION) else {
             // Format 1 does not store the lease duration, so assume the maximum.
             let tokens = number(Some(text), TOKENS, "\n");
             return tokens
                 .map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs(), file: None })
-                .ok_or_else(damaged);
+                .ok_or_else(corrupt);
         };
         match versioned.split_once('\n') {
             Some((CURRENT, _)) => {}
             Some((version, _)) if version.parse::<u32>().is_ok() => {
                 return Err(format!("has format version {version}, which requires a newer binary"));
             }
-            _ => return Err(damaged()),
+            _ => return Err(corrupt()),
         }
         let check_at = text.len().saturating_sub(CHECK.len() + CHECK_LEN + 1);
-        let (said, check) = text.split_at_checked(check_at).ok_or_else(damaged)?;
-        let mut lines = said.lines().skip(1);
+        let (body, check) = text.split_at_checked(check_at).ok_or_else(corrupt)?;
+        let mut lines = body.lines().skip(1);
         let (tokens, leases) = (number(lines.next(), TOKENS, ""), number(lines.next(), LEASES, " s"));
         let file = lines.next().and_then(|line| FileId::parse(line.strip_prefix(FILE)?));
         match (tokens, leases) {
-            (Some(tokens), Some(leases)) if check == check_line(said) => Ok(Self { tokens, leases, file }),
-            _ => Err(damaged()),
+            (Some(tokens), Some(leases)) if check == check_line(body) => Ok(Self { tokens, leases, file }),
+            _ => Err(corrupt()),
         }
     }
 }
 
-fn damaged() -> String {
+fn corrupt() -> String {
     "is corrupt".to_owned()
 }
 

@@ -18,8 +18,8 @@ fn tokens_rise_across_restarts() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut last = 0;
     for _ in 0..3 {
-        let mut state = StateDir::open(dir.path()).expect("a good directory");
-        let first = state.first(None).expect("a start");
+        let mut state = StateDir::open(dir.path()).expect("a usable directory");
+        let first = state.first(None).expect("a first token");
         assert!(first > last);
         last = state.reserve(first).expect("reserved");
         assert_eq!(last, first + BLOCK - 1);
@@ -29,30 +29,33 @@ fn tokens_rise_across_restarts() {
 }
 
 #[test]
-fn what_leases_were_granted_is_known_to_the_next_life_until_the_server_ends_in_good_order() {
+fn quarantine_survives_crashes_and_shrinks_at_a_clean_shutdown() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut state = StateDir::open(dir.path()).expect("a fresh directory");
     assert_eq!(state.earlier_leases(), Duration::ZERO);
     state.reserve(1).expect("reserved");
     state.record_leases(secs(30)).expect("recorded");
     drop(state);
-    let mut state = StateDir::open(dir.path()).expect("it was killed");
+    let mut state = StateDir::open(dir.path()).expect("reopened after a crash");
     assert_eq!(state.earlier_leases(), secs(30));
-    state.reserve(state.first(None).expect("a start")).expect("reserved");
+    state.reserve(state.first(None).expect("a first token")).expect("reserved");
     drop(state);
-    let mut state = StateDir::open(dir.path()).expect("it was killed before the leases were over");
+    let mut state = StateDir::open(dir.path()).expect("reopened after a crash during the quarantine");
     assert_eq!(state.earlier_leases(), secs(30));
     state.end(&Left { longest: Duration::from_millis(2001), holds: None }).expect("recorded");
     // A late write, such as one from the token reservation thread, must not change the state.
     assert!(state.reserve_tokens().is_err() && state.record_leases(secs(1)).is_err());
     drop(state);
-    assert_eq!(StateDir::open(dir.path()).expect("it has ended").earlier_leases(), secs(3));
+    assert_eq!(
+        StateDir::open(dir.path()).expect("reopened after a clean shutdown").earlier_leases(),
+        secs(3)
+    );
 }
 
 #[test]
-fn the_holds_of_a_good_end_are_for_the_next_life_alone() {
+fn saved_holds_are_restored_only_by_the_next_run() {
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || StateDir::open(dir.path()).expect("a good directory");
+    let open = || StateDir::open(dir.path()).expect("a usable directory");
     let mut written = Vec::new();
     Holds::new(Token::new(7).expect("not 0"), [1, 2]).write(&mut written);
     let mut state = open();
@@ -61,16 +64,16 @@ fn the_holds_of_a_good_end_are_for_the_next_life_alone() {
     drop(state);
     assert_eq!(open().holds().map(|holds| holds.last_given()), Some(6));
     let mut state = open();
-    assert!(state.holds().is_some(), "nobody was served meanwhile");
-    state.reserve(state.first(None).expect("a start")).expect("reserved");
+    assert!(state.holds().is_some(), "opening alone keeps the holds");
+    state.reserve(state.first(None).expect("a first token")).expect("reserved");
     assert!(state.holds().is_none());
     state.restore();
     drop(state);
     let mut state = open();
-    assert!(state.holds().is_some(), "it could not begin");
-    state.reserve(state.first(None).expect("a start")).expect("reserved");
+    assert!(state.holds().is_some(), "a failed start keeps the holds");
+    state.reserve(state.first(None).expect("a first token")).expect("reserved");
     drop(state);
-    assert!(open().holds().is_none(), "it was killed");
+    assert!(open().holds().is_none(), "a crash invalidates the holds");
 }
 
 #[test]
@@ -87,7 +90,7 @@ fn extended_holds_are_saved_in_a_private_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut state = StateDir::open(dir.path()).expect("opened");
     state.reserve(1).expect("reserved");
-    fs::write(dir.path().join(NEW), "left by a failed write").expect("written");
+    fs::write(dir.path().join(TEMPORARY), "left by a failed write").expect("written");
     state.end(&Left { longest: secs(9), holds: Some(saved.clone()) }).expect("recorded");
     drop(state);
     assert_eq!(fs::metadata(dir.path().join(HOLDS)).expect("saved").mode() & 0o077, 0);
@@ -96,7 +99,7 @@ fn extended_holds_are_saved_in_a_private_file() {
 }
 
 #[test]
-fn a_file_system_that_changes_ids_on_rename_makes_no_copy() {
+fn id_change_on_rename_is_not_mistaken_for_a_copy() {
     struct Copying;
 
     impl Disk for Copying {
@@ -123,7 +126,7 @@ fn two_servers_cannot_share_a_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("made when missing");
     let state = StateDir::open(&path).expect("a fresh directory");
-    let refused = StateDir::open(&path).map(drop).expect_err("it is locked");
+    let refused = StateDir::open(&path).map(drop).expect_err("the directory is locked");
     assert_eq!(refused.code, SYSTEM);
     assert!(refused.message.contains("another server"), "{}", refused.message);
     drop(state);
@@ -131,7 +134,7 @@ fn two_servers_cannot_share_a_directory() {
 }
 
 #[test]
-fn a_given_start_counts_where_it_is_above_what_was_used() {
+fn first_token_option_is_a_lower_bound() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut state = StateDir::open(dir.path()).expect("a fresh directory");
     assert_eq!(state.first(Some(5)), Ok(5));
@@ -145,7 +148,7 @@ fn a_given_start_counts_where_it_is_above_what_was_used() {
     assert_eq!(state.first(Some(last + 7)), Ok(last + 7));
     state.reserve(u64::MAX).expect("reserved");
     let mut state = reopen(state);
-    assert!(state.first(None).is_err() && state.reserve_tokens().is_err(), "it fails closed");
+    assert!(state.first(None).is_err() && state.reserve_tokens().is_err(), "exhausted tokens fail closed");
 }
 
 #[test]
@@ -162,33 +165,33 @@ fn a_check_changes_nothing_and_needs_no_lock() {
 }
 
 #[test]
-fn a_check_sees_a_directory_that_cannot_be_made_or_is_none() {
+fn check_rejects_a_missing_parent_or_a_non_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("file");
     fs::write(&file, "").expect("written");
     for path in [dir.path().join("missing/state"), file.clone(), file.join("state")] {
-        let refused = check(&path, Some(1)).expect_err("it cannot be used");
+        let refused = check(&path, Some(1)).expect_err("an unusable path");
         assert_eq!(refused.code, SYSTEM, "{}", path.display());
-        assert!(StateDir::open(&path).is_err(), "serving says the same");
+        assert!(StateDir::open(&path).is_err(), "opening also fails");
     }
 }
 
 #[test]
-fn the_file_is_as_it_is_documented() {
+fn state_file_matches_the_documented_format() {
     let state =
         State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: Some(9) }) };
     let written = "ticketing state 2\ntokens up to 1867348242432\nleases up to 30 s\nfile 7 9\ncheck ";
-    assert!(state.written().starts_with(written), "{}", state.written());
-    assert_eq!(State::parse(&state.written()), Ok(state));
+    assert!(state.encode().starts_with(written), "{}", state.encode());
+    assert_eq!(State::parse(&state.encode()), Ok(state));
     let first_version = State { tokens: 5, leases: 250, file: None };
-    assert_eq!(State::parse("tokens up to 5\n"), Ok(first_version), "any lease may run");
-    assert!(State::parse("ticketing state 3\nwhatever").expect_err("a later one").contains("version 3"));
+    assert_eq!(State::parse("tokens up to 5\n"), Ok(first_version), "format 1 implies the maximum lease");
+    assert!(State::parse("ticketing state 3\nwhatever").expect_err("a newer format").contains("version 3"));
 }
 
 #[test]
-fn a_file_that_is_cut_torn_or_changed_in_a_single_bit_is_refused() {
-    let text = State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: None }) }
-        .written();
+fn truncated_torn_or_bit_flipped_file_is_rejected() {
+    let text =
+        State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: None }) }.encode();
     let refused = |bytes: &[u8]| State::parse(&String::from_utf8_lossy(bytes)).is_err();
     for at in 0..text.len() {
         assert!(refused(&text.as_bytes()[..at]), "cut at {at}");
@@ -206,16 +209,16 @@ fn a_file_that_is_cut_torn_or_changed_in_a_single_bit_is_refused() {
     }
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), &text[1..]).expect("written");
-    let refused = StateDir::open(dir.path()).map(drop).expect_err("it is damaged");
+    let refused = StateDir::open(dir.path()).map(drop).expect_err("a corrupt file");
     assert!(refused.code == SYSTEM && refused.message.contains("--first-token"), "{}", refused.message);
 }
 
 /// The unreadable file may record tokens that were already granted.
 #[test]
-fn a_file_that_cannot_be_read_makes_no_fresh_start() {
+fn unreadable_state_file_is_not_treated_as_missing() {
     let dir = tempfile::tempdir().expect("a directory");
-    fs::create_dir(dir.path().join(STATE)).expect("made");
-    let refused = StateDir::open(dir.path()).map(drop).expect_err("it is no file");
+    fs::create_dir(dir.path().join(STATE)).expect("created");
+    let refused = StateDir::open(dir.path()).map(drop).expect_err("not a regular file");
     assert!(refused.code == SYSTEM && refused.message.contains("cannot be read"), "{}", refused.message);
 }
 
@@ -231,7 +234,7 @@ enum Fault {
     /// The step fails without any effect.
     Refused,
     /// The step takes effect but reports an error. For a write, only some of the bytes are written.
-    Half,
+    Partial,
     /// This step and all later ones fail without any effect, as if the server had been killed.
     Killed,
 }
@@ -242,7 +245,7 @@ impl Faulty {
         match self.fault {
             Fault::Killed if step >= self.at => {}
             Fault::Refused if step == self.at => {}
-            Fault::Half if step == self.at => drop(done()?),
+            Fault::Partial if step == self.at => drop(done()?),
             _ => return done(),
         }
         Err(io::ErrorKind::StorageFull.into())
@@ -268,8 +271,8 @@ impl Disk for Faulty {
 /// Injects a fault at each step in turn. The next run must account for every token and lease that this run
 /// could have granted.
 #[test]
-fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotten() {
-    for fault in [Fault::Refused, Fault::Half, Fault::Killed] {
+fn no_write_fault_repeats_a_token_or_forgets_a_lease() {
+    for fault in [Fault::Refused, Fault::Partial, Fault::Killed] {
         for at in 0.. {
             let dir = tempfile::tempdir().expect("a directory");
             let (mut granted, mut longest) = (0, Duration::ZERO);
@@ -293,8 +296,8 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
                 }
             }
             drop(state);
-            let next = open().expect("the file is whole");
-            assert!(next.first(None).expect("a start") > granted, "{fault:?} at {at}");
+            let next = open().expect("the state file is intact");
+            assert!(next.first(None).expect("a first token") > granted, "{fault:?} at {at}");
             assert!(next.earlier_leases() >= longest, "{fault:?} at {at}");
             if steps.load(Ordering::Relaxed) <= at {
                 break;
@@ -304,11 +307,11 @@ fn wherever_a_change_fails_or_ends_no_token_comes_again_and_no_lease_is_forgotte
 }
 
 #[test]
-fn a_record_behind_a_lock_is_what_servers_take() {
+fn write_errors_propagate_through_the_record_trait() {
     let dir = tempfile::tempdir().expect("a directory");
     let state = Arc::new(Mutex::new(StateDir::open(dir.path()).expect("a fresh directory")));
     let record: Arc<Mutex<dyn Record>> = state;
-    fs::create_dir(dir.path().join(NEW)).expect("something in the way");
+    fs::create_dir(dir.path().join(TEMPORARY)).expect("something in the way");
     assert!(record.lock().expect("no panic").reserve_tokens().is_err());
 }
 
@@ -376,7 +379,7 @@ fn released_state_files_keep_their_tokens_and_quarantine() {
         assert_eq!((state.first(None).expect("a token"), state.earlier_leases()), expected, "{name}");
         assert!(state.holds().is_none(), "{name}");
         drop(state);
-        let node = Legacy::open(dir.path()).expect("opened").expect("a standalone state");
+        let node = StandaloneState::open(dir.path()).expect("opened").expect("a standalone state");
         assert_eq!((node.first(None).expect("a token"), node.leases(MAX_LEASE)), expected, "{name}");
     }
 }

@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::admin::exchange::EXCHANGE;
-use crate::admin::live::PAGES;
+use crate::admin::exchange::REQUEST_TIMEOUT;
+use crate::admin::live::MAX_STREAMS;
 use crate::admin::{Admin, Credentials};
 use crate::credentials::{Access, Loaded};
 
@@ -21,11 +21,11 @@ const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr
 const LIVE: &[u8] = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 /// A stub server for requests that do not access server state.
-struct Nobody;
+struct StubServer;
 
-impl Overseen for Nobody {
+impl Overseen for StubServer {
     fn overview(&self) -> Overview {
-        unreachable!("nobody asks")
+        unreachable!("not called by these tests")
     }
 
     fn list(&self, _: u32, _: &[u8], _: &mut Vec<HoldView>) -> Option<u32> {
@@ -49,20 +49,20 @@ impl Overseen for Nobody {
     }
 
     fn addresses(&self) -> &Addresses {
-        unreachable!("nobody asks")
+        unreachable!("not called by these tests")
     }
 }
 
 fn state() -> Arc<State> {
-    Arc::new(State::new(Arc::new(Nobody), None, Credentials::new(&Loaded::default(), &Access::default())))
+    Arc::new(State::new(Arc::new(StubServer), None, Credentials::new(&Loaded::default(), &Access::default())))
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reads_or_writes_slowly_is_given_up() {
-    for (request, limit) in [(LIVE, EXCHANGE), (&LIVE[..20], HEAD)] {
+async fn slow_clients_time_out() {
+    for (request, limit) in [(LIVE, REQUEST_TIMEOUT), (&LIVE[..20], HEADER_TIMEOUT)] {
         // The buffer is too small for the response, and the client never reads.
         let (mut operator, stream) = duplex(LIVE.len());
-        operator.write_all(request).await.expect("there is room");
+        operator.write_all(request).await.expect("spare capacity");
         let start = Instant::now();
         serve_one(stream, Exchange::begin(PEER), state()).await;
         assert_eq!(start.elapsed().as_secs(), limit.as_secs());
@@ -70,31 +70,31 @@ async fn who_reads_or_writes_slowly_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn beyond_so_many_connections_others_wait_for_one_to_end() {
+async fn connections_over_the_limit_wait_for_a_free_slot() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("a socket");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(serve(listener, state()));
-    let ask = async || {
-        let (start, mut answer) = (Instant::now(), String::new());
-        let mut operator = TcpStream::connect(address).await.expect("it listens");
+    let request = async || {
+        let (start, mut response) = (Instant::now(), String::new());
+        let mut operator = TcpStream::connect(address).await.expect("connected");
         operator.write_all(LIVE).await.expect("sent");
-        operator.read_to_string(&mut answer).await.expect("an answer");
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        operator.read_to_string(&mut response).await.expect("a response");
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         start.elapsed()
     };
     let mut silent = Vec::new();
     for _ in 1..CONNECTIONS {
-        silent.push(TcpStream::connect(address).await.expect("it listens"));
+        silent.push(TcpStream::connect(address).await.expect("connected"));
     }
-    assert!(ask().await < HEAD, "there is room for one");
-    silent.push(TcpStream::connect(address).await.expect("it listens"));
-    assert!(ask().await >= HEAD, "it waits until the first silent ones are given up");
+    assert!(request().await < HEADER_TIMEOUT, "one slot is free");
+    silent.push(TcpStream::connect(address).await.expect("connected"));
+    assert!(request().await >= HEADER_TIMEOUT, "the request waits until an idle connection times out");
 }
 
 /// Opens a connection with a buffer of the given size. Returns the client's end and the task that serves it.
-fn watch(state: &Arc<State>, room: usize) -> (DuplexStream, JoinHandle<()>) {
-    let (page, stream) = duplex(room);
+fn subscribe(state: &Arc<State>, capacity: usize) -> (DuplexStream, JoinHandle<()>) {
+    let (page, stream) = duplex(capacity);
     let state = Arc::clone(state);
     let served = tokio::spawn(async move {
         serve_one(stream, Exchange::begin(PEER), state).await;
@@ -105,72 +105,72 @@ fn watch(state: &Arc<State>, room: usize) -> (DuplexStream, JoinHandle<()>) {
 const WATCH: &[u8] = b"GET /api/events HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 /// Returns a state that publishes an event every second.
-fn with_news() -> Arc<State> {
+fn with_events() -> Arc<State> {
     let state = state();
-    let told = Arc::clone(&state);
+    let publisher = Arc::clone(&state);
     tokio::spawn(async move {
         loop {
             sleep(Duration::from_secs(1)).await;
-            told.live.tell(&"x".repeat(4096));
+            publisher.live.publish(&"x".repeat(4096));
         }
     });
     state
 }
 
 async fn status_of(page: &mut DuplexStream) -> String {
-    page.write_all(WATCH).await.expect("there is room");
+    page.write_all(WATCH).await.expect("spare capacity");
     let mut line = [0; "HTTP/1.1 200".len()];
-    page.read_exact(&mut line).await.expect("an answer");
+    page.read_exact(&mut line).await.expect("a response");
     String::from_utf8_lossy(&line[9..]).into_owned()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_is_told_for_as_long_as_it_reads() {
-    let state = with_news();
+async fn event_stream_stays_open_while_the_client_reads() {
+    let state = with_events();
     let start = Instant::now();
-    let (mut reading, served) = watch(&state, 1 << 16);
-    let (mut silent, given_up) = watch(&state, 1 << 10);
+    let (mut reading, served) = subscribe(&state, 1 << 16);
+    let (mut silent, timed_out) = subscribe(&state, 1 << 10);
     assert_eq!([status_of(&mut reading).await, status_of(&mut silent).await], ["200", "200"]);
     let reader = tokio::spawn(async move {
         let mut seen = 0;
-        let mut space = [0; 1 << 13];
-        while start.elapsed() < 10 * EXCHANGE {
-            seen += reading.read(&mut space).await.expect("it is told more");
+        let mut buf = [0; 1 << 13];
+        while start.elapsed() < 10 * REQUEST_TIMEOUT {
+            seen += reading.read(&mut buf).await.expect("more events");
         }
         seen
     });
-    given_up.await.expect("no panic");
-    assert!((EXCHANGE..2 * EXCHANGE).contains(&start.elapsed()), "{:?}", start.elapsed());
-    let seconds = usize::try_from(EXCHANGE.as_secs()).expect("few");
-    assert!(reader.await.expect("no panic") > 9 * seconds * 4096, "it misses nothing");
-    served.await.expect("who leaves is noticed");
+    timed_out.await.expect("no panic");
+    assert!((REQUEST_TIMEOUT..2 * REQUEST_TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
+    let seconds = usize::try_from(REQUEST_TIMEOUT.as_secs()).expect("fits in usize");
+    assert!(reader.await.expect("no panic") > 9 * seconds * 4096, "no event is skipped");
+    served.await.expect("the task exits when the client disconnects");
 }
 
 #[tokio::test(start_paused = true)]
-async fn so_many_pages_are_told_and_no_more() {
-    let state = with_news();
+async fn event_streams_are_limited() {
+    let state = with_events();
     let mut pages = Vec::new();
-    for _ in 0..PAGES {
-        let (mut page, served) = watch(&state, 1 << 16);
+    for _ in 0..MAX_STREAMS {
+        let (mut page, served) = subscribe(&state, 1 << 16);
         assert_eq!(status_of(&mut page).await, "200");
         pages.push((page, served));
     }
-    assert_eq!(status_of(&mut watch(&state, 1 << 16).0).await, "503");
-    let (page, served) = pages.pop().expect("there are some");
+    assert_eq!(status_of(&mut subscribe(&state, 1 << 16).0).await, "503");
+    let (page, served) = pages.pop().expect("an open stream");
     drop(page);
     served.await.expect("no panic");
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(status_of(&mut watch(&state, 1 << 16).0).await, "200", "there is room again");
+    assert_eq!(status_of(&mut subscribe(&state, 1 << 16).0).await, "200", "a slot is free again");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_had_another_token_is_told_no_more() {
-    let state = with_news();
+async fn token_change_closes_event_streams() {
+    let state = with_events();
     let admin = Admin { state: Arc::clone(&state) };
-    let (mut page, served) = watch(&state, 1 << 20);
+    let (mut page, served) = subscribe(&state, 1 << 20);
     assert_eq!(status_of(&mut page).await, "200");
     admin.reload(&Loaded::default());
-    sleep(2 * EXCHANGE).await;
+    sleep(2 * REQUEST_TIMEOUT).await;
     assert!(!served.is_finished(), "the token is the same");
     let admin_token = Secret::new(*b"another token for operators");
     admin.reload(&Loaded { admin_token, ..Loaded::default() });

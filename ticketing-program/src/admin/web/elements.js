@@ -18,7 +18,7 @@ export function write(element, text) {
 }
 
 /** Shows a message in an element, or hides the element if there is no message. */
-export function say(element, text) {
+export function showMessage(element, text) {
   write(element, text ?? "");
   element.hidden = !text;
 }
@@ -27,7 +27,7 @@ export function say(element, text) {
  * Renders `items` as the children of `parent`. Each item reuses the child with the same name, which preserves
  * focus. If the focused child is removed, focus moves to the enclosing section.
  */
-export function each(parent, items, name, create, fill) {
+export function renderList(parent, items, name, create, fill) {
   const focused = parent.contains(document.activeElement) ? document.activeElement : null;
   const known = new Map([...parent.children].map((child) => [child.dataset.name, child]));
   const children = items.map((item) => {
@@ -80,10 +80,10 @@ const numbers = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 export const count = (number) => numbers.format(number);
 
 /** Formats a count with its singular or plural noun. */
-export const some = (number, one, more) => `${count(number)} ${number === 1 ? one : more}`;
+export const plural = (number, one, more) => `${count(number)} ${number === 1 ? one : more}`;
 
 /** Formats a duration in seconds, with less precision for longer durations. */
-export function span(seconds) {
+export function duration(seconds) {
   const text = (number, unit) => `${number}\u00a0${unit}`;
   if (seconds < 0.9995) return text(Math.round(seconds * 1000), "ms");
   if (seconds < 59.95) return text(Number.isInteger(seconds) ? seconds : seconds.toFixed(1), "s");
@@ -94,10 +94,10 @@ export function span(seconds) {
 }
 
 /** Formats a timestamp as the local time of day. */
-export const clock = (time) => new Date(time).toLocaleTimeString("en-GB");
+export const timeOfDay = (time) => new Date(time).toLocaleTimeString("en-GB");
 
 /** Returns the address of a holder or waiter, or a placeholder if it has none. */
-export function from(party) {
+export function addressOf(party) {
   // A lock outlives the connection that acquired it.
   return party.peer ?? (party.connection === null ? "(unknown)" : "(disconnected)");
 }
@@ -106,7 +106,7 @@ export function from(party) {
  * Returns the label of a holder or waiter, or else its address. Unicode isolates keep a right-to-left label
  * from reordering the surrounding text.
  */
-export const who = (party) => (party.label ? `\u2068${escaped(party.label)}\u2069` : from(party));
+export const displayName = (party) => (party.label ? `\u2068${escaped(party.label)}\u2069` : addressOf(party));
 
 /** Draws a sparkline, scaled to the largest value. */
 export function draw(svg, values) {

@@ -1,8 +1,11 @@
 // The web UI's entry point. Renders the server's event stream and polls the cluster status.
 
-import { clock, count, draw, each, fillCells, find, make, say, some, span, who, write } from "./elements.js";
+import {
+  count, displayName, draw, duration, fillCells, find, make,
+  plural, renderList, showMessage, timeOfDay, write,
+} from "./elements.js";
 import { keyButton, refreshLocks, refreshOpened } from "./locks.js";
-import { Refusal, events, hasToken, isSeen, look, useToken } from "./server.js";
+import { ApiError, events, getJson, hasToken, useToken, whenVisible } from "./server.js";
 
 const RETRY_MS = 1000;
 /** The polling interval for the cluster status. */
@@ -17,7 +20,7 @@ function show(server) {
   version ??= server.version;
   if (server.version !== version) location.reload();
   const { node, recent } = server;
-  label(server.is_ready ? "Ready" : "Not ready", server.is_ready ? "good" : "bad");
+  setBadge(server.is_ready ? "Ready" : "Not ready", server.is_ready ? "good" : "bad");
   const about = [`version ${server.version}`];
   if (node) about.unshift(`node ${node.id}`);
   if (server.reason) about.unshift(server.reason);
@@ -28,25 +31,25 @@ function show(server) {
   write(find("last-token"), `last token ${server.last_token}`);
   write(find("waiters"), count(server.waiters.used));
   const oldest = server.oldest_wait_seconds;
-  write(find("oldest-wait"), oldest === null ? "no waiters" : `longest wait ${span(oldest)}`);
+  write(find("oldest-wait"), oldest === null ? "no waiters" : `longest wait ${duration(oldest)}`);
   const rate = recent.granted_per_second;
   write(find("grants"), rate < 10 ? rate : count(rate));
   const step = recent.graphs.step_seconds;
-  const period = `in the last ${span(Math.ceil(recent.seconds / step) * step)}`;
+  const period = `in the last ${duration(Math.ceil(recent.seconds / step) * step)}`;
   write(find("period"), `graphs: ${period}`);
   write(find("wrong-period"), period);
   draw(find("keys-graph"), recent.graphs.keys);
   draw(find("waiters-graph"), recent.graphs.waiters);
   draw(find("grants-graph"), recent.graphs.granted_per_second);
-  for (const share of ["p50", "p90", "p99"]) write(find(share), recent.waits ? span(recent.waits[share]) : "–");
-  write(find("waited"), `${some(recent.waits?.count ?? 0, "queued grant", "queued grants")} ${period}`);
+  for (const share of ["p50", "p90", "p99"]) write(find(share), recent.waits ? duration(recent.waits[share]) : "–");
+  write(find("waited"), `${plural(recent.waits?.count ?? 0, "queued grant", "queued grants")} ${period}`);
   for (const what of ["expired", "timed_out", "busy", "broken"]) write(find(what.replace("_", "-")), count(recent[what]));
   showGates(server);
-  write(find("connections"), some(server.connections, "connection", "connections"));
+  write(find("connections"), plural(server.connections, "connection", "connections"));
 
   const knowsLocks = !node || node.is_leading;
   for (const id of ["queues-section", "locks-section", "links"]) find(id).hidden = !knowsLocks;
-  say(find("elsewhere"), knowsLocks ? null : elsewhere(node));
+  showMessage(find("elsewhere"), knowsLocks ? null : elsewhere(node));
   showQueues(server.queues);
   if (knowsLocks) refreshLocks();
   refreshOpened();
@@ -55,7 +58,7 @@ function show(server) {
 }
 
 /** Sets the readiness badge. */
-function label(word, kind) {
+function setBadge(word, kind) {
   write(find("readiness"), word);
   find("readiness").className = `badge ${kind}`;
 }
@@ -67,7 +70,7 @@ function showGates(server) {
     meter.setAttribute("aria-label", `${name}, share of the limit`);
     return make("div", {}, make("dt", {}, name), make("dd", {}, meter, make("span")));
   };
-  each(find("gates"), gates, ([name]) => name, create, (line, [, gate]) => {
+  renderList(find("gates"), gates, ([name]) => name, create, (line, [, gate]) => {
     const [meter, text] = line.lastChild.children;
     meter.value = gate.used / gate.limit;
     write(text, gate.is_closed ? "busy" : `${Math.floor((100 * gate.used) / gate.limit)}%`);
@@ -83,13 +86,13 @@ function elsewhere({ leader }) {
 function showQueues(queues) {
   find("no-queues").hidden = queues.length > 0;
   const create = (lock) => make("li", {}, make("h3", {}, keyButton(lock)), make("p"), make("ul"));
-  each(find("queues"), queues, (lock) => lock.key, create, (item, lock) => {
+  renderList(find("queues"), queues, (lock) => lock.key, create, (item, lock) => {
     const [, summary, waiters] = item.children;
-    const holder = `held by ${who(lock)} for ${span(lock.held_seconds)}`;
-    write(summary, `${some(lock.waiters, "waiter", "waiters")} · ${holder}`);
+    const holder = `held by ${displayName(lock)} for ${duration(lock.held_seconds)}`;
+    write(summary, `${plural(lock.waiters, "waiter", "waiters")} · ${holder}`);
     const line = () => make("li", {}, make("span"), make("span"), make("span"));
-    each(waiters, [...lock.queue.entries()], ([at]) => at, line, (element, [, waiter]) => {
-      fillCells(element.children, [who(waiter), `since ${clock(waiter.waiting_since)}`, span(waiter.waited_seconds)]);
+    renderList(waiters, [...lock.queue.entries()], ([at]) => at, line, (element, [, waiter]) => {
+      fillCells(element.children, [displayName(waiter), `since ${timeOfDay(waiter.waiting_since)}`, duration(waiter.waited_seconds)]);
     });
   });
 }
@@ -98,15 +101,15 @@ async function refreshCluster() {
   if (performance.now() < nextCluster) return;
   nextCluster = Infinity;
   try {
-    const cluster = await look("api/cluster");
+    const cluster = await getJson("api/cluster");
     const { diagnostics = [], leader, members, name, term } = cluster;
     write(find("leader"), leader === null ? `${name}: node ${cluster.by} cannot reach a leader` : `${name}: node ${leader} is the leader in term ${term}`);
     const warnings = diagnostics.flatMap((node) => node.warnings.map((text) => `Warning from node ${node.id}: ${text}`));
-    each(find("warnings"), warnings, (text) => text, () => make("p", { className: "notice" }), write);
+    renderList(find("warnings"), warnings, (text) => text, () => make("p", { className: "notice" }), write);
     const create = () => make("tr", {}, make("th", { scope: "row" }), ...["", "figure", "figure", ""].map((className) => make("td", { className })));
-    each(find("nodes"), members, (member) => member.id, create, (row, member) => {
+    renderList(find("nodes"), members, (member) => member.id, create, (row, member) => {
       const role = member.id === leader ? "leader" : member.is_voter ? "follower" : "learner";
-      const heard = member.silent_seconds === null ? "–" : `${span(member.silent_seconds)} ago`;
+      const heard = member.silent_seconds === null ? "–" : `${duration(member.silent_seconds)} ago`;
       const lag = member.lag === null || member.id === leader ? "–" : count(member.lag);
       fillCells(row.children, [member.id, member.fault ?? role, lag, heard, member.client]);
       row.classList.toggle("faulty", member.fault !== null || member.is_ready === false);
@@ -118,12 +121,12 @@ async function refreshCluster() {
 }
 
 /** Shows that the connection is lost and when the displayed data was received. */
-function lose(error) {
+function showDisconnected(error) {
   console.warn(error);
-  const why = error instanceof Refusal ? error.message : "the server is unreachable";
+  const why = error instanceof ApiError ? error.message : "the server is unreachable";
   const old = lastEvent === null ? "" : ` Showing data from ${lastEvent}.`;
-  say(find("trouble"), `Disconnected: ${why}.${old} Retrying …`);
-  label("Unknown", "");
+  showMessage(find("trouble"), `Disconnected: ${why}.${old} Retrying …`);
+  setBadge("Unknown", "");
   document.body.classList.toggle("old", lastEvent !== null);
   document.title = "Disconnected: Ticketing";
 }
@@ -131,7 +134,7 @@ function lose(error) {
 /** Prompts for the admin token. If the user dismisses the dialog, the next 401 response reopens it. */
 function askForToken() {
   const dialog = find("token-dialog");
-  say(find("token-fault"), hasToken() ? "The server rejected this token." : null);
+  showMessage(find("token-fault"), hasToken() ? "The server rejected this token." : null);
   find("token").value = "";
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
@@ -139,13 +142,13 @@ function askForToken() {
 
 async function follow() {
   for (;;) {
-    await isSeen();
+    await whenVisible();
     try {
       for await (const server of events()) {
         find("content").hidden = false;
-        say(find("trouble"), null);
+        showMessage(find("trouble"), null);
         document.body.classList.remove("old");
-        lastEvent = clock(Date.now());
+        lastEvent = timeOfDay(Date.now());
         show(server);
       }
       throw new Error("the server closed the connection");
@@ -155,7 +158,7 @@ async function follow() {
         await askForToken();
         continue;
       }
-      lose(error);
+      showDisconnected(error);
     }
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }

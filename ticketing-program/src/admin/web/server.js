@@ -5,7 +5,7 @@ const TOKEN = "token";
 const SILENCE_MS = 5000;
 
 /** An error response from the server. */
-export class Refusal extends Error {
+export class ApiError extends Error {
   constructor(status, message) {
     super(message);
     this.status = status;
@@ -17,7 +17,7 @@ export const useToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
-export async function ask(path, options = {}) {
+export async function request(path, options = {}) {
   const headers = { "Content-Type": "application/json" };
   const token = sessionStorage.getItem(TOKEN);
   // Header values are byte strings, so send each UTF-8 byte as one character.
@@ -25,10 +25,10 @@ export async function ask(path, options = {}) {
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
   const { error } = await answer.json().catch(() => ({ error: `HTTP status ${answer.status}` }));
-  throw new Refusal(answer.status, error);
+  throw new ApiError(answer.status, error);
 }
 
-export const look = async (path) => (await ask(path)).json();
+export const getJson = async (path) => (await request(path)).json();
 
 /**
  * Yields the server's events until the stream closes or times out, or the tab is hidden. Uses `fetch`,
@@ -45,7 +45,7 @@ export async function* events() {
   };
   try {
     expect();
-    const answer = await ask("api/events", { signal: ending.signal });
+    const answer = await request("api/events", { signal: ending.signal });
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";
     for (;;) {
@@ -64,14 +64,14 @@ export async function* events() {
 }
 
 /** Resolves when the tab is visible. */
-export function isSeen() {
+export function whenVisible() {
   return new Promise((resolve) => {
-    const look = () => {
+    const check = () => {
       if (document.hidden) return;
-      document.removeEventListener("visibilitychange", look);
+      document.removeEventListener("visibilitychange", check);
       resolve();
     };
-    document.addEventListener("visibilitychange", look);
-    look();
+    document.addEventListener("visibilitychange", check);
+    check();
   });
 }

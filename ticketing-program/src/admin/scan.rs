@@ -12,7 +12,7 @@ use ticketing_proto::lock::HoldView;
 pub(super) type Hold = (HoldView, Option<Label>);
 
 /// The maximum number of holds in a batch.
-const STEP: usize = 1024;
+const BATCH: usize = 1024;
 /// The pause between batches. It is several times longer than a batch takes, so the server's mutex is free
 /// most of the time.
 const PAUSE: Duration = Duration::from_micros(100);
@@ -64,7 +64,7 @@ impl Order {
 pub(super) fn page(server: &dyn Overseen, prefix: &str, from: u32, limit: usize) -> (Vec<Hold>, Option<u32>) {
     let (mut found, mut next) = (Vec::new(), Some(from));
     while let Some(place) = next.filter(|_| found.len() < limit) {
-        next = step(server, prefix, place, &mut found);
+        next = read_batch(server, prefix, place, &mut found);
     }
     if found.len() > limit {
         found.truncate(limit);
@@ -94,31 +94,31 @@ pub(super) fn first(
 ) -> Found {
     let (mut found, mut next, mut fresh) = (Found::default(), Some(0), Vec::new());
     while let Some(place) = next {
-        next = step(server, prefix, place, &mut fresh);
+        next = read_batch(server, prefix, place, &mut fresh);
         let seen = fresh.len();
         fresh.retain(|(hold, _)| after.is_none_or(|after| hold.key.as_bytes() > after.as_bytes()));
         found.before += seen - fresh.len();
         found.holds.append(&mut fresh);
-        if found.holds.len() > limit + STEP {
+        if found.holds.len() > limit + BATCH {
             found.holds.select_nth_unstable_by(limit, |one, other| order.compare(one, other));
-            found.cut(limit);
+            found.truncate(limit);
         }
     }
     found.holds.sort_unstable_by(|one, other| order.compare(one, other));
-    found.cut(limit);
+    found.truncate(limit);
     found
 }
 
 impl Found {
-    fn cut(&mut self, limit: usize) {
+    fn truncate(&mut self, limit: usize) {
         self.behind += self.holds.len().saturating_sub(limit);
         self.holds.truncate(limit);
     }
 }
 
-fn step(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
+fn read_batch(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
     // Allocate before taking the server's mutex.
-    found.reserve(STEP);
+    found.reserve(BATCH);
     let next = server.list_labeled(from, prefix.as_bytes(), found);
     thread::sleep(PAUSE);
     next

@@ -54,7 +54,7 @@ fn admit<R: Runtime, L: Locks + Send + 'static>(
     shared.addresses.note(connection.id(), address);
     if let Err(error) = socket::configure_accepted(stream.socket()) {
         shared.log.not_set_up(address, &error);
-        return shared.end(connection);
+        return shared.disconnect(connection);
     }
     shared.log.accepted(address, wire, connection.id());
     R::spawn(Task::<R, L>::new(Arc::clone(shared), connection, stream, address));

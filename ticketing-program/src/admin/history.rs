@@ -13,24 +13,24 @@ use super::view::seconds;
 
 /// The interval between stored samples, and the number of samples that cover five minutes.
 const STEP: Duration = Duration::from_secs(5);
-const LOOKS: usize = 60;
+const SAMPLES: usize = 60;
 /// Tolerance for jitter in the one-second sampling timer.
-const EARLY: Duration = Duration::from_millis(500);
+const JITTER: Duration = Duration::from_millis(500);
 
 /// The stored samples, oldest first.
 #[derive(Default)]
-pub(super) struct Past(VecDeque<Look>);
+pub(super) struct History(VecDeque<Sample>);
 
-struct Look {
+struct Sample {
     at: Instant,
     held: u64,
     waiting: u64,
-    seen: Statistics,
+    stats: Statistics,
 }
 
-impl Look {
+impl Sample {
     fn granted(&self) -> u64 {
-        self.seen.granted_at_once + self.seen.granted_waiters
+        self.stats.granted_at_once + self.stats.granted_waiters
     }
 
     fn granted_per_second_since(&self, before: &Self) -> f64 {
@@ -39,42 +39,42 @@ impl Look {
     }
 }
 
-impl Past {
+impl History {
     /// Stores a sample if one is due, and returns a summary of the recent activity.
-    pub(super) fn note(&mut self, overview: &Overview) -> Recent {
+    pub(super) fn record(&mut self, overview: &Overview) -> Recent {
         let (now, usage) = (Instant::now(), overview.usage);
-        let seen = overview.statistics.clone();
-        let look = Look { at: now, held: usage.keys.used, waiting: usage.waiters.used, seen };
-        let recent = self.until(&look);
-        if self.0.back().is_none_or(|last| now - last.at + EARLY >= STEP) {
-            if self.0.len() == LOOKS {
+        let stats = overview.statistics.clone();
+        let sample = Sample { at: now, held: usage.keys.used, waiting: usage.waiters.used, stats };
+        let recent = self.summarize(&sample);
+        if self.0.back().is_none_or(|last| now - last.at + JITTER >= STEP) {
+            if self.0.len() == SAMPLES {
                 self.0.pop_front();
             }
-            self.0.push_back(look);
+            self.0.push_back(sample);
         }
         recent
     }
 
-    fn until(&self, now: &Look) -> Recent {
+    fn summarize(&self, now: &Sample) -> Recent {
         let first = self.0.front().unwrap_or(now);
         // The latest sample may be too recent to give a meaningful rate.
-        let lately = self.0.iter().rev().find(|look| now.at - look.at >= STEP).unwrap_or(first);
+        let previous = self.0.iter().rev().find(|sample| now.at - sample.at >= STEP).unwrap_or(first);
         let steps = self.0.iter().zip(self.0.iter().skip(1));
         // Counters may restart at 0 when a node becomes the leader again.
-        let since = |count: fn(&Statistics) -> u64| count(&now.seen).saturating_sub(count(&first.seen));
+        let since = |count: fn(&Statistics) -> u64| count(&now.stats).saturating_sub(count(&first.stats));
         Recent {
             seconds: seconds(now.at - first.at),
-            granted_per_second: now.granted_per_second_since(lately),
-            timed_out: since(|seen| seen.timed_out),
-            busy: since(|seen| seen.busy),
-            expired: since(|seen| seen.expired),
-            broken: since(|seen| seen.broken),
-            waits: waits(&first.seen.waits, &now.seen.waits),
+            granted_per_second: now.granted_per_second_since(previous),
+            timed_out: since(|stats| stats.timed_out),
+            busy: since(|stats| stats.busy),
+            expired: since(|stats| stats.expired),
+            broken: since(|stats| stats.broken),
+            waits: waits(&first.stats.waits, &now.stats.waits),
             graphs: Graphs {
                 step_seconds: STEP.as_secs(),
                 granted_per_second: steps.map(|(one, next)| next.granted_per_second_since(one)).collect(),
-                keys: self.0.iter().skip(1).map(|look| look.held).collect(),
-                waiters: self.0.iter().skip(1).map(|look| look.waiting).collect(),
+                keys: self.0.iter().skip(1).map(|sample| sample.held).collect(),
+                waiters: self.0.iter().skip(1).map(|sample| sample.waiting).collect(),
             },
         }
     }
@@ -89,7 +89,7 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
     let counts = before.buckets().zip(now.buckets());
     let counts: Vec<_> = counts.map(|((_, old), (end, new))| (end, new.saturating_sub(old))).collect();
     let total: u64 = counts.iter().map(|(_, count)| count).sum();
-    let within = |share: f64| {
+    let percentile = |share: f64| {
         let (mut start, mut left) = (0.0, share * total as f64);
         for &(end, count) in &counts {
             let (Some(end), count) = (end, count as f64) else { break };
@@ -101,7 +101,12 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
         }
         start
     };
-    (total > 0).then(|| Waits { count: total, p50: within(0.5), p90: within(0.9), p99: within(0.99) })
+    (total > 0).then(|| Waits {
+        count: total,
+        p50: percentile(0.5),
+        p90: percentile(0.9),
+        p99: percentile(0.99),
+    })
 }
 
 #[cfg(test)]
@@ -109,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_are_those_between_two_looks_to_the_bucket() {
+    fn percentiles_cover_only_waits_between_the_samples() {
         let mut histogram = Histogram::default();
         histogram.record(100_000_000_000);
         let before = histogram.clone();
@@ -118,7 +123,7 @@ mod tests {
             histogram.record(700_000_000);
         }
         (0..2).for_each(|_| histogram.record(3_000_000_000));
-        let found = waits(&before, &histogram).expect("there were some");
+        let found = waits(&before, &histogram).expect("waits were recorded");
         assert_eq!(found.count, 100);
         assert!(found.p50 > 0.5 && found.p50 < found.p90 && found.p90 <= 1.0, "{found:?}");
         assert!(found.p99 > 2.0 && found.p99 <= 4.0, "{found:?}");

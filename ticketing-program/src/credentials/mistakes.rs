@@ -78,8 +78,8 @@ pub(super) fn name_may_be_secret(name: &str) -> bool {
 /// Checks the prefixes, which start at field 3.
 pub(super) fn check_prefixes(fields: &[&str]) -> Result<(), String> {
     for at in 0..fields.len() {
-        if let Some(slip) = slip(fields, at) {
-            return Err(format!("field {} {slip}", at + 3));
+        if let Some(mistake) = mistake(fields, at) {
+            return Err(format!("field {} {mistake}", at + 3));
         }
     }
     if fields.len() > 1 && fields.contains(&"*") {
@@ -88,7 +88,7 @@ pub(super) fn check_prefixes(fields: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-fn slip(fields: &[&str], at: usize) -> Option<String> {
+fn mistake(fields: &[&str], at: usize) -> Option<String> {
     let (field, later) = (fields[at], &fields[at + 1..]);
     let prefix = field.strip_suffix('*').unwrap_or(field);
     // `USER#`, `/*` and `a//b` are plausible prefixes, but not before prose.

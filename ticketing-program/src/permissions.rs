@@ -8,7 +8,7 @@ use std::path::Path;
 const OTHERS: u32 = 0o006;
 
 /// Returns a warning if the file is world-readable or world-writable.
-pub(crate) fn openness(path: &Path, holds: &str) -> Option<String> {
+pub(crate) fn permission_warning(path: &Path, what: &str) -> Option<String> {
     let metadata = fs::metadata(path).ok()?;
     let mode = metadata.permissions().mode();
     // The mode of a pipe or device does not show who can read the secret.
@@ -16,7 +16,7 @@ pub(crate) fn openness(path: &Path, holds: &str) -> Option<String> {
     is_open.then(|| {
         let shown = path.display();
         format!(
-            "{holds} file {shown} is accessible to other users (mode {:04o}); restrict it with chmod 600",
+            "{what} file {shown} is accessible to other users (mode {:04o}); restrict it with chmod 600",
             mode & 0o7777
         )
     })

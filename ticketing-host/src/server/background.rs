@@ -12,10 +12,10 @@ use super::{Entry, Recorder};
 use crate::runtime::{Alarm, Runtime, Threads, sleep, yield_now};
 
 /// The delay before retrying a failed write.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Expires leases and waits at their deadlines. Never returns.
-pub(super) async fn keep_time<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
+pub(super) async fn run_timer<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
     let mut alarm = Alarm::<R::Timer>::new();
     loop {
         let deadline = shared.handle_timeout();
@@ -35,12 +35,12 @@ pub(super) async fn keep_time<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
 }
 
 /// Persists the updates that the hub requests. Never returns.
-pub(super) async fn keep_record<R: Runtime>(shared: Arc<Shared>, recorder: Recorder) {
+pub(super) async fn run_recorder<R: Runtime>(shared: Arc<Shared>, recorder: Recorder) {
     let threads = Threads::new("ticketing-record", 1);
     loop {
-        let Some(entry) = shared.look(Entry::wanted) else {
+        let Some(entry) = shared.read(Entry::wanted) else {
             poll_fn(|cx| {
-                let (is_low, has_entry) = (shared.tokens_low.poll(cx), shared.entry_waits.poll(cx));
+                let (is_low, has_entry) = (shared.tokens_low.poll(cx), shared.entry_ready.poll(cx));
                 if is_low.is_ready() || has_entry.is_ready() { Poll::Ready(()) } else { Poll::Pending }
             })
             .await;
@@ -48,10 +48,10 @@ pub(super) async fn keep_record<R: Runtime>(shared: Arc<Shared>, recorder: Recor
         };
         let record = recorder.clone();
         let put = threads.run(move || record.put(entry)).await;
-        let recorded = put.unwrap_or_else(|error| recorder.not_put(entry, error));
+        let recorded = put.unwrap_or_else(|error| recorder.not_attempted(entry, error));
         let now = shared.clock.now();
         if !shared.call(|hub| recorded.apply(now, hub, &shared.log)) {
-            sleep::<R>(PAUSE).await;
+            sleep::<R>(RETRY_DELAY).await;
         }
     }
 }

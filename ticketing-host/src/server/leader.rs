@@ -50,7 +50,7 @@ impl LeadHandle {
 
     /// Waits until [`take_entry`](Self::take_entry) may return an entry. Only one task may wait at a time.
     pub async fn wait_for_entry(&self) {
-        self.shared.entry_waits.notified().await;
+        self.shared.entry_ready.notified().await;
     }
 
     /// Takes the next log entry to propose, if any.
@@ -63,7 +63,7 @@ impl LeadHandle {
     /// Returns the number of replies that wait for a commit.
     #[must_use]
     pub fn withheld_replies(&self) -> usize {
-        self.shared.look(|hub| hub.locks().withheld_replies())
+        self.shared.read(|hub| hub.locks().withheld_replies())
     }
 
     /// Reports that the oldest pending entry is committed and applied, which lets the server send its
@@ -81,7 +81,7 @@ impl LeadHandle {
     /// Panics if the OS random source is unavailable.
     #[must_use]
     pub fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance {
-        let hash_seed = [(); 2].map(|()| getrandom::u64().expect("the system has randomness"));
+        let hash_seed = [(); 2].map(|()| getrandom::u64().expect("the OS random source is available"));
         Inheritance::new(self.shared.clock.now(), holds, age, hash_seed)
     }
 

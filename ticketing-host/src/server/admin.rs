@@ -144,7 +144,7 @@ impl Overview {
 
 impl<L: Locks + Oversight> Shared<L> {
     /// Starts tracking the connection and client address of each new hold.
-    pub(super) fn oversee(&self) {
+    pub(super) fn track_holders(&self) {
         self.addresses.remember();
         self.call(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
     }
@@ -153,21 +153,21 @@ impl<L: Locks + Oversight> Shared<L> {
 impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
     fn overview(&self) -> Overview {
         let (readiness, now) = (self.readiness(), self.clock.now());
-        self.look(|hub| Overview::new(now, hub, readiness))
+        self.read(|hub| Overview::new(now, hub, readiness))
     }
 
     fn list(&self, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {
         let now = self.clock.now();
-        self.look(|hub| hub.locks().list(now, from, prefix, out))
+        self.read(|hub| hub.locks().list(now, from, prefix, out))
     }
 
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
         let now = self.clock.now();
-        self.look(|hub| hub.locks().inspect(now, key, at_most))
+        self.read(|hub| hub.locks().inspect(now, key, at_most))
     }
 
     fn list_labeled(&self, from: u32, prefix: &[u8], out: &mut Vec<Labeled<HoldView>>) -> Option<u32> {
-        self.look(|hub| list_labeled(hub.locks(), self.clock.now(), from, prefix, out))
+        self.read(|hub| list_labeled(hub.locks(), self.clock.now(), from, prefix, out))
     }
 
     fn inspect_labeled(
@@ -175,15 +175,15 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
         key: KeyRef<'_>,
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
-        self.look(|hub| inspect_labeled(hub.locks(), self.clock.now(), key, at_most))
+        self.read(|hub| inspect_labeled(hub.locks(), self.clock.now(), key, at_most))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {
-        self.look(|hub| hub.locks().kept_for(key))
+        self.read(|hub| hub.locks().kept_for(key))
     }
 
     fn break_hold(&self, key: KeyRef<'_>, token: Token) -> Result<bool, NotReady> {
-        if self.is_broken() {
+        if self.is_poisoned() {
             return Err(NotReady::NotServing);
         }
         let now = self.clock.now();
@@ -194,7 +194,7 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
     }
 
     fn connections_behind(&self, id: Option<ConnectionId>, at_most: usize) -> Vec<(ConnectionId, bool)> {
-        self.look(|hub| hub.connections_behind(id).take(at_most).collect())
+        self.read(|hub| hub.connections_behind(id).take(at_most).collect())
     }
 
     fn addresses(&self) -> &Addresses {
