@@ -51,7 +51,7 @@ pub use record::{Entry, Record, Recorded, Recorder};
 pub use serve::Server;
 pub use stream::LocalStream;
 
-/// What is known about holds granted before a restart (`FI-8`).
+/// The recovered state of the holds granted before a restart (`FI-8`).
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "boxing the holds would break the public API")]
 pub enum Earlier {

@@ -29,8 +29,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The number of queues in an event, and the number of waiters shown for each.
 const MAX_QUEUES: usize = 6;
 const MAX_WAITERS: usize = 5;
-/// Finding the longest queues scans every lock, so scans may take at most one part in this many of the
-/// elapsed time.
+/// Limits scans for the longest queues to a tenth of the elapsed time, because each one visits every lock.
 const SCAN_DUTY_DIVISOR: u32 = 10;
 
 /// An event of `/api/events`. It is a complete snapshot, independent of earlier events.
