@@ -1,4 +1,4 @@
-//! The corpus of the fuzz targets, replayed: what was once found stays found.
+//! Replays the corpus of each fuzz target as a regression test.
 
 mod targets;
 
@@ -13,7 +13,7 @@ fn replay(name: &str, target: fn(&[u8])) {
     assert!(!files.is_empty(), "{} is empty", corpus.display());
     files.sort();
     for file in files {
-        // The captured output of a failing test names the file that made it fail.
+        // If the target panics, the captured output names the input file.
         println!("{}", file.display());
         target(&fs::read(&file).expect("a readable file"));
     }

@@ -1,4 +1,4 @@
-//! What holds and waiters cost in memory, and that it comes back.
+//! Memory use of holds and waiters, and its reclamation.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::counting::{allocations, assert_as_recorded, live_bytes};
 
 const MILLION: u64 = 1_000_000;
 const CONNECTIONS: u64 = 64;
-/// What a table that has been in use may keep: a spare chunk of each kind, and the smallest shards.
+/// The memory that an emptied table may retain: one spare chunk of each kind, and minimum-size shards.
 const KEPT: isize = 256 * 1024;
 
 fn table() -> Table {
@@ -54,13 +54,13 @@ fn take(table: &mut Table, now: Instant, lease: u8, key: KeyRef<'_>) -> Token {
     }
 }
 
-/// Ends a hold. Whether there was one.
+/// Releases a hold, and returns whether it existed.
 fn release(table: &mut Table, now: Instant, token: u64, key: KeyRef<'_>) -> bool {
     let release = Release { connection: ConnectionId::new(0), id: token, token };
     table.release(now, release, key) == Some(Outcome::Released)
 }
 
-/// Handles the timeouts up to a time, each when it comes. Gives the number of answers.
+/// Handles each timeout up to `until` at its due time. Returns the number of replies.
 fn pass(table: &mut Table, until: Instant) -> usize {
     let mut answers = 0;
     for calls in 0.. {
@@ -75,7 +75,7 @@ fn pass(table: &mut Table, until: Instant) -> usize {
     answers
 }
 
-/// The key with this number, of 16 bytes or of 128.
+/// Returns `number` as a key, zero-padded to `len` bytes.
 fn key(len: usize, number: u64) -> Key {
     Key::new(format!("{number:0len$}").as_bytes()).unwrap()
 }
@@ -167,7 +167,7 @@ fn a_million_long_keys_taken_and_released_leave_nothing() {
     let before = live_bytes();
     let mut table = table();
     let mut now = Instant::ORIGIN;
-    // A million at first and at last; the last ones' leases run out.
+    // The first and last rounds use a million keys. In the last, the leases expire instead of being released.
     for (round, count) in [MILLION, 100_000, 100_000, 100_000, MILLION].into_iter().enumerate() {
         let keys = &keys[..count as usize];
         tokens.extend(keys.iter().map(|key| take(&mut table, now, 250, key.as_key_ref())));
@@ -195,7 +195,7 @@ fn a_million_waiters_pass_through_one_key_and_leave_nothing() {
         assert_eq!(ask(&mut table, Instant::ORIGIN, number, 255, 250, key.as_key_ref()), None);
         match number % 100 {
             _ if number < 50 => {}
-            // Some leave otherwise than by a grant.
+            // Some waiters disconnect instead of being granted.
             99 => {
                 let mut left = 0;
                 table.disconnect(Instant::ORIGIN, ConnectionId::new(number % CONNECTIONS), |_| left += 1);
@@ -245,7 +245,7 @@ fn a_request_for_a_short_key_that_is_known_allocates_nothing() {
     let key = Key::new(b"twenty-two-bytes-long.").unwrap();
     let mut held = take(&mut table, Instant::ORIGIN, 250, key.as_key_ref());
     let mut serve = |table: &mut Table| {
-        // A grant, a T, a wait that is granted, an N.
+        // Covers an immediate grant, a timeout, a queued grant and a failed release.
         assert!(release(table, Instant::ORIGIN, held.value(), key.as_key_ref()));
         held = take(table, Instant::ORIGIN, 250, key.as_key_ref());
         assert_eq!(ask(table, Instant::ORIGIN, 1, 0, 250, key.as_key_ref()), Some(Outcome::TimedOut));

@@ -1,4 +1,4 @@
-//! What is allocated, and what it costs: each thread counts its own.
+//! Allocation and memory use tests, measured by a per-thread counting allocator.
 
 #[path = "../support/certificates.rs"]
 #[expect(dead_code, reason = "other tests need more of it")]

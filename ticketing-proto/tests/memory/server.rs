@@ -1,4 +1,4 @@
-//! What the server's connections cost: bytes while they are idle, allocations while they are busy.
+//! Memory use of idle server connections, and allocations of busy ones.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn connect(server: &mut Server) -> ConnectionId {
     id
 }
 
-/// Everything that is owed goes out; how many bytes that is.
+/// Transmits all pending output, and returns its length in bytes.
 fn drain(server: &mut Server, out: &mut Vec<u8>) -> usize {
     let mut total = 0;
     while let Some(event) = server.poll_event() {
@@ -47,7 +47,7 @@ fn drain(server: &mut Server, out: &mut Vec<u8>) -> usize {
     total
 }
 
-/// An acquire without a wait and its release, for each of these keys.
+/// Encodes a zero-wait acquire and its release for each key.
 fn pairs(keys: impl Iterator<Item = u64>, first_token: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (number, token) in keys.zip(first_token..) {
@@ -85,7 +85,7 @@ fn an_idle_connection_costs_at_most_1_kib_also_after_a_burst() {
     assert_as_recorded("an idle connection after a burst", after, 729.5);
 }
 
-/// What the table takes, and what connections and replies add to it.
+/// Measures through the server, so the figures include connection and reply overhead.
 #[test]
 fn held_keys_and_waiters_cost_as_much_as_is_recorded() {
     const COUNT: usize = 8000;

@@ -1,4 +1,4 @@
-//! What a connection with TLS costs a server in memory (PF-5).
+//! Server memory use per TLS connection (PF-5).
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::Server;
@@ -11,13 +11,13 @@ use super::rig::{START, World, connect, exchange, release, server};
 
 const CONNECTIONS: usize = 100;
 
-/// Bytes per connection, all in but the peer and what the server remembers of sessions: right after the handshake,
-/// and after a burst of records of `record` bytes that came in reads.
+/// Returns the bytes per connection after the handshake, and after a burst of `record` bytes that arrives in
+/// several reads. Excludes the peer and the server's session cache.
 fn cost(versions: &[&'static SupportedProtocolVersion], record: usize) -> [f64; 2] {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
     let config = world.client_config_with(default_provider(), versions);
-    // What is made once, such as the room for sessions, is not a connection's.
+    // A first connection absorbs one-time allocations, such as the session cache.
     let (first, _) = connect(&mut server, START, &config);
     server.handle_disconnected(START, first);
 

@@ -1,4 +1,4 @@
-//! Reading and writing frames allocates nothing.
+//! Checks that encoding and decoding frames does not allocate.
 
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::{LineDecoder, Secret, judge, nonce_text, respond};
@@ -6,7 +6,7 @@ use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 
 use super::counting;
 
-/// How often `act` allocates on this thread.
+/// Returns the number of allocations that `act` makes on this thread.
 fn allocations(act: impl FnOnce()) -> usize {
     let before = counting::allocations();
     act();

@@ -1,13 +1,13 @@
-//! Many clients and a server, with every fault there is, in simulated time; and what must hold in all of it.
+//! Simulates many clients and a server under fault injection, and checks the protocol's invariants.
 //!
-//! | variable | what it chooses |
+//! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | how many fresh seeds `fresh_seeds` runs: 2000 |
-//! | `SIM_SEED` | the first of them, and the one that `chosen_seed` runs and traces |
-//! | `SIM_ONLY` | numbers of that one's actions: the others are left out |
-//! | `SIM_TLS` | that it runs inside TLS |
-//! | `SIM_CLUSTER` | that the server leads a cluster |
-//! | `SIM_EXTENDED` | that most clients use the extended protocol |
+//! | `SIM_SEEDS` | Number of seeds for the fresh (default 2000), extended and cluster tests |
+//! | `SIM_SEED` | First fresh seed, and the seed that `chosen_seed` traces |
+//! | `SIM_ONLY` | Comma-separated indices of the actions that `chosen_seed` keeps |
+//! | `SIM_TLS` | `chosen_seed` uses TLS |
+//! | `SIM_CLUSTER` | `chosen_seed` uses a clustered server |
+//! | `SIM_EXTENDED` | `chosen_seed` uses the extended protocol for most clients |
 
 #[path = "../support/certificates.rs"]
 #[expect(dead_code, reason = "other tests need more of it")]
@@ -66,7 +66,7 @@ fn fresh_seeds_keep_every_promise() {
     }
 }
 
-/// Inside TLS nobody can read the wire: callers' results, deadlines and the end are judged.
+/// The oracle cannot decode TLS traffic, so it checks only callers' results, deadlines and leaks.
 #[test]
 fn runs_inside_tls_keep_the_promises() {
     run_all(0..TLS_SEEDS, &tls());
@@ -122,8 +122,8 @@ fn chosen_seed() {
     assert_eq!(report.violation, None);
 }
 
-/// The server leads a cluster from time to time: its answers come later, or never, and its role changes at any moment. Of
-/// what it does its grants are judged; of what clients see, all.
+/// The server repeatedly gains and loses leadership, so replies are delayed or lost. The oracle checks all
+/// client results, but only the server's grants.
 #[test]
 fn a_leader_that_comes_and_goes_keeps_the_promises() {
     let transport = Transport { is_clustered: true, ..Transport::default() };

@@ -1,4 +1,4 @@
-//! What users see, from end to end: the same world, without chance, and with a story.
+//! Scripted end-to-end scenarios in the simulator.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn a_lock_goes_from_hand_to_hand(transport: &Transport) {
     assert_nothing_is_left(&world);
 }
 
-/// L19, CD-3: the holder's clock says over before the server's deadline, and the waiter is granted at it.
+/// L19, CD-3: the ticket expires before the server's deadline, and the waiter is granted at that deadline.
 fn a_lease_that_ends_goes_to_the_waiter_after_the_ticket_was_over(transport: &Transport) {
     let mut world = world(transport, 2, 1, CALM);
     let first = begin(&mut world, 0, "k", options(0, 5));
@@ -110,7 +110,7 @@ fn a_lease_that_ends_goes_to_the_waiter_after_the_ticket_was_over(transport: &Tr
     assert_eq!(released(&world, first), Some(Released::NotHeld));
 }
 
-/// CA-5, CA-12: the ordinary end of a wait, strict and with grace.
+/// CA-5, CA-12
 fn a_wait_that_runs_out_is_certain_with_grace_and_indeterminate_without(transport: &Transport) {
     let mut world = world(transport, 3, 1, Weather { delay: millis(3), ..CALM });
     pass(&mut world, millis(100));
@@ -127,7 +127,7 @@ fn a_wait_that_runs_out_is_certain_with_grace_and_indeterminate_without(transpor
     assert!(world.is_ready(1), "its connections are back at once");
 }
 
-/// C08: a release just after the strict deadline goes to the next, not to a waiter that gave up.
+/// C08: a release just after a waiter's strict deadline grants the next waiter.
 fn a_waiter_that_gave_up_does_not_get_the_lock(transport: &Transport) {
     for seed in 0..50 {
         let weather = Weather { delay: millis(5), capacity: 9, splits: 50 };
@@ -152,7 +152,7 @@ fn a_waiter_that_gave_up_does_not_get_the_lock(transport: &Transport) {
     }
 }
 
-/// C01: the next acquire gets its own answer, and the ghost's grant comes back.
+/// C01: the next acquire gets its own reply, and the cancelled acquire's grant is released.
 fn cancelled_acquires_do_not_poison_the_next(transport: &Transport) {
     let mut world = world(transport, 1, 1, CALM);
     for round in 0..300 {
@@ -173,7 +173,7 @@ fn cancelled_acquires_do_not_poison_the_next(transport: &Transport) {
     assert_nothing_is_left(&world);
 }
 
-/// N10, FI-7: a restart forgets the holds; clients find back by themselves, and a stale token frees nothing.
+/// N10, FI-7: clients reconnect automatically, and a token from before the restart releases nothing.
 fn a_restart_forgets_holds_and_clients_reconnect(transport: &Transport) {
     let mut world = world(transport, 2, 1, CALM);
     let first = begin(&mut world, 0, "k", options(0, 60));
@@ -190,7 +190,7 @@ fn a_restart_forgets_holds_and_clients_reconnect(transport: &Transport) {
     assert_eq!(world.used()[0], 1, "the new hold is there");
 }
 
-/// TR-8, RD-1: a shutdown tells waiters that nothing was executed, so that they go on elsewhere or wait.
+/// TR-8, RD-1: a shutdown tells waiters that their requests were not executed, so they can retry.
 fn a_shutdown_lets_waiters_try_again(transport: &Transport) {
     let mut world = world(transport, 2, 1, CALM);
     let first = begin(&mut world, 0, "k", options(0, 60));

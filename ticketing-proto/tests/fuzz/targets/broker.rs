@@ -1,4 +1,4 @@
-//! A client and a server that means it ill.
+//! Runs a client against a hostile server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,8 +20,9 @@ const CHALLENGE: &[u8] = b"sha256 aB3dEf_g\n";
 const RESPONSE_LEN: usize = 44;
 const KEYS: [&str; 3] = ["k", "l", "a-key-that-does-not-fit-in-place"];
 
-/// Whatever the server sends and whenever: no panic, no ticket that nobody granted or that came late, every owner
-/// is sent once, every call ends. Each input runs against a base-only client and an extended one.
+/// Checks that, for any server input and timing, the broker never panics, issues no ungranted or late ticket,
+/// sends each owner once, and completes every call. Each input runs against a base-only and an extended
+/// client.
 pub(crate) fn broker(data: &[u8]) {
     run(data, false);
     run(data, true);
@@ -50,7 +51,7 @@ struct Peer {
     is_write_shut: bool,
     decoder: Decoder<FromClient>,
     is_connected: bool,
-    /// What it said, as its client takes it: a line, then replies.
+    /// Decodes the server's output as the client does: a challenge line, then replies.
     challenge: LineDecoder,
     was_challenge: bool,
     said: Decoder<FromServer>,
@@ -64,16 +65,16 @@ struct Run {
     calls: BTreeMap<AcquireId, Call>,
     releases: BTreeSet<ReleaseId>,
     tickets: Vec<Grant>,
-    /// Owners on the wire, with the key that each asks for.
+    /// The key of each owner that was sent in full.
     sent: BTreeMap<Owner, Key>,
-    /// Owners of frames of which a part was taken.
+    /// The owners of partially written frames.
     begun: BTreeSet<Owner>,
-    /// A redirect was sent: from then on the same owner may be sent anew (CA-10).
+    /// Whether the server has sent a redirect, after which an owner may be resent (CA-10).
     was_redirected: bool,
-    /// What the server granted.
+    /// The grants that the server has sent.
     granted: BTreeSet<(Token, Owner)>,
     is_closed: bool,
-    /// How much each transport takes at once.
+    /// The number of bytes that each transport accepts per write.
     room: usize,
     allows_extension: bool,
     extended: extended::State,
@@ -194,7 +195,7 @@ impl Run {
         Ok(())
     }
 
-    /// Answers that fit, that nearly fit, and noise.
+    /// Generates a mix of matching replies, near misses and random bytes.
     fn say(&self, u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for _ in 0..u.int_in_range(1..=4)? {
@@ -223,7 +224,8 @@ impl Run {
         Ok(bytes)
     }
 
-    /// Gives the client these bytes, and notes what they mean to it. Noise may be an answer, too.
+    /// Feeds `bytes` to the client and records the grants and redirects in them. Random bytes may also form a
+    /// valid reply.
     fn deliver(&mut self, id: ConnectionId, bytes: &[u8]) {
         if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_connected) {
             let mut input = bytes;
@@ -259,7 +261,7 @@ impl Run {
         self.broker.handle_data(self.now, id, bytes);
     }
 
-    /// What the loop around a broker does after each input.
+    /// Drains the broker's events and output, as an event loop does after each input.
     fn turn(&mut self) {
         self.take_events();
         let ids: Vec<ConnectionId> = self.peers.keys().copied().collect();
@@ -302,7 +304,7 @@ impl Run {
     fn claim(&mut self, id: AcquireId) {
         let Some(outcome) = self.broker.claim(self.now, id) else { return };
         let Call { key, options, since } = self.calls.remove(&id).expect("an outcome for a call");
-        // Wait 0 has 5 s for its transport (CA-6).
+        // A zero-wait acquire has a 5 s deadline (CA-6).
         let span = if options.wait.is_zero() { 5 } else { options.wait.as_millis().div_ceil(1000) as u64 };
         match outcome {
             Ok(grant) => {
@@ -354,7 +356,7 @@ impl Run {
         }
     }
 
-    /// Nothing but time comes any more: every call ends, and a client that closes is gone in the end.
+    /// Advances time without further input, and checks that every call and then the close complete.
     fn finish(mut self) {
         self.pass(Duration::from_secs(300));
         assert!(self.calls.is_empty() && self.extended.calls.is_empty(), "calls without an end");
@@ -380,7 +382,7 @@ impl Run {
     }
 }
 
-/// One of some things, if there is any.
+/// Picks an arbitrary item, or returns `None` if there are none.
 fn pick<'a, T: Copy + 'a>(
     u: &mut Unstructured<'_>,
     things: impl ExactSizeIterator<Item = &'a T>,

@@ -1,4 +1,4 @@
-//! What a caller configures, and holds and commands in their written form.
+//! Configuration values, and the encodings of holds and commands.
 
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use ticketing_proto::limits::{Lease, Limits, MAX_LEASE, MAX_WAIT, Wait, WorkBudg
 use ticketing_proto::lock::{Change, Holds};
 use ticketing_proto::time::Instant;
 
-/// What is accepted lies in its range, what is refused is said with its value, and nothing panics.
+/// Checks that accepted values are in range, that rejected ones have an error message, and that nothing
+/// panics.
 pub(crate) fn config(data: &[u8]) {
     written_holds(data);
     commands(data);
-    // Bytes that end too soon make no case.
+    // Input that is too short for a case is ignored.
     let _ = case(&mut Unstructured::new(data));
 }
 
@@ -63,7 +64,8 @@ fn written_holds(data: &[u8]) {
     }
 }
 
-/// The commands in the bytes, applied by two with different seeds: each has one written form, and both see the same.
+/// Applies the commands in `data` to two state machines with different hash seeds. Checks that each command's
+/// encoding is canonical and that both machines agree.
 fn commands(mut data: &[u8]) {
     let next = Token::new(7).expect("not 0");
     let [mut one, mut other] = [[1, 2], [3, 4]].map(|seed| Holds::new(next, seed));

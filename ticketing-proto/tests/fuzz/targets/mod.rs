@@ -1,6 +1,6 @@
-//! The bodies of the fuzz targets. Each takes any bytes, makes a case of them, and panics when something is wrong.
+//! The fuzz targets. Each derives a test case from arbitrary bytes and panics on failure.
 //!
-//! `fuzz/` beside this crate runs them under libFuzzer; the test beside them replays its corpus.
+//! `ticketing-proto/fuzz` runs them under libFuzzer, and `../main.rs` replays their corpus.
 
 mod broker;
 mod config;

@@ -1,4 +1,4 @@
-//! Certificates, keys and names as files and callers bring them.
+//! Parsing of untrusted certificates, keys and server names.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use ticketing_proto::tls::rustls::pki_types::UnixTime;
 use ticketing_proto::tls::rustls::time_provider::TimeProvider;
 use ticketing_proto::tls::{ClientTls, Roots, ServerTls};
 
-/// Every text is taken, or refused with a reason that does not show it.
+/// Checks that any input is either accepted or rejected with an error message.
 pub(crate) fn pem(data: &[u8]) {
     let (first, second) = match data.iter().position(|&byte| byte == 0) {
         Some(at) => (&data[..at], &data[at + 1..]),
@@ -28,7 +28,7 @@ pub(crate) fn pem(data: &[u8]) {
     }
 }
 
-/// A clock that does not know the time.
+/// A time provider that never returns a time.
 #[derive(Debug)]
 struct Never;
 

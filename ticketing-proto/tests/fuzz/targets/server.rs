@@ -1,4 +1,4 @@
-//! A server that is fed with arbitrary bytes, reports and times.
+//! Drives a server with arbitrary input, write results and times.
 
 #[path = "../../server/acts.rs"]
 mod acts;
@@ -45,7 +45,7 @@ fn act(u: &mut Unstructured<'_>) -> Result<Act> {
     })
 }
 
-/// Requests that meet: few keys, low tokens.
+/// Generates requests that are likely to conflict, using few keys and small tokens.
 fn requests(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for _ in 0..u.int_in_range(1..=8)? {

@@ -1,4 +1,4 @@
-//! The lock table beside the naive one.
+//! Differential test of the lock table against the naive model.
 
 #[path = "../../lock_model/extended.rs"]
 mod extended;
@@ -20,10 +20,10 @@ use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::TokenRange;
 
-/// Every outcome, every answer and every count is the same.
+/// Checks that both tables produce the same outcomes, replies and counts.
 pub(crate) fn table(data: &[u8]) {
     extended::run(data, data.len().is_multiple_of(2));
-    // Bytes that end too soon make no case.
+    // Input that is too short for a case is ignored.
     let _ = case(&mut Unstructured::new(data));
 }
 
@@ -44,7 +44,7 @@ fn case(u: &mut Unstructured<'_>) -> Result<()> {
     let token = |value| Token::new(value).expect("not 0");
     let habit = if u.arbitrary()? { Habit::Punctual } else { Habit::Careless };
     let mut steps = Vec::new();
-    // A run's time rises with the square of its length: the naive table searches.
+    // The naive table uses linear searches, so the run time is quadratic in the number of steps.
     while !u.is_empty() && steps.len() < 300 {
         steps.push(step(u)?);
     }

@@ -1,4 +1,4 @@
-//! Decoding against a naive reading of the same bytes, round trips, and splits (`FR`, `AU`).
+//! Decoding compared with a naive parser, round trips, and fragmentation (`FR`, `AU`).
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use ticketing_proto::limits::MAX_FRAME_LEN;
@@ -10,8 +10,8 @@ use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 use super::frames::{End, Replies, Requests, Side, decode as decode_pieces};
 use super::ops::{Direction, header_len};
 
-/// Any bytes in both directions, and as lines of the handshake: cut as a naive reader cuts them, and what is
-/// understood gives the same bytes again.
+/// Decodes `data` as requests, as replies and as a handshake line. Checks that framing matches a naive parser
+/// and that each decoded message encodes to the same bytes.
 pub(crate) fn decode(data: &[u8]) {
     check_side::<Requests>(data, Direction::Up);
     check_side::<Replies>(data, Direction::Down);
@@ -34,7 +34,7 @@ fn check_side<S: Side>(data: &[u8], direction: Direction) {
         }
     }
     if frames.len() == expected.len() {
-        // A frame that is fatal by its contents is not among the frames: it would be one more.
+        // No frame had fatal contents: such a frame would be in `expected` but not in `frames`.
         let end = match end {
             End::Between => CutEnd::BetweenFrames,
             End::Inside => CutEnd::MidFrame,
@@ -53,7 +53,7 @@ enum CutEnd {
     Worthless,
 }
 
-/// The frames of a stream, LF included, as one would cut them who has all of it.
+/// Splits a complete stream into frames, each including its LF. This is the naive reference parser.
 fn cut(mut data: &[u8], direction: Direction) -> (Vec<&[u8]>, CutEnd) {
     let mut frames = Vec::new();
     loop {
@@ -75,7 +75,7 @@ fn cut(mut data: &[u8], direction: Direction) -> (Vec<&[u8]>, CutEnd) {
     }
 }
 
-/// Messages, whatever they are, come back from their bytes.
+/// Checks that arbitrary messages survive encoding and decoding.
 pub(crate) fn round_trip(data: &[u8]) {
     let mut u = Unstructured::new(data);
     while !u.is_empty() {
@@ -103,7 +103,7 @@ fn one_round_trip(u: &mut Unstructured<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that come in other pieces mean the same.
+/// Checks that fragmentation does not change the decoded result.
 pub(crate) fn split(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let Ok(stream) = stream(&mut u) else { return };
@@ -124,7 +124,7 @@ fn same<S: Side>(stream: &[u8], pieces: &[&[u8]]) {
     assert_eq!(decode_pieces::<S>(pieces.iter().copied()), decode_pieces::<S>([stream]));
 }
 
-/// The lines of a stream, up to one that is too long.
+/// Returns the lines of a stream. An overlong line yields a final `None`.
 fn lines(pieces: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
     let (mut decoder, mut lines) = (LineDecoder::new(), Vec::new());
     for mut input in pieces.iter().copied() {
@@ -142,7 +142,7 @@ fn lines(pieces: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
     lines
 }
 
-/// Messages of one direction, or of both, and noise.
+/// Generates a mix of requests, replies and random bytes.
 pub(super) fn stream(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
     let mut stream = Vec::new();
     for _ in 0..u.int_in_range(0..=20)? {

@@ -1,4 +1,5 @@
-//! Any bytes over V3 and T2: cut as a naive reader cuts them, the same in pieces, and served without a panic.
+//! Arbitrary V3 and T2 input. V3 framing must match a naive parser at any fragmentation, and the server must
+//! not panic.
 
 use std::time::Duration;
 
@@ -14,11 +15,12 @@ use ticketing_proto::wire::v3::{Decoder, Greeting, MAX_FRAME_LEN, Place, Request
 pub(crate) fn wires(data: &[u8]) {
     check_cuts(data);
     let mut u = Unstructured::new(data);
-    // That the bytes come to an end ends the case.
+    // The case ends when the input is exhausted.
     let _ = serve(&mut u);
 }
 
-/// How many frames there are, and whether what follows them is worthless.
+/// Compares the V3 decoder with a naive parser: the number of frames, and whether a framing error follows
+/// them.
 fn check_cuts(data: &[u8]) {
     let (mut rest, mut expected) = (data, 0);
     let is_worthless = loop {
@@ -55,7 +57,7 @@ fn check_cuts(data: &[u8]) {
     }
 }
 
-/// Requests that meet over all wires, and noise. In the end nothing is left.
+/// Sends conflicting requests and random bytes over every protocol variant, then checks that nothing leaks.
 fn serve(u: &mut Unstructured<'_>) -> Result<()> {
     let mut now = Instant::from_origin(Duration::from_secs(1000));
     let token = |value| Token::new(value).expect("not 0");
@@ -122,7 +124,7 @@ fn act(
     Ok(())
 }
 
-/// One that is understood, with few keys and low numbers.
+/// Generates a valid request with few distinct keys and small numbers.
 fn request(u: &mut Unstructured<'_>, wire: Wire) -> Result<Vec<u8>> {
     let id = u64::from(u.arbitrary::<u8>()?).to_be_bytes();
     let (wait, lease) = (u.int_in_range(0..=5)?, u.int_in_range(1..=250)?);

@@ -1,4 +1,4 @@
-//! The applications: they call, claim, cancel, and give up their tickets.
+//! Simulated applications, which acquire, claim, cancel and release locks.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use super::facts::{Call, CallNo, Event};
 use super::plan::{AcquirePlan, Action, Ending, Fault};
 use super::world::{Wake, World};
 
-/// What an immediate attempt has for its transport (CA-6).
+/// The deadline of a zero-wait acquire (CA-6).
 const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A fault that finds no link, or no server, comes back so much later.
+/// Retry delay for a fault that finds no link or server to act on.
 const FAULT_RETRY: Duration = Duration::from_millis(250);
 
-/// Every way in which a call can end, and a release.
+/// The outcomes of acquires and releases that a batch must cover.
 pub(crate) const OUTCOMES: [&str; 18] = [
     "auth",
     "busy",
@@ -70,7 +70,7 @@ impl World {
             | Action::Crash { client, .. } => Some(*client),
             Action::Fault(_) | Action::Set(_) => None,
         };
-        // A process that stands still does nothing.
+        // A paused process acts when it resumes.
         let until = match (client, &action) {
             (Some(client), _) => self.clients[client].paused_until,
             (None, Action::Fault(Fault::ShutServerDown { .. })) => self.host.paused_until,
@@ -120,7 +120,7 @@ impl World {
                 if let Some(after) = plan.cancels_after {
                     self.wake_at(self.now + after, Wake::Cancel(call));
                 }
-                // It may have ended at once, before it had a script.
+                // The call may have completed already, before its script was registered.
                 self.wake_at(self.now + plan.claims_after, Wake::Claim(call));
                 self.scripts.insert(call, plan);
             }
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// Asks for a lock.
+    /// Starts an acquire.
     pub(crate) fn acquire(
         &mut self,
         client: usize,
@@ -185,7 +185,8 @@ impl World {
         Ok(call)
     }
 
-    /// The client of a call whose process lives and can do something now; else it may be woken when it can.
+    /// Returns the client that made `call` if its process is running. If it is paused, schedules `wake` for
+    /// when it resumes.
     pub(super) fn caller(&mut self, call: CallNo, wake: Wake) -> Option<usize> {
         let process = self.oracle.facts.calls[call].process;
         let client = self.processes[process];
@@ -258,7 +259,7 @@ impl World {
         }
     }
 
-    /// The end of a ticket.
+    /// Disposes of a ticket as its script specifies.
     pub(super) fn let_go(&mut self, call: CallNo) {
         if self.caller(call, Wake::LetGo(call)).is_none() {
             return;
@@ -284,7 +285,7 @@ impl World {
         }
     }
 
-    /// Gives a ticket back.
+    /// Releases a ticket.
     pub(crate) fn release(&mut self, call: CallNo) -> Option<(usize, ReleaseId)> {
         let (client, key, token) = self.give_up(call)?;
         let now = self.client_now(client);
@@ -328,7 +329,7 @@ impl World {
         self.see(&Event::ReleaseEnded { call, now, called, resumed, outcome });
     }
 
-    /// The process is no more; the kernel closes its sockets.
+    /// Terminates a client process, and closes its sockets as the kernel would.
     pub(super) fn end_process(&mut self, client: usize) {
         let host = &mut self.clients[client];
         let process = host.process;

@@ -1,4 +1,4 @@
-//! Many seeds, and what to tell of those that fail.
+//! Runs batches of seeds and reports failures.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,12 +16,12 @@ use super::run::{Report, run};
 use super::shrink::shrink;
 use super::world::Transport;
 
-/// Runs that are spent on making a failing plan smaller.
+/// The maximum number of runs spent on shrinking a failing plan.
 const SHRINKING_TRIES: usize = 600;
 
 pub(crate) type Tally = BTreeMap<&'static str, u64>;
 
-/// Runs a plan; a panic of a machine is a violation like any other.
+/// Runs a plan, and reports a panic as a violation.
 pub(crate) fn judge(plan: &Plan, transport: &Transport, watch: Watch) -> Report {
     catch_unwind(AssertUnwindSafe(|| run(plan, transport.clone(), watch))).unwrap_or_else(|panic| {
         let texts = (panic.downcast_ref::<String>().cloned(), panic.downcast_ref::<&str>().copied());
@@ -34,7 +34,7 @@ pub(crate) fn judge(plan: &Plan, transport: &Transport, watch: Watch) -> Report 
     })
 }
 
-/// Runs these seeds on all processors, in no order, until `see` has seen enough.
+/// Runs the seeds in parallel, in any order, until `see` returns `Break`.
 pub(crate) fn run_each(
     seeds: Range<u64>,
     transport: &Transport,
@@ -60,10 +60,10 @@ pub(crate) fn run_each(
     });
 }
 
-/// Runs all of these seeds. Counts what occurred.
+/// Runs all the seeds and returns how often each outcome and fault occurred.
 ///
 /// # Panics
-/// At the first seed that breaks a promise, with the smallest plan found that does, and the command that repeats it.
+/// Panics on the first violation, printing the shrunk plan and the command that reproduces it.
 pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
     let results = Mutex::new((Tally::new(), None));
     run_each(seeds, transport, Watch::default(), |plan, Report { violation, tally, .. }| {
@@ -86,14 +86,14 @@ pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
     tally
 }
 
-/// Every outcome, every kind of fault and every marked situation must have occurred.
+/// Asserts that every outcome, fault kind and coverage mark occurred.
 pub(crate) fn assert_rich(tally: &Tally) {
     let kinds = OUTCOMES.iter().chain(&Fault::KINDS).chain(&MARKS);
     let missing: Vec<_> = kinds.filter(|kind| !tally.contains_key(**kind)).collect();
     assert!(missing.is_empty(), "these never occurred: {missing:?}, in {tally:#?}");
 }
 
-/// What a run has too little of, if anything.
+/// Describes the shortfall if a run has too few clients, operations or faults.
 fn emptiness(plan: &Plan, tally: &Tally) -> Option<String> {
     let of = |kinds: &[&str]| kinds.iter().filter_map(|kind| tally.get(kind)).sum::<u64>() as usize;
     let counts = [plan.setting.clients.len(), of(&["operations"]), of(&Fault::KINDS)];
@@ -102,7 +102,7 @@ fn emptiness(plan: &Plan, tally: &Tally) -> Option<String> {
     (!is_rich).then(|| format!("clients, operations, faults: {counts:?}, at least {least:?}"))
 }
 
-/// A violation, the least that leads to it, and how to see it again.
+/// Formats a violation with its shrunk plan and the command that reproduces it.
 fn describe(plan: &Plan, violation: &Violation, transport: &Transport) -> String {
     let fails = |smaller: &Plan| {
         judge(smaller, transport, Watch::default())

@@ -1,4 +1,4 @@
-//! The clients' hosts: what an adapter does there.
+//! The simulated client adapter.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use super::link::{Piece, There};
 use super::plan::Impostor;
 use super::world::{Wake, World, piece_len};
 
-/// The end of a connection (CA-5), and a release behind it (CR-3).
+/// The time to drain a connection (CA-5) and then release a late grant (CR-3).
 const AFTERMATH: Duration = Duration::from_secs(2 + 5);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_TURNS: usize = 10_000;
 
 impl World {
-    /// Gives a client's broker one input, then acts on all that comes out.
+    /// Passes one input to a client's broker, then drains its events and output.
     pub(super) fn with_broker<T>(
         &mut self,
         client: usize,
@@ -69,7 +69,7 @@ impl World {
         host.due = due.map(|at| host.clock.when(at));
     }
 
-    /// After its deadlines: nothing is due, and what could go out has.
+    /// Reports a client's state to the oracle, after its timeouts are handled and its output is flushed.
     fn report_client(&mut self, client: usize) {
         let now = self.client_now(client);
         let Self { clients, oracle, links, .. } = self;
@@ -161,7 +161,7 @@ impl World {
         self.clients[client].links.iter().copied().find(|&link| self.links[link].here == connection)
     }
 
-    /// The client's end is closed: unread bytes make that a reset.
+    /// Closes the client's end of a link. Unread input turns the close into a reset.
     pub(super) fn close_here(&mut self, number: LinkNo) {
         let client = self.links[number].client;
         self.clients[client].links.retain(|&link| link != number);
@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    /// Hands a broker's bytes to the transport, as far as it takes them. Whether there were any.
+    /// Writes as much of the broker's output as the transport accepts. Returns whether a write was attempted.
     fn send_up(&mut self, number: LinkNo) -> bool {
         let link = &mut self.links[number];
         if !link.is_here || link.up.is_full {
@@ -275,7 +275,7 @@ impl World {
         }
     }
 
-    /// The server's end has read: the client's may write again.
+    /// Wakes a blocked client after the server has read from the link.
     pub(super) fn make_room_up(&mut self, number: LinkNo) {
         if self.links[number].up.is_full {
             self.wake_at(self.now, Wake::UpRoom(number));
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    /// The client of a link, if it can do something now; else it is woken when it can.
+    /// Returns a link's client if it is running. If it is paused, schedules `wake` for when it resumes.
     fn awake(&mut self, number: LinkNo, wake: Wake) -> Option<usize> {
         let client = self.links[number].client;
         let until = self.clients[client].paused_until;
@@ -300,7 +300,7 @@ impl World {
         Some(client)
     }
 
-    /// What has arrived at the client's end.
+    /// Delivers the input that has arrived at the client's end.
     pub(super) fn deliver_down(&mut self, number: LinkNo) {
         loop {
             let link = &self.links[number];

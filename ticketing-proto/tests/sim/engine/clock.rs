@@ -2,17 +2,17 @@ use std::time::Duration;
 
 use ticketing_proto::time::Instant;
 
-/// Time as the world has it, since the run began.
+/// True simulated time since the start of the run.
 pub(crate) type Time = Duration;
 
-/// What one host takes for the time.
+/// A host's local clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What it shows when the run begins.
+    /// The reading at the start of the run.
     pub(crate) origin: Duration,
-    /// By how many parts in a million it is fast.
+    /// The drift in parts per million. A positive value runs fast.
     pub(crate) ppm: i64,
-    /// How long it has stood still (`OP-11`).
+    /// The total time for which the clock was suspended (`OP-11`).
     pub(crate) slept: Duration,
 }
 
@@ -21,7 +21,7 @@ impl Clock {
         Instant::from_origin(self.origin + Duration::from_nanos(self.scaled((time - self.slept).as_nanos())))
     }
 
-    /// The first moment of the world at which this clock shows at least `at`.
+    /// Returns the earliest true time at which this clock reads at least `at`.
     pub(crate) fn when(&self, at: Instant) -> Time {
         let shown = at.since_origin().saturating_sub(self.origin).as_nanos();
         let rate = (1_000_000 + self.ppm) as u128;

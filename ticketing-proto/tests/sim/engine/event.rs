@@ -1,4 +1,4 @@
-//! What can be seen, one thing after the other.
+//! The events that the oracle observes.
 
 use ticketing_proto::client::{AcquireError, Grant, Loss, Released};
 use ticketing_proto::limits::Limits;
@@ -9,98 +9,98 @@ use super::clock::Time;
 use super::facts::{CallNo, LinkNo, ProcessNo};
 use super::wire::{Frame, Key};
 
-/// Why the server had its turn.
+/// The trigger of a server turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
-    /// Time, or input: whatever is due has been done.
+    /// A timeout or input. The server has handled all due deadlines.
     Due,
-    /// Room in a transport, a connection made, or the end of one.
+    /// A transport became writable, or a connection opened or closed.
     Other,
 }
 
-/// Why the server takes nothing more of a link.
+/// The reason why the server stopped reading from a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Departure {
-    /// The client's stream has ended.
+    /// The client's stream reached EOF.
     Ended,
-    /// The server said its last word, or is about to.
+    /// The server has sent, or is about to send, its final frame.
     Told,
-    /// The connection is no more.
+    /// The connection is closed.
     Gone,
 }
 
-/// Something that was seen. `process` and `link` say where.
+/// An observation for the oracle.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A new life of the server, which knows nothing of the earlier ones.
+    /// A new server process started.
     Started {
         limits: Limits,
         first_token: u64,
         last_token: u64,
     },
-    /// The server's turn begins at this time.
+    /// A server turn began at `now`.
     TurnBegins {
         now: Instant,
     },
-    /// The server was told that a peer's stream has ended, or has ended the connection itself: whoever waits leaves.
+    /// The server saw EOF on a link or closed it, which removes the link's waiters.
     Departed {
         link: LinkNo,
         how: Departure,
     },
-    /// A whole frame reached the server, and it must be executed.
+    /// The server received a complete frame that it must execute.
     Received {
         link: LinkNo,
         process: ProcessNo,
         frame: Frame,
     },
-    /// A frame was in what the server offered, for the first time.
+    /// The server offered a frame to its transport for the first time.
     Shown {
         link: LinkNo,
         process: ProcessNo,
         frame: Frame,
     },
-    /// A frame that was offered will not go out.
+    /// The server withdrew a frame that it had offered.
     Withdrawn {
         link: LinkNo,
         frame: Frame,
     },
-    /// The transport has all of a frame.
+    /// The transport accepted a frame's last byte.
     Delivered {
         link: LinkNo,
         frame: Frame,
     },
-    /// The server's turn is over, and these are its counters, if they are looked at. `ended` is what waits to go out to peers whose streams have ended.
+    /// A server turn ended. `usage` is `None` if counters are hidden. `ended` is the output still queued for
+    /// peers that have sent EOF.
     TurnEnds {
         cause: Cause,
         usage: Option<Usage>,
         most_owed: usize,
         ended: Vec<(LinkNo, Frame)>,
     },
-    /// A client handed the first byte of a frame out.
+    /// A client wrote the first byte of a frame.
     Begun {
         link: LinkNo,
         process: ProcessNo,
         now: Instant,
         frame: Frame,
     },
-    /// A whole frame reached a client.
+    /// A client received a complete frame.
     Heard {
         link: LinkNo,
         process: ProcessNo,
         now: Instant,
         frame: Frame,
     },
-    /// An application asked for a lock.
+    /// An application started an acquire.
     Called {
         #[expect(dead_code, reason = "traces show it")]
         call: CallNo,
     },
-    /// The broker said that the call has an outcome.
+    /// The broker reported that the call has an outcome.
     Ended {
         call: CallNo,
     },
-    /// The application claimed it.
-    /// With a ticket: until when the world may see it valid.
+    /// The application claimed an outcome. For a ticket, `valid_until` is its expiry in true time.
     Claimed {
         call: CallNo,
         now: Instant,
@@ -140,12 +140,12 @@ pub(crate) enum Event {
         call: CallNo,
         holders: Vec<Option<u64>>,
     },
-    /// The application gave its ticket up.
+    /// The application released or dropped its ticket.
     GaveUp {
         call: CallNo,
         now: Instant,
     },
-    /// A release had this end. `resumed` is when the process last went on after a pause.
+    /// A release completed. `resumed` is the end of the process's last pause.
     ReleaseEnded {
         call: CallNo,
         now: Instant,
@@ -153,7 +153,7 @@ pub(crate) enum Event {
         resumed: Instant,
         outcome: Option<Released>,
     },
-    /// Somebody has a set, at this time and for so long at least.
+    /// A multi-key hold was granted. It is valid at least from `time` to `until`.
     SetHeld {
         token: u64,
         keys: Vec<Key>,
@@ -163,17 +163,17 @@ pub(crate) enum Event {
     SetGaveUp {
         token: u64,
     },
-    /// The process is no more, and nobody believes in its tickets.
+    /// A client process exited, so its tickets are no longer in use.
     Died {
         process: ProcessNo,
     },
-    /// A broker that was told to close says that nothing is left. `is_early`: not because its time was over (CC-6).
+    /// A broker finished closing. `is_early` means that it did so before its close timeout (CC-6).
     Closed {
         process: ProcessNo,
         is_early: bool,
     },
-    /// A client has done all that was due. `is_idle` says that whatever it had to send went out, and that it could: over
-    /// the links that are `usable`.
+    /// A client has handled everything that was due. `is_idle` means that it has `usable` links and has
+    /// flushed all its output on them.
     ClientTurnEnds {
         process: ProcessNo,
         now: Instant,
@@ -181,12 +181,12 @@ pub(crate) enum Event {
         is_extended: bool,
         usable: Vec<LinkNo>,
         outstanding: usize,
-        /// What may still be under way: calls, and releases.
+        /// The calls that may still be in flight. `releases` counts the same for releases.
         calls: Vec<CallNo>,
         releases: usize,
     },
-    /// Faults are over, all that was under way had its time, and every broker is closed. `used` are holds, waiters and
-    /// acquires in flight, `left` connections, open ends of links, timers, and requests that brokers keep.
+    /// The run is over and every broker is closed. `used` counts holds, waiters and in-flight acquires.
+    /// `left` counts connections, open link ends, timers and the brokers' outstanding requests.
     Drained {
         used: [u64; 3],
         left: [usize; 4],

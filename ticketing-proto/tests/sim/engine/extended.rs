@@ -24,13 +24,13 @@ pub(crate) const MARKS: [&str; 7] = [
     "lost: not held",
 ];
 
-/// What an acquire does in addition to its `AcquirePlan`.
+/// The extended options and faults of an `AcquirePlan`.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ExtendedPlan {
     pub(super) second_key: Option<String>,
     is_auto_renewed: bool,
     max_hold: Option<Duration>,
-    /// How long after the claim to renew manually, and the lease.
+    /// The delay from the claim to a manual renewal, and that renewal's lease.
     pub(super) renewal: Option<(Duration, Duration)>,
     /// A fault on the client's connections, and its duration.
     fault: Option<(CopyFault, Duration)>,

@@ -1,4 +1,4 @@
-//! What was seen so far: on the wire, and by the applications. Nothing here looks into a machine.
+//! The oracle's model, built from wire traffic and application results without inspecting any state machine.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::clock::Time;
 pub(crate) use super::event::{Cause, Departure, Event};
 use super::wire::{Frame, Key};
 
-/// Which link, which process of a client, which call of an application: numbers that are never used again.
+/// The index of a link. Link, process and call numbers are never reused.
 pub(crate) type LinkNo = usize;
 pub(crate) type ProcessNo = usize;
 pub(crate) type CallNo = usize;
@@ -24,13 +24,13 @@ pub(crate) struct Request {
     pub(crate) process: ProcessNo,
     #[expect(dead_code, reason = "reports of violations show it")]
     pub(crate) owner: u64,
-    /// Several of a set, in order.
+    /// Sorted, for a multi-key request.
     pub(crate) keys: Vec<Key>,
     pub(crate) wait: u8,
     pub(crate) lease: u8,
-    /// By the server's clock.
+    /// The arrival time on the server's clock.
     pub(crate) received: Instant,
-    /// In which of the server's turns.
+    /// The server turn in which the request arrived.
     pub(crate) turn: u64,
     pub(crate) state: State,
 }
@@ -41,44 +41,44 @@ pub(crate) enum State {
     Answered {
         turn: u64,
     },
-    /// Its connection had ended, or was told that nothing more comes.
+    /// The request's connection closed or was sent a final frame.
     Left {
         turn: u64,
     },
 }
 
-/// What the server said last about who holds a key.
+/// The most recent grant of a key.
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) token: u64,
     #[expect(dead_code, reason = "reports of violations show it")]
     pub(crate) granted: Instant,
     pub(crate) until: Instant,
-    /// Released, or taken back before it was delivered.
+    /// Whether the hold was released, or revoked before delivery.
     pub(crate) is_over: bool,
 }
 
-/// One call of an application.
+/// An application's acquire call.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) process: ProcessNo,
     pub(crate) owner: u64,
     pub(crate) key: Key,
     pub(crate) second_key: Option<Key>,
-    /// By the client's clock, as all that follows.
+    /// This and the following times are on the client's clock.
     pub(crate) deadline: Instant,
     pub(crate) grace: Duration,
     pub(crate) is_immediate: bool,
     pub(crate) lease: Duration,
     pub(crate) budget: Duration,
-    /// The broker has said that there is an outcome.
+    /// Whether the broker has reported an outcome.
     pub(crate) is_over: bool,
     pub(crate) is_cancelled: bool,
     pub(crate) is_claimed: bool,
     pub(crate) ticket: Option<Ticket>,
-    /// What the latest answer to its release was.
+    /// The result of the most recent release.
     pub(crate) released: Option<Released>,
-    /// When the first byte of its frame went out, for the latest time.
+    /// The time at which the request's first byte was most recently written.
     pub(crate) begun: Option<Instant>,
 }
 
@@ -95,36 +95,37 @@ pub(crate) struct Ticket {
     pub(crate) is_given_up: bool,
 }
 
-/// Everything that follows from the events of a run.
+/// The state derived from the events of a run.
 pub(crate) struct Facts {
-    /// By the server's clock.
+    /// The time on the server's clock.
     pub(crate) now: Instant,
-    /// The number of the server's turn.
+    /// The number of the current server turn.
     pub(crate) turn: u64,
-    /// The first and the last token of each life.
+    /// The first and last token of each server incarnation.
     pub(crate) lives: Vec<(u64, u64)>,
     pub(crate) limits: Limits,
-    /// Bytes can be read: they are neither inside TLS nor extended frames.
+    /// Whether the oracle can decode the traffic, which requires the base protocol without TLS.
     pub(crate) sees_wire: bool,
-    /// What the server receives, and what becomes of it, follows from the wire alone: its answers come at once.
+    /// Whether the wire alone determines the result of each request. This is false in a cluster, where
+    /// replies wait for a commit.
     pub(crate) sees_requests: bool,
     pub(crate) requests: Vec<Request>,
-    /// Who waits for a key, in the order of arrival.
+    /// Each key's waiters, in arrival order.
     pub(crate) waiting: BTreeMap<Key, Vec<usize>>,
     pub(crate) holds: BTreeMap<Key, Hold>,
-    /// Acquires that are received and whose reply is not wholly handed over.
+    /// The number of received acquires per link whose replies are not fully written.
     pub(crate) in_flight: BTreeMap<LinkNo, u64>,
-    /// Releases without a reply, and whether that must be `R`.
+    /// Unanswered releases, each with whether its reply must be `R`.
     pub(crate) asked: BTreeMap<LinkNo, VecDeque<(u64, Key, bool)>>,
-    /// Links of which the server takes nothing more.
+    /// Links from which the server no longer reads.
     pub(crate) departed: BTreeSet<LinkNo>,
-    /// Those among them whose clients ended their streams.
+    /// The departed links whose clients sent EOF.
     pub(crate) ended: BTreeSet<LinkNo>,
     pub(crate) calls: Vec<Call>,
     pub(crate) by_owner: BTreeMap<(ProcessNo, u64), CallNo>,
-    /// What the server received in this turn.
+    /// The frames that the server received in this turn.
     pub(crate) received: Vec<(LinkNo, Frame)>,
-    /// Requests that are not answered, by link and owner.
+    /// Indices into `requests`, by link and owner.
     open: BTreeMap<(LinkNo, u64), Vec<usize>>,
 }
 
@@ -151,7 +152,7 @@ impl Facts {
         }
     }
 
-    /// The hold on a key that is valid now.
+    /// Returns the currently valid hold on `key`.
     pub(crate) fn held(&self, key: &Key) -> Option<&Hold> {
         self.holds.get(key).filter(|hold| !hold.is_over && self.now < hold.until)
     }
@@ -164,19 +165,19 @@ impl Facts {
             .sum()
     }
 
-    /// Keys that are free, but kept for somebody who waits for others as well.
+    /// Counts the keys that are free but reserved for a multi-key waiter.
     pub(crate) fn keys_kept(&self) -> usize {
         let is_kept = |(key, queue): &(&Key, &Vec<usize>)| !queue.is_empty() && self.held(key).is_none();
         self.waiting.iter().filter(is_kept).count()
     }
 
-    /// Whether a request can have all that it wants: it is free, and nobody came earlier.
+    /// Returns whether all of a request's keys are free and it is first in each queue.
     pub(crate) fn is_its_turn(&self, request: usize) -> bool {
         let is_first = |key| self.waiting.get(key).and_then(|queue| queue.first()) == Some(&request);
         self.requests[request].keys.iter().all(|key| self.held(key).is_none() && is_first(key))
     }
 
-    /// Whether a token holds exactly these keys now.
+    /// Returns whether `token` currently holds exactly `keys`.
     fn holds_exactly(&self, token: u64, keys: &[Key]) -> bool {
         let is_its = |key: &Key| self.held(key).is_some_and(|hold| hold.token == token);
         keys.iter().all(is_its) && self.holds.keys().filter(|key| is_its(key)).count() == keys.len()
@@ -190,7 +191,7 @@ impl Facts {
         self.in_flight.values().sum()
     }
 
-    /// The request that a reply on a link belongs to: one that waits, or that left in this very turn.
+    /// Returns the request that a reply matches. It must be waiting, or have left during this turn.
     pub(crate) fn asked_by(&self, link: LinkNo, owner: u64) -> Option<usize> {
         let requests = self.open.get(&(link, owner))?;
         requests.iter().copied().find(|&request| match self.requests[request].state {
@@ -204,7 +205,7 @@ impl Facts {
         self.by_owner.get(&(process, owner)).map(|&call| &self.calls[call])
     }
 
-    /// In which of the server's lives a token was given.
+    /// Returns the server incarnation that issued `token`.
     pub(crate) fn life_of(&self, token: u64) -> Option<usize> {
         self.lives.iter().position(|&(first, last)| (first..=last).contains(&token))
     }
@@ -214,7 +215,7 @@ impl Facts {
         self.sees_requests && self.life_of(token) != self.lives.len().checked_sub(1)
     }
 
-    /// Whether a release of this token came in this turn.
+    /// Returns whether a release of `token` arrived in this turn.
     pub(crate) fn is_released_now(&self, token: u64) -> bool {
         let is_it = |frame: &Frame| match frame {
             Frame::Release { token: released, .. } | Frame::ReleaseSet { token: released, .. } => {
@@ -225,7 +226,7 @@ impl Facts {
         self.received.iter().any(|(_, frame)| is_it(frame))
     }
 
-    /// Whether this is the grant of a request that had queued.
+    /// Returns whether `frame` grants a request that had been queued.
     pub(crate) fn is_waiters_grant(&self, link: LinkNo, frame: &Frame) -> bool {
         let Frame::Acquired { owner, .. } = frame else { return false };
         self.open.get(&(link, *owner)).into_iter().flatten().any(|&request| {
@@ -285,7 +286,7 @@ impl Facts {
         }
     }
 
-    /// An application's call has this number, and is known from now on.
+    /// Registers a call and returns its number.
     pub(crate) fn add_call(&mut self, call: Call) -> CallNo {
         self.by_owner.insert((call.process, call.owner), self.calls.len());
         self.calls.push(call);

@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! Fault injection.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use super::plan::{Fault, Impostor};
 use super::wire::Frame;
 use super::world::{Wake, World};
 
-/// What an impostor says that knows how to begin.
+/// The challenge of an impostor that speaks the handshake.
 const CHALLENGE: &[u8] = b"sha256 AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n";
 
 impl World {
-    /// Whether there was anything that it could strike.
+    /// Injects `fault`. Returns `false` if it had no link or server to act on.
     pub(super) fn strike(&mut self, fault: Fault) -> bool {
         let (now, kind) = (self.now, fault.kind());
         let is_served = self.host.server.is_some();
@@ -48,7 +48,7 @@ impl World {
                     world.push_down(link, Piece::End);
                 }
             }),
-            // It is counted when there is a write.
+            // This fault is counted at the next write.
             Fault::FailWrite { client, link, arrives, is_lost } => {
                 return self.on_link(client, link, |world, link| {
                     world.links[link].failing_write = Some((arrives, is_lost));
@@ -80,7 +80,7 @@ impl World {
                 let slept = until.saturating_sub(now.max(self.host.suspended_until));
                 self.host.suspended_until = until.max(self.host.suspended_until);
                 self.host.clock.slept += slept;
-                // What it had planned comes later by that.
+                // The clock stops, so the pending timeout is delayed by the same amount.
                 self.host.due = self.host.due.map(|due| due + slept);
                 self.pause_server(span)
             }
@@ -108,7 +108,8 @@ impl World {
         has_struck
     }
 
-    /// Does something with one of the client's links that are open at both ends, or with one of another client's.
+    /// Applies `act` to an open link of `client`, or of the next client that has one. Returns whether it
+    /// found a link.
     fn on_link(&mut self, client: usize, choice: u64, act: impl FnOnce(&mut Self, LinkNo)) -> bool {
         let count = self.clients.len();
         let open = (0..count).map(|step| (client + step) % count).find_map(|client| {
@@ -118,7 +119,7 @@ impl World {
         open.map(|link| act(self, link)).is_some()
     }
 
-    /// The links of a client that are open at both ends.
+    /// Returns the client's links that are open at both ends.
     pub(crate) fn open_links(&self, client: usize) -> Vec<LinkNo> {
         self.clients[client].links.iter().copied().filter(|&link| self.links[link].is_there).collect()
     }
@@ -129,7 +130,7 @@ impl World {
         pipe.stalled_until = until.max(pipe.stalled_until);
     }
 
-    /// Both ends hear of it now; what was under way is lost.
+    /// Resets both ends of a link immediately, and drops the bytes in transit.
     pub(crate) fn cut(&mut self, link: LinkNo) {
         self.links[link].up.kill();
         self.links[link].down.kill();
@@ -137,7 +138,7 @@ impl World {
         self.lose_end(link, false);
     }
 
-    /// An end of a link hears of a reset.
+    /// Delivers a reset to one end of a link.
     pub(super) fn lose_end(&mut self, number: LinkNo, is_server: bool) {
         let link = &self.links[number];
         let client = link.client;
@@ -167,7 +168,7 @@ impl World {
         true
     }
 
-    /// The server's process dies. What it had written arrives or not, a reset behind it.
+    /// Kills the server. Each client sees a reset, after any bytes in transit unless `loses_data` is set.
     pub(crate) fn kill_server(&mut self, down: Duration, loses_data: bool) -> bool {
         if self.host.server.take().is_none() {
             return false;
@@ -203,7 +204,7 @@ impl World {
                 self.push_down(number, Piece::Bytes(CHALLENGE.to_vec()));
             }
         }
-        // It does not stay for ever.
+        // The impostor disconnects when the fault ends.
         if let Some((_, until)) = self.clients[self.links[number].client].impostor {
             self.wake_at(until, Wake::Lost { link: number, is_server: true });
             self.wake_at(until, Wake::Lost { link: number, is_server: false });

@@ -1,4 +1,4 @@
-//! Makes a plan of a seed.
+//! Generates a plan from a seed.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use super::random::Random;
 
 const GRID: Duration = Duration::from_millis(500);
 
-/// What gives a seed its character.
+/// The parameters that distinguish one seed's workload from another's.
 pub(super) struct Generator {
     seed: u64,
     random: Random,
     clients: usize,
     keys: u64,
     end: Time,
-    /// Everything happens at multiples of `GRID`, so that much happens at once.
+    /// Whether times are rounded to multiples of `GRID`, which makes many events simultaneous.
     is_on_grid: bool,
     longest_wait: u64,
     longest_lease: u64,
@@ -66,7 +66,7 @@ impl Generator {
             let fault = self.fault();
             actions.push((self.moment(), Action::Fault(fault)));
         }
-        // From here on nothing depends on chance but this.
+        // Multi-key acquires use a separate random stream, so they do not affect the rest of the plan.
         self.random = Random::split(self.seed, 3);
         if self.random.chance(50) {
             for _ in 0..self.random.between(10, 60) {
@@ -151,7 +151,7 @@ impl Generator {
             _ => self.millis(0, self.longest_wait * 1000),
         };
         let lease = Duration::from_secs(self.random.between(1, self.longest_lease));
-        // Half of the keys' choices go to the first two.
+        // Half of the acquires use the first two keys, to create contention.
         let among = if self.random.chance(50) { self.keys.min(2) } else { self.keys };
         let budget_of_lease = self.random.pick(&[0, 0, 30, 70]);
         let acquire = AcquirePlan {
@@ -181,7 +181,7 @@ impl Generator {
     fn set(&mut self) -> SetPlan {
         let mut keys: Vec<u64> =
             (0..self.random.between(2, 5)).map(|_| self.random.below(self.keys)).collect();
-        // Two at least, of which the first are asked for most.
+        // Every set includes the two most contended keys.
         keys.extend([0, 1]);
         keys.sort_unstable();
         keys.dedup();
@@ -201,7 +201,7 @@ impl Generator {
         }
     }
 
-    /// Some calls are wrong.
+    /// Makes a small fraction of the acquires invalid.
     fn spoil(&mut self, acquire: AcquirePlan) -> AcquirePlan {
         match self.random.below(200) {
             0 => AcquirePlan { key: "a key".into(), ..acquire },

@@ -8,13 +8,13 @@ use super::plan::Impostor;
 use super::random::Random;
 use super::wire::{Direction, Received, Sent};
 
-/// A connection, with the bytes that are on their way.
+/// A simulated connection and its bytes in transit.
 pub(crate) struct Link {
     pub(crate) client: usize,
     pub(crate) process: ProcessNo,
     pub(crate) here: ConnectionId,
     pub(crate) there: There,
-    /// The client's end is open, or the server's.
+    /// Whether the client's end is open.
     pub(crate) is_here: bool,
     pub(crate) is_there: bool,
     /// The client has shut down its writing.
@@ -22,16 +22,17 @@ pub(crate) struct Link {
     pub(crate) up: Pipe,
     pub(crate) down: Pipe,
     pub(crate) random: Random,
-    /// The client's next write fails: whether its bytes arrive, and whether the connection is lost for it.
+    /// Makes the client's next write fail. The flags are whether its bytes still arrive, and whether the
+    /// client sees a disconnect rather than a write error.
     pub(crate) failing_write: Option<(bool, bool)>,
-    /// What the oracle reads at the four places where bytes change hands.
+    /// The oracle's decoders for the bytes that each end writes and reads.
     pub(crate) client_sent: Sent,
     pub(crate) client_received: Received,
     pub(crate) server_sent: Sent,
     pub(crate) server_received: Received,
 }
 
-/// Who is at the server's end.
+/// The peer at the server's end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum There {
     /// Connected, and not accepted yet.
@@ -42,16 +43,16 @@ pub(crate) enum There {
 
 /// One direction of a link.
 pub(crate) struct Pipe {
-    /// In order; each piece with the time of its arrival.
+    /// The pieces in transit, in order, with their arrival times.
     pub(crate) pieces: VecDeque<(Time, Piece)>,
-    /// Bytes that were written and not read.
+    /// The number of bytes written but not yet read.
     pub(crate) len: usize,
     pub(crate) capacity: usize,
-    /// Nothing arrives before that.
+    /// Nothing is delivered before this time.
     pub(crate) stalled_until: Time,
-    /// What is written now gets lost: an end is on its way, or the link is dead.
+    /// Whether further writes are dropped, because an EOF or reset is queued or the link is dead.
     pub(crate) is_shut: bool,
-    /// The writer has more, and waits for room.
+    /// Whether the writer is blocked waiting for capacity.
     pub(crate) is_full: bool,
 }
 
@@ -78,12 +79,12 @@ impl Pipe {
         self.capacity.saturating_sub(self.len)
     }
 
-    /// Whether and when something arrives next.
+    /// Returns the arrival time of the next piece.
     pub(crate) fn arrival(&self) -> Option<Time> {
         self.pieces.front().map(|&(at, _)| at.max(self.stalled_until))
     }
 
-    /// Puts a piece behind the others. Gives the time of its arrival.
+    /// Queues a piece and returns its arrival time, or `None` if the pipe is shut.
     pub(crate) fn push(&mut self, at: Time, piece: Piece) -> Option<Time> {
         if self.is_shut {
             return None;
@@ -97,7 +98,7 @@ impl Pipe {
         Some(at.max(self.stalled_until))
     }
 
-    /// What has arrived, as one read gives it: up to `most` bytes, or an end.
+    /// Reads up to `most` bytes that have arrived, or an EOF or reset.
     pub(crate) fn read(&mut self, now: Time, most: usize) -> Option<Piece> {
         let mut read = Vec::new();
         while self.arrival().is_some_and(|at| at <= now) && read.len() < most {
@@ -121,7 +122,7 @@ impl Pipe {
         (!read.is_empty()).then_some(Piece::Bytes(read))
     }
 
-    /// What is on its way gets lost, and whatever is written from now on.
+    /// Drops all bytes in transit and all future writes.
     pub(crate) fn kill(&mut self) {
         self.pieces.clear();
         self.len = 0;

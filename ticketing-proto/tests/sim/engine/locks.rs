@@ -1,4 +1,4 @@
-//! The server's locks: a table of its own, or those of a node that leads a cluster, with the cluster around it.
+//! The server's lock backend: a standalone table, or a leader with a simulated cluster.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,16 +19,16 @@ use super::random::Random;
 use super::sets;
 use super::world::{Wake, World};
 
-/// The longest time between two changes of the lead, and the longest one without a leader.
+/// The maximum duration of a leader epoch.
 const LONGEST_TERM: Duration = Duration::from_secs(6);
 const LONGEST_VACANCY: Duration = Duration::from_millis(1500);
-/// The longest time that an entry takes to be committed.
+/// The maximum commit latency of a log entry.
 const LONGEST_COMMIT: Duration = Duration::from_millis(150);
 
 #[derive(Debug)]
 pub(crate) struct ServerLocks {
     kind: Kind,
-    /// What is answered to users of sets, of whom the server knows nothing.
+    /// Replies to multi-key users, which have no server connection.
     for_sets: Vec<Answer>,
     /// The call of each copy, by connection and frame ID.
     copies: BTreeMap<(ConnectionId, u64), CallNo>,
@@ -196,7 +196,7 @@ impl ServerLocks {
         }
     }
 
-    /// An answer to a user of sets that came at once.
+    /// Queues an immediate reply to a multi-key user.
     pub(super) fn tell(
         &mut self,
         connection: ConnectionId,
@@ -209,7 +209,7 @@ impl ServerLocks {
         self.for_sets.push(Answer { connection, asked, id, key, is_set: true, outcome });
     }
 
-    /// The answers to users of sets, which so are delivered.
+    /// Takes the replies to multi-key users, and reports them to the table as delivered.
     pub(super) fn take_answers(&mut self) -> Vec<Answer> {
         let acquires = self.for_sets.iter().filter(|answer| answer.asked != Asked::Release).count();
         self.answered(acquires);
@@ -217,14 +217,14 @@ impl ServerLocks {
     }
 }
 
-/// What the other nodes have, which outlives the server's process.
+/// The replicated state, which survives a restart of the server.
 pub(super) struct Cluster {
     holds: Holds,
-    /// When this node has applied entries: the last token given by then, and the time.
+    /// For each entry that this node applied, the last token issued so far and the time.
     applied: Vec<(u64, Instant)>,
-    /// Proposed and not committed.
+    /// Entries that are proposed but not committed.
     log: VecDeque<Vec<u8>>,
-    /// When the latest of them is committed.
+    /// The commit time of the last proposed entry.
     commits_until: Time,
     is_led: bool,
     random: Random,
@@ -244,7 +244,7 @@ impl Cluster {
         }
     }
 
-    /// Behind all that may still be committed.
+    /// Returns the token after the last committed one.
     pub(super) fn next_token(&self) -> u64 {
         self.holds.last_given() + 1
     }
@@ -259,7 +259,7 @@ impl Cluster {
         true
     }
 
-    /// Of the entries under way some are committed by others, the rest is lost.
+    /// Commits a random prefix of the pending entries, as a new leader would, and discards the rest.
     fn lose_the_rest(&mut self, now: Instant) {
         for _ in 0..self.random.below(self.log.len() as u64 + 1) {
             self.apply_next(now);
@@ -269,7 +269,7 @@ impl Cluster {
 }
 
 impl World {
-    /// What the server has written goes to the log.
+    /// Appends the leader's pending entry to the log, and schedules its commit.
     pub(super) fn propose(&mut self) {
         let Some(cluster) = &mut self.cluster else { return };
         let now = self.host.clock.read(self.now);
@@ -284,7 +284,7 @@ impl World {
         }
     }
 
-    /// The first entry of the log is committed, if it was not lost.
+    /// Commits the first pending entry, unless a leader change discarded it.
     pub(super) fn commit(&mut self) {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::Commit);
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// The server's node leads, with what is committed. A process that is new times all leases anew.
+    /// Makes the server leader, starting from the committed state. A new process restarts every lease.
     pub(super) fn lead(&mut self, is_new: bool) {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::Lead);
@@ -331,12 +331,12 @@ impl World {
         }
     }
 
-    /// Whether the server leads, or needs not.
+    /// Returns whether the server is the leader or is standalone.
     pub(super) fn leads(&self) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.is_led)
     }
 
-    /// The server's node leads no more, for a while.
+    /// Makes the server step down, and schedules its re-election.
     pub(super) fn lose_lead(&mut self) {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::LoseLead);
@@ -345,7 +345,7 @@ impl World {
         let now = self.server_now();
         let Some(cluster) = self.cluster.as_mut().filter(|cluster| cluster.is_led) else { return };
         cluster.is_led = false;
-        // A planned end has what is under way committed and answered.
+        // A planned transfer still commits and answers the pending entries.
         let is_planned = cluster.random.chance(30);
         if !is_planned {
             cluster.lose_the_rest(now);

@@ -1,4 +1,4 @@
-//! Situations in which promises are hard to keep: a batch of seeds that never comes into one of them shows too little.
+//! Coverage marks: the difficult situations that a batch of seeds must reach at least once.
 
 use super::facts::{Cause, Event, Facts, Request};
 use super::wire::Frame;
@@ -14,7 +14,7 @@ pub(crate) const MARKS: [&str; 8] = [
     "the end of a wait was told",
 ];
 
-/// The situation that this event shows, if it is one of those.
+/// Returns the coverage mark that `event` demonstrates, if any.
 pub(super) fn mark(facts: &Facts, event: &Event) -> Option<&'static str> {
     let [cancelled, end_of_stream, undelivered, kept, set, redirect, lease, wait] = MARKS;
     match event {

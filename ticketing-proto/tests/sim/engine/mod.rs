@@ -1,6 +1,5 @@
-//! The simulation: many clients and a server in simulated time, over links that do all that networks do. What a run is
-//! follows from its seed, to the byte. An oracle reads the wire and the callers' results, with eyes of its own, and
-//! judges each of them.
+//! A deterministic simulation of many clients and one server over faulty links. The seed determines every
+//! byte of a run. An oracle decodes the traffic independently, and checks it and the callers' results.
 
 mod app;
 pub(crate) mod batch;

@@ -4,7 +4,7 @@ use super::clock::Time;
 use super::facts::{Event, Facts};
 use super::invariants::{self, Invariant};
 
-/// A promise that was broken.
+/// An invariant violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Violation {
     pub(crate) at: Time,
@@ -12,16 +12,17 @@ pub(crate) struct Violation {
     pub(crate) what: String,
 }
 
-/// How a run is watched.
+/// Options for observing a run.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Watch {
-    /// What happens is written down.
+    /// Whether to record a trace.
     pub(crate) is_traced: bool,
-    /// Until its end the server's own counters are not looked at: the wire and the callers' results must do.
+    /// Whether to ignore the server's counters until the end, so that only traffic and callers' results can
+    /// reveal a bug.
     pub(crate) hides_counters: bool,
 }
 
-/// Sees everything that happens, and judges it.
+/// Checks every event of a run against the invariants.
 pub(crate) struct Oracle {
     pub(crate) facts: Facts,
     invariants: Vec<Box<dyn Invariant>>,
@@ -41,7 +42,7 @@ impl Oracle {
         }
     }
 
-    /// Each invariant sees an event before it becomes a fact. The first violation ends the run.
+    /// Checks `event` against each invariant, then applies it to the facts. The first violation ends the run.
     pub(crate) fn see(&mut self, at: Time, event: &Event) {
         if !matches!(event, Event::Inspected { .. }) {
             self.note(at, || format!("{event:?}"));
@@ -62,7 +63,7 @@ impl Oracle {
         self.violation.get_or_insert(Violation { at, invariant: "the run itself", what });
     }
 
-    /// Adds a line to the trace, if there is one.
+    /// Adds a line to the trace if tracing is enabled.
     pub(crate) fn note(&mut self, at: Time, line: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             let line = line();

@@ -1,4 +1,4 @@
-//! What a seed stands for: who is there, what they want, and what goes wrong.
+//! The plan of a run: its hosts, workload and faults.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ pub(crate) const LEAST_CLIENTS: usize = 20;
 pub(crate) const LEAST_OPERATIONS: usize = 200;
 pub(crate) const LEAST_FAULTS: usize = 10;
 
-/// A whole run, but for what the links do with single bytes; that follows from the seed, too.
+/// A complete run, except for per-link delays and fragmentation, which are also derived from the seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) setting: Setting,
-    /// In the order of their times.
+    /// Sorted by time.
     pub(crate) actions: Vec<(Time, Action)>,
 }
 
@@ -28,14 +28,14 @@ pub(crate) struct Setting {
     pub(crate) clients: Vec<ClientSetting>,
     pub(crate) limits: Limits,
     pub(crate) weather: Weather,
-    /// By how many parts in a million the server's clock is fast.
+    /// The drift of the server's clock in parts per million.
     pub(crate) server_ppm: i64,
-    /// When nothing new begins any more, and faults are over.
+    /// The time after which no new action starts.
     pub(crate) end: Time,
 }
 
 impl Setting {
-    /// So many clients like any other, and a server, whose clocks agree.
+    /// Returns a setting with identical clients and no clock drift.
     pub(crate) fn plain(clients: usize, weather: Weather) -> Self {
         let client = ClientSetting {
             ppm: 0,
@@ -63,14 +63,14 @@ pub(crate) struct ClientSetting {
     pub(crate) knows_secret: bool,
 }
 
-/// How links treat their bytes.
+/// The delay, capacity and fragmentation of every link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Weather {
-    /// Each piece takes between none and all of it.
+    /// The maximum delay of each piece.
     pub(crate) delay: Duration,
-    /// The most bytes on their way in one direction.
+    /// The maximum number of bytes in transit per direction.
     pub(crate) capacity: usize,
-    /// In percent: whether a write takes only a part, and a read comes in pieces.
+    /// The probability, in percent, of a partial write or a fragmented read.
     pub(crate) splits: u64,
 }
 
@@ -80,12 +80,12 @@ pub(crate) const CALM: Weather = Weather { delay: Duration::ZERO, capacity: 1 <<
 pub(crate) enum Action {
     Acquire(AcquirePlan),
     Set(SetPlan),
-    /// The application closes its broker, and makes another one after a while.
+    /// The application closes its broker, and creates another after `back_after`.
     Close {
         client: usize,
         back_after: Duration,
     },
-    /// The process dies, and another one starts after a while.
+    /// The process crashes, and restarts after `back_after`.
     Crash {
         client: usize,
         back_after: Duration,
@@ -93,7 +93,7 @@ pub(crate) enum Action {
     Fault(Fault),
 }
 
-/// The life of one acquire, from the call to the end of the ticket.
+/// The script of one acquire, from the call to the disposal of its ticket.
 #[derive(Clone, Debug)]
 pub(crate) struct AcquirePlan {
     pub(crate) client: usize,
@@ -103,7 +103,7 @@ pub(crate) struct AcquirePlan {
     pub(crate) budget: Duration,
     pub(crate) grace: Duration,
     pub(crate) is_try: bool,
-    /// How long the caller takes to come for the outcome.
+    /// The delay before the caller claims the outcome.
     pub(crate) claims_after: Duration,
     pub(crate) cancels_after: Option<Duration>,
     pub(crate) works_for: Duration,
@@ -111,10 +111,10 @@ pub(crate) struct AcquirePlan {
     pub(crate) extended: Option<Box<ExtendedPlan>>,
 }
 
-/// The life of one acquire of several keys, which comes from within the server.
+/// The script of one multi-key acquire, issued inside the server process.
 #[derive(Clone, Debug)]
 pub(crate) struct SetPlan {
-    /// In order.
+    /// Sorted.
     pub(crate) keys: Vec<Key>,
     pub(crate) wait: u8,
     pub(crate) lease: u8,
@@ -126,12 +126,12 @@ pub(crate) struct SetPlan {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SetEnding {
     Release,
-    /// First all but the last key, which is refused, then all.
+    /// Releases all but the last key, which must be refused, and then all keys.
     ReleaseInParts,
     Leak,
 }
 
-/// What becomes of a ticket.
+/// How the application disposes of a ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
     Release,
@@ -139,110 +139,109 @@ pub(crate) enum Ending {
     /// The caller does not wait for the outcome of the release.
     ReleaseAndForget,
     Drop,
-    /// Kept until long after its lease, then released.
+    /// The caller releases the ticket only after it has expired.
     Overstay,
     Leak,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// Nothing arrives in one direction for a while.
+    /// Delays all delivery in one direction.
     Stall {
         client: usize,
         link: u64,
         is_up: bool,
         span: Duration,
     },
-    /// The server's end of a link takes what comes and does nothing with it for a while, and answers nothing; the
-    /// client's other links serve.
+    /// Stalls one link in both directions, while the client's other links keep working.
     HalfDead {
         client: usize,
         link: u64,
         span: Duration,
     },
-    /// A client's links become slow.
+    /// Adds latency to all of a client's links.
     Slow {
         client: usize,
         delay: Duration,
         span: Duration,
     },
-    /// A link takes only so many bytes at once from now on.
+    /// Reduces a link's capacity.
     Narrow {
         client: usize,
         link: u64,
         capacity: usize,
     },
-    /// Both ends hear of it at once, and what was under way is lost.
+    /// Resets both ends immediately, and drops the bytes in transit.
     Cut {
         client: usize,
         link: u64,
     },
-    /// What was under way arrives, a reset behind it.
+    /// Resets both ends after the bytes in transit have arrived.
     ResetAfterData {
         client: usize,
         link: u64,
     },
-    /// One end hears of a reset now, the other one later, and what was under way is lost.
+    /// Resets one end immediately and the other after `span`, and drops the bytes in transit.
     HalfOpen {
         client: usize,
         link: u64,
         is_server_first: bool,
         span: Duration,
     },
-    /// One end sees the other one's stream end, which knows nothing of it.
+    /// Delivers an EOF to one end without the other end knowing.
     HalfClose {
         client: usize,
         link: u64,
         is_up: bool,
     },
-    /// Bytes go out, or not, and then the write fails before it was reported.
+    /// Fails the client's next write, whose bytes may still arrive.
     FailWrite {
         client: usize,
         link: u64,
         arrives: bool,
         is_lost: bool,
     },
-    /// The process stands still; its host does not.
+    /// Pauses a client process while its host keeps running.
     Pause {
         client: usize,
         span: Duration,
     },
-    /// The host sleeps: nothing arrives, and its clock goes on.
+    /// Suspends a client's host. Nothing is delivered, but its clock advances.
     Suspend {
         client: usize,
         span: Duration,
     },
-    /// The client sends, but reads nothing.
+    /// Stops a client from reading while it continues to write.
     StopReading {
         client: usize,
         span: Duration,
     },
-    /// The server's process dies, and a new one starts after a while.
+    /// Kills the server, and restarts it after `down`.
     KillServer {
         down: Duration,
         loses_data: bool,
     },
-    /// The server shuts down in good order, and a new one starts after a while.
+    /// Shuts the server down gracefully, and restarts it after `down`.
     ShutServerDown {
         down: Duration,
     },
     PauseServer {
         span: Duration,
     },
-    /// The server's host sleeps, and its clock stands still.
+    /// Suspends the server's host and stops its clock.
     SuspendServer {
         span: Duration,
     },
-    /// Connects are refused for a while.
+    /// Refuses new connections.
     Refuse {
         span: Duration,
     },
-    /// Connects lead nowhere for a while.
+    /// Makes a client's connection attempts hang.
     Hang {
         client: usize,
         span: Duration,
     },
-    /// A client's connects reach somebody else for a while.
+    /// Routes a client's connections to an impostor.
     Impostor {
         client: usize,
         kind: Impostor,
@@ -250,16 +249,16 @@ pub(crate) enum Fault {
     },
 }
 
-/// Somebody else at the server's address.
+/// A different service at the server's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Impostor {
-    /// Accepts, and says nothing.
+    /// Accepts the connection and sends nothing.
     Silent,
-    /// Its challenge is none.
+    /// Sends the greeting of another protocol.
     Stranger,
-    /// Refuses every response.
+    /// Rejects every handshake with `auth_failed`.
     Refuser,
-    /// Refuses every request by itself.
+    /// Rejects every acquire with `bad_lease`.
     Rejecter,
 }
 
@@ -289,7 +288,7 @@ impl Fault {
         "suspend the server",
     ];
 
-    /// How long it lasts.
+    /// Returns the fault's duration.
     pub(crate) const fn span(&self) -> Duration {
         match *self {
             Self::Stall { span, .. }
@@ -352,7 +351,7 @@ impl Plan {
         plan
     }
 
-    /// The same without all actions but those with these numbers.
+    /// Returns a copy with only the actions at the indices in `kept`.
     pub(crate) fn only(&self, kept: &[usize]) -> Self {
         Self { actions: kept.iter().map(|&action| self.actions[action].clone()).collect(), ..self.clone() }
     }

@@ -1,9 +1,9 @@
-/// SplitMix64: everything random in a run follows from its seed.
+/// A SplitMix64 generator, the only source of randomness in a run.
 #[derive(Clone)]
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// A source of its own for what has this number, so that one part of a run takes nothing from another.
+    /// Returns independent stream `number` of `seed`, so that the parts of a run do not affect each other.
     pub(crate) fn split(seed: u64, number: u64) -> Self {
         let mut of = Self(seed ^ number.wrapping_mul(0xd134_2543_de82_ef95));
         Self(of.next())

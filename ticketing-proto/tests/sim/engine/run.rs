@@ -1,4 +1,4 @@
-//! One run from beginning to end, and what it must come to.
+//! Runs one plan, followed by the recovery, liveness and leak checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use super::oracle::{Violation, Watch};
 use super::plan::Plan;
 use super::world::{Transport, World};
 
-/// All that was under way when the faults ended has had its time after this: the longest fault, wait, grace and lease.
+/// The time allowed for recovery after the last action. It covers the longest fault, wait, grace and lease.
 const AFTERMATH: Duration = Duration::from_secs(120);
 
-/// What a close has at most (CC-6).
+/// The maximum duration of a close (CC-6).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Report {
     pub(crate) violation: Option<Violation>,
-    /// How often each outcome, fault and so on occurred.
+    /// The number of occurrences of each outcome, fault and coverage mark.
     pub(crate) tally: BTreeMap<&'static str, u64>,
     pub(crate) trace: String,
 }
@@ -40,7 +40,7 @@ pub(crate) fn run(plan: &Plan, transport: Transport, watch: Watch) -> Report {
 }
 
 impl World {
-    /// Faults are over; all calls end, tickets are given up, leases run out.
+    /// Runs until all faults have ended, all calls have completed and no hold remains.
     fn calm_down(&mut self) {
         let end = self.now + AFTERMATH;
         self.mend_links();
@@ -53,7 +53,7 @@ impl World {
             let what = format!("with faults over it does not come to rest: {left:?} is left");
             self.oracle.fail(self.now, what);
         }
-        // Some faults found something to strike only now.
+        // A retried fault may have been injected during this phase.
         self.mend_links();
     }
 
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Whether nothing is under way any more, and whoever can be connected is.
+    /// Returns whether nothing is in flight and every client that knows the secret is connected.
     fn is_quiet(&self) -> bool {
         let is_rested = |number: usize| {
             let client = &self.clients[number];
@@ -83,14 +83,14 @@ impl World {
             && (0..self.clients.len()).all(is_rested)
     }
 
-    /// With faults over every client gets a lock that it asks for.
+    /// Checks liveness: after the faults, every client can acquire a lock.
     fn make_progress(&mut self) {
         for client in 0..self.clients.len() {
             let setting = &self.clients[client].setting;
             if !setting.knows_secret || setting.first_owner > 1 {
                 continue;
             }
-            // The reset of a connection may have been on its way when all was quiet: there are two.
+            // A reset may still be in transit on each of the two connections, so allow two failures.
             for is_last in [false, false, true] {
                 if self.oracle.violation.is_some() {
                     return;
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// Has a client acquire a lock, and release it. `None`: there was no end to it.
+    /// Acquires and releases a lock. Returns `None` if the acquire did not complete.
     fn ask_for_progress(&mut self, client: usize) -> Option<Result<(), AcquireError>> {
         let options = AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
         let call = match self.acquire(client, "progress", options, false) {
@@ -122,7 +122,7 @@ impl World {
         Some(outcome.map(|_| _ = self.release(call)))
     }
 
-    /// Every broker is closed; then nothing is left of it all.
+    /// Closes every broker and checks that nothing leaks.
     fn drain(&mut self) {
         let second = self.now + Duration::from_secs(1);
         self.run_until(second);
@@ -144,13 +144,13 @@ impl World {
         self.with_broker(client, Broker::close);
     }
 
-    /// The server's holds, waiters and acquires in flight.
+    /// Returns the server's numbers of holds, waiters and in-flight acquires.
     pub(crate) fn used(&self) -> [u64; 3] {
         let usage = self.host.server.as_ref().map(|server| server.hub().usage());
         usage.map_or([0; 3], |usage| [usage.keys.used, usage.waiters.used, usage.acquires.used])
     }
 
-    /// What all brokers keep.
+    /// Returns the total number of outstanding requests in all brokers.
     pub(crate) fn outstanding(&self) -> usize {
         let brokers = self.clients.iter().filter_map(|client| client.broker.as_ref());
         brokers.map(Broker::outstanding).sum()

@@ -1,4 +1,4 @@
-//! The server's host: what an adapter does there.
+//! The simulated server adapter.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::link::{Piece, There};
 use super::wire::{Frame, Offered};
 use super::world::{Server, Wake, World, piece_len};
 
-/// What one turn of the server brought to light.
+/// The observations from one server turn.
 #[derive(Default)]
 pub(super) struct Turn {
     departed: Vec<(LinkNo, Departure)>,
@@ -28,7 +28,8 @@ impl Turn {
 }
 
 impl World {
-    /// Gives the server one input, then acts on all that comes out. `frames` are those that the input makes whole.
+    /// Passes one input to the server, then drains its events and output. `frames` are the frames that the
+    /// input completes.
     pub(super) fn serve(
         &mut self,
         cause: Cause,
@@ -77,7 +78,7 @@ impl World {
             while let Some(event) = self.host.server.as_mut().and_then(Server::poll_event) {
                 self.handle_server_event(event, turn);
             }
-            // What is new behind what they could not take is to be seen, too.
+            // Poll blocked links too, so that the oracle sees newly queued frames.
             for link in self.host.blocked.clone() {
                 self.send_down(link, turn);
             }
@@ -92,7 +93,7 @@ impl World {
         match event {
             ServerEvent::Transmit(id) => self.send_down(self.host.links[&id], turn),
             ServerEvent::ResumeRead(id) => self.wake_at(self.now, Wake::Up(self.host.links[&id])),
-            // What has come was read when it came.
+            // Input is read on arrival, so there is nothing left to read first.
             ServerEvent::Overdue(id) => {
                 let now = self.server_now();
                 if let Some(server) = &mut self.host.server {
@@ -121,15 +122,15 @@ impl World {
         self.wake_at(self.now, Wake::Up(number));
     }
 
-    /// Tells the oracle, in an order that says nothing about that of the server's work: what ended, what came in, and
-    /// what came out, grants last, in the order of their tokens.
+    /// Reports a turn to the oracle in a fixed order that is independent of the server's: departures, input,
+    /// then output. Grants come last, in token order.
     fn report(&mut self, cause: Cause, now: Instant, mut turn: Turn, frames: Vec<(LinkNo, Frame)>) {
         if !self.oracle.facts.sees_wire {
             return;
         }
         self.see(&Event::TurnBegins { now });
         if !self.oracle.facts.sees_requests {
-            // Grants and what became of them are all that can be judged.
+            // In a cluster, only grants and their withdrawal can be checked.
             turn.departed.clear();
             turn.delivered.clear();
             for frames in [&mut turn.withdrawn, &mut turn.shown] {
@@ -143,7 +144,7 @@ impl World {
         }
         let is_judged = self.oracle.facts.sees_requests;
         for (link, frame) in frames.into_iter().filter(|_| is_judged) {
-            // Where a connection ends in the same turn, nothing of the input was executed.
+            // The input of a connection that closed in the same turn was not executed.
             if !turn.has_departed(link) {
                 self.see(&Event::Received { link, process: self.process_at(link), frame });
             }
@@ -168,12 +169,12 @@ impl World {
         }
     }
 
-    /// Whose link it is. Users of sets have none, and are no client's process.
+    /// Returns the process that owns `link`, or `ProcessNo::MAX` for a multi-key user.
     fn process_at(&self, link: LinkNo) -> ProcessNo {
         self.links.get(link).map_or(ProcessNo::MAX, |link| link.process)
     }
 
-    /// What waits to go out, and has not begun to, over links whose clients have ended their streams.
+    /// Returns the entirely unsent frames queued for clients that have sent EOF.
     fn ended_links(&self) -> Vec<(LinkNo, Frame)> {
         let blocked = self.host.blocked.iter().filter(|link| self.oracle.facts.ended.contains(link));
         let waiting = |&link: &LinkNo| {
@@ -182,7 +183,7 @@ impl World {
         blocked.flat_map(waiting).collect()
     }
 
-    /// Hands the server's bytes to the transport, as far as it takes them.
+    /// Writes as much of the server's output as the transport accepts.
     fn send_down(&mut self, number: LinkNo, turn: &mut Turn) {
         loop {
             let now = self.host.clock.read(self.now);
@@ -230,7 +231,7 @@ impl World {
     pub(super) fn push_down(&mut self, number: LinkNo, piece: Piece) {
         self.oracle.note(self.now, || format!("down {number} {piece:?}"));
         if !self.links[number].is_here {
-            // Nobody is there any more: the bytes vanish, and the server hears of that.
+            // The client has closed, so the bytes are dropped and the server gets a reset.
             if matches!(piece, Piece::Bytes(_)) {
                 self.push_up(number, Piece::Reset);
             }
@@ -247,7 +248,7 @@ impl World {
             return self.wake_at(self.host.paused_until, Wake::DownRoom(number));
         }
         if std::mem::take(&mut self.links[number].down.is_full) {
-            // As a turn of its own, so that its frames are seen.
+            // Run a separate turn so that the oracle sees the frames.
             self.host.blocked.insert(number);
             self.serve(Cause::Other, Vec::new(), |_, _| ());
         }
@@ -278,7 +279,7 @@ impl World {
         }
     }
 
-    /// What has arrived at the server's end.
+    /// Delivers the input that has arrived at the server's end.
     pub(super) fn deliver_up(&mut self, number: LinkNo) {
         loop {
             let link = &mut self.links[number];
@@ -352,7 +353,8 @@ impl World {
         self.links[number].is_there = false;
     }
 
-    /// All connections are told, and all waiters leave (TR-8). When they are gone, the next server starts so much later.
+    /// Starts a graceful shutdown, which notifies every connection and removes all waiters (TR-8). The server
+    /// restarts `down` after it has drained.
     pub(crate) fn shut_server_down(&mut self, down: Duration) -> bool {
         if self.host.server.is_none() || self.host.back_after.is_some() {
             return false;
@@ -365,7 +367,7 @@ impl World {
     }
 }
 
-/// What is new in an offer, and what is missing that was in the one before.
+/// Compares two successive offers, and records the added frames as shown and the missing ones as withdrawn.
 fn compare(link: LinkNo, earlier: Vec<Offered>, now: &[Offered], turn: &mut Turn) {
     let mut now = now.iter().peekable();
     for offered in earlier {

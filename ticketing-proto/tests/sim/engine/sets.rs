@@ -1,4 +1,4 @@
-//! Users of several keys at once. The text wire has no words for that: they ask the server's locks from inside its process.
+//! Multi-key users. The text protocol has no multi-key requests, so they call the lock backend directly.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use super::server::Turn;
 use super::wire::{Frame, Key};
 use super::world::{Wake, World};
 
-/// Connections and links of theirs count from here.
+/// The first connection id and link number of multi-key users.
 pub(super) const FIRST: u64 = 1 << 40;
 
-/// Somebody who asks for a set once.
+/// A user that makes one multi-key acquire.
 #[derive(Debug)]
 pub(super) struct SetUser {
     plan: SetPlan,
-    /// In which of the server's lives.
+    /// The server incarnation that received the acquire.
     life: u64,
     asked: Instant,
     state: State,
@@ -50,12 +50,12 @@ fn set(keys: &[Key]) -> Keys<'_> {
 }
 
 impl World {
-    /// Whether the server's locks can be asked at all.
+    /// Returns whether the lock backend accepts requests.
     fn serves_sets(&self) -> bool {
         self.host.server.is_some() && self.host.back_after.is_none() && self.leads()
     }
 
-    /// Gives the server's locks one input, as a connection does.
+    /// Passes one input to the lock backend, as a connection would.
     fn ask_locks(
         &mut self,
         cause: Cause,
@@ -97,7 +97,7 @@ impl World {
         });
     }
 
-    /// The user has worked for long enough.
+    /// Releases a user's keys after its work is done.
     pub(super) fn end_set(&mut self, user: usize) {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::SetEnds(user));
@@ -128,7 +128,7 @@ impl World {
         });
     }
 
-    /// The user's connection ends.
+    /// Disconnects a waiting user.
     pub(super) fn leave_set(&mut self, user: usize) {
         let SetUser { life, state, .. } = self.sets[user];
         if state != State::Waiting || life != self.host.lives || !self.serves_sets() {
@@ -144,13 +144,13 @@ impl World {
         });
     }
 
-    /// The server is about to serve nobody any more.
+    /// Disconnects all waiting users before the server stops serving.
     pub(super) fn leave_all_sets(&mut self) {
         (0..self.sets.len()).for_each(|user| self.leave_set(user));
     }
 
-    /// What the locks have answered to users of sets, who have it at once. Whether a grant was taken back, for which its user
-    /// has not waited.
+    /// Delivers the backend's replies to multi-key users. Returns whether a grant was revoked because its
+    /// user had left.
     pub(super) fn hear_of_sets(&mut self, turn: &mut Turn) -> bool {
         let now = self.server_now();
         let Some(server) = &mut self.host.server else { return false };
@@ -159,7 +159,7 @@ impl World {
         for Answer { connection, asked, id, key, outcome, .. } in answers {
             let user = (connection.value() - FIRST) as usize;
             if let (Outcome::Granted(grant), State::Over) = (outcome, self.sets[user].state) {
-                // It came too late for who has left.
+                // The user has already left.
                 late.push(grant);
                 continue;
             }
@@ -192,7 +192,7 @@ impl World {
 
     fn set_granted(&mut self, user: usize, token: u64) {
         let SetUser { plan, asked, state, .. } = &mut self.sets[user];
-        // When a waiter's lease began is not known, but that it was not before.
+        // The lease began no earlier than the request, which gives a lower bound on its expiry.
         let until: Time = self.host.clock.when(*asked + Duration::from_secs(plan.lease.into()));
         *state = State::Held { token };
         let (keys, works_until) = (plan.keys.clone(), self.now + plan.works_for);

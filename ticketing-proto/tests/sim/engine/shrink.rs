@@ -1,7 +1,7 @@
 use super::plan::Plan;
 
-/// The fewest of a failing plan's actions that were found to fail, too, by their numbers: whatever is left is needed.
-/// Tries at most so many plans.
+/// Shrinks a failing plan by delta debugging, using at most `tries` runs. Returns the indices of the
+/// remaining actions.
 pub(crate) fn shrink(plan: &Plan, mut tries: usize, fails: impl Fn(&Plan) -> bool) -> Vec<usize> {
     let mut kept: Vec<usize> = (0..plan.actions.len()).collect();
     let mut parts = 2;

@@ -1,4 +1,4 @@
-//! The oracle's own reading of the wire: as little of it as the invariants need, and nothing of the crate's.
+//! The oracle's minimal frame decoder, which shares no code with the crate under test.
 
 #[path = "../../support/ops.rs"]
 mod ops;
@@ -10,7 +10,7 @@ use self::ops::header_len;
 
 pub(crate) type Key = Rc<str>;
 
-/// What a frame says.
+/// A decoded frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Frame {
     Acquire {
@@ -23,7 +23,7 @@ pub(crate) enum Frame {
         token: u64,
         key: Key,
     },
-    /// These two are none of the wire's.
+    /// Like `ReleaseSet`, this is synthetic and never appears on the wire.
     AcquireSet {
         wait: u8,
         lease: u8,
@@ -55,14 +55,14 @@ pub(crate) enum Frame {
         token: u64,
         key: Key,
     },
-    /// Who leads, as the last word.
+    /// A redirect to the leader, which is the connection's final frame.
     Moved(Key),
-    /// Who leads, and nothing else.
+    /// A leader change notification.
     Leader(Key),
     Error(Key),
 }
 
-/// The length of the frame that `bytes` begin with, LF included, if all of it is there.
+/// Returns the length of the first frame in `bytes`, including its LF, or `None` if it is incomplete.
 fn len(direction: Direction, bytes: &[u8]) -> Option<usize> {
     let &op = bytes.first()?;
     let header = header_len(direction, op).unwrap_or_else(|| panic!("an op of {op:#04x} goes {direction:?}"));
@@ -89,7 +89,7 @@ fn parse(direction: Direction, frame: &[u8]) -> Frame {
     }
 }
 
-/// Cuts what comes out at the end of a link into frames, behind the one line of the handshake.
+/// Splits the bytes read from a link into frames, skipping the handshake line.
 pub(crate) struct Received {
     direction: Direction,
     pub(crate) is_greeted: bool,
@@ -106,7 +106,7 @@ impl Received {
         let mut start = 0;
         if !self.is_greeted {
             let Some(end) = self.part.iter().position(|&byte| byte == b'\n') else { return };
-            // Whoever sends an error in the place of the challenge has sent all.
+            // An error sent instead of the challenge is skipped too. Nothing follows it.
             self.is_greeted = true;
             start = end + 1;
         }
@@ -118,22 +118,22 @@ impl Received {
     }
 }
 
-/// A frame in the bytes that a machine offers to its transport.
+/// A frame that a state machine has offered to its transport.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Offered {
     pub(crate) frame: Frame,
     pub(crate) len: usize,
 }
 
-/// What a machine offers, and how much of it was taken.
+/// Tracks the frames that a state machine offers, and how much of them the transport accepts.
 pub(crate) struct Sent {
     direction: Direction,
     is_greeted: bool,
-    /// So many bytes of the frame, or the line, that was begun are still to come.
+    /// The number of unwritten bytes of the current frame or handshake line.
     rest: usize,
-    /// The frame that was begun.
+    /// The partially written frame.
     begun: Option<Frame>,
-    /// The frames of the latest offer, behind the one that was begun.
+    /// The frames of the latest offer that follow `begun`.
     pub(crate) waiting: Vec<Offered>,
 }
 
@@ -142,7 +142,7 @@ impl Sent {
         Self { direction, is_greeted: false, rest: 0, begun: None, waiting: Vec::new() }
     }
 
-    /// The frames of this offer replace those of the earlier one, which are given back.
+    /// Records a new offer, and returns the waiting frames of the previous one.
     pub(crate) fn offer(&mut self, bytes: &[u8]) -> Vec<Offered> {
         let mut start = self.rest;
         if !self.is_greeted && !bytes.is_empty() {
@@ -160,8 +160,8 @@ impl Sent {
         std::mem::replace(&mut self.waiting, frames)
     }
 
-    /// The first bytes of the latest offer were taken. Gives the frames that were begun by that, and those of which
-    /// the last byte has gone.
+    /// Records that `taken` bytes of the latest offer were written. Returns the frames that this started and
+    /// the frames that it completed.
     pub(crate) fn take(&mut self, mut taken: usize) -> (Vec<Frame>, Vec<Frame>) {
         let (mut begun, mut done) = (Vec::new(), Vec::new());
         let mut frames = std::mem::take(&mut self.waiting).into_iter();
@@ -183,7 +183,7 @@ impl Sent {
         (begun, done)
     }
 
-    /// The link is over: gives all that was not wholly taken.
+    /// Returns the frames that were not fully written when the link closed.
     pub(crate) fn end(&mut self) -> Vec<Frame> {
         let waiting = std::mem::take(&mut self.waiting).into_iter().map(|offered| offered.frame);
         self.begun.take().into_iter().chain(waiting).collect()

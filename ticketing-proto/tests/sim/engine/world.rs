@@ -1,4 +1,4 @@
-//! Simulated time: hosts, links, and what happens next.
+//! The simulated hosts and links, and the event queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -24,18 +24,17 @@ use super::plan::{AcquirePlan, Action, ClientSetting, Impostor, Setting, Weather
 use super::random::Random;
 use super::sets::SetUser;
 
-/// How many turns a host may have at one moment before that counts as spinning.
+/// The maximum number of turns at one instant. More indicates a busy loop.
 const MOST_TURNS: usize = 10_000;
-/// Each of the server's lives has so many tokens.
+/// The size of each server incarnation's token range.
 const TOKENS_PER_LIFE: u64 = 1 << 20;
 
-/// The server of the simulation.
 pub(super) type Server = ticketing_proto::server::Server<ServerLocks>;
 
-/// How the server is reached: with TLS for both ends; with neither, and the wire can be read.
+/// The protocol and deployment variant of a run.
 #[derive(Clone, Default)]
 pub(crate) struct Transport {
-    /// The server leads a cluster, from time to time.
+    /// Whether the server is a cluster node that repeatedly gains and loses leadership.
     pub(crate) is_clustered: bool,
     /// The server offers the extension, and most clients use it.
     pub(crate) is_extended: bool,
@@ -43,18 +42,18 @@ pub(crate) struct Transport {
     pub(crate) client: Option<ClientTls>,
 }
 
-/// What happens at some time.
+/// A scheduled event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Wake {
-    /// Something arrives at the server, or at the client.
+    /// Input arrives at the server. `Down` is the same for the client.
     Up(LinkNo),
     Down(LinkNo),
-    /// The client's transport may have room again, or the server's.
+    /// The client's transport may be writable again. `DownRoom` is the same for the server.
     UpRoom(LinkNo),
     DownRoom(LinkNo),
     Connected(ProcessNo, ConnectionId),
     Accept(LinkNo),
-    /// An end hears of a reset.
+    /// One end of a link sees a reset.
     Lost {
         link: LinkNo,
         is_server: bool,
@@ -68,29 +67,29 @@ pub(super) enum Wake {
     Vanish(LinkNo),
     StartClient(usize),
     StartServer,
-    /// Who has a set has worked for long enough, or who waits for one leaves.
+    /// A multi-key holder finishes its work.
     SetEnds(usize),
     SetLeaves(usize),
-    /// The first entry of the cluster's log is committed.
+    /// The first pending log entry commits.
     Commit,
     Lead,
     LoseLead,
 }
 
-/// A client's host, and the process there.
+/// A client's host and process.
 pub(super) struct Client {
     pub(super) setting: ClientSetting,
     pub(super) clock: Clock,
     pub(super) process: ProcessNo,
     pub(super) broker: Option<Broker>,
-    /// When the broker wants to be woken.
+    /// The broker's next timeout.
     pub(super) due: Option<Time>,
-    /// It had a turn since it was last reported.
+    /// Whether the client has run since it was last reported to the oracle.
     pub(super) is_touched: bool,
     pub(super) links: Vec<LinkNo>,
     pub(super) connecting: BTreeSet<ConnectionId>,
     pub(super) calls: BTreeMap<AcquireId, CallNo>,
-    /// What may still be under way: calls and releases.
+    /// The calls that may still be in flight.
     pub(super) recent_calls: Vec<CallNo>,
     pub(super) recent_releases: Vec<Instant>,
     pub(super) releases: BTreeMap<ReleaseId, (CallNo, Instant)>,
@@ -100,24 +99,24 @@ pub(super) struct Client {
     pub(super) slow: (Time, Duration),
     pub(super) hangs_until: Time,
     pub(super) impostor: Option<(Impostor, Time)>,
-    /// When the time of a broker that was told to close is over.
+    /// The deadline of a close in progress.
     pub(super) closes_by: Option<Instant>,
-    /// After the close of the broker the next process starts so much later.
+    /// The delay from the end of a close to the start of the next process.
     pub(super) back_after: Option<Duration>,
 }
 
-/// The server's host, and the process there.
+/// The server's host and process.
 pub(super) struct ServerHost {
     pub(super) clock: Clock,
     pub(super) server: Option<Server>,
     pub(super) due: Option<Time>,
     pub(super) links: BTreeMap<ConnectionId, LinkNo>,
-    /// Links that have more to take than they have room for.
+    /// Links whose output is waiting for capacity.
     pub(super) blocked: BTreeSet<LinkNo>,
     pub(super) paused_until: Time,
     pub(super) suspended_until: Time,
     pub(super) refuses_until: Time,
-    /// After a shutdown the next process starts so much later.
+    /// The delay from the end of a shutdown to the start of the next process.
     pub(super) back_after: Option<Duration>,
     pub(super) lives: u64,
 }
@@ -130,21 +129,21 @@ pub(crate) struct World {
     pub(super) limits: Limits,
     pub(super) host: ServerHost,
     pub(super) cluster: Option<Cluster>,
-    /// When nothing new begins any more.
+    /// The time after which no new action starts.
     pub(super) end: Time,
     pub(super) clients: Vec<Client>,
-    /// Whose process each was.
+    /// The client index of each process.
     pub(super) processes: Vec<usize>,
     pub(super) links: Vec<Link>,
     pub(super) sets: Vec<SetUser>,
-    /// Sets that were granted in this turn of the server.
+    /// The multi-key grants of the current server turn.
     pub(super) held_sets: Vec<Event>,
     pub(super) actions: Vec<(Time, Action)>,
-    /// How each call came to be, if an action made it.
+    /// The script of each call that an action started.
     pub(super) scripts: BTreeMap<CallNo, AcquirePlan>,
     pub(super) tally: BTreeMap<&'static str, u64>,
     pub(super) faults_to_come: usize,
-    /// When the last fault so far is over.
+    /// The end of the last fault injected so far.
     pub(super) faults_end: Time,
     pub(super) random: Random,
     seed: u64,
@@ -208,7 +207,7 @@ impl World {
         world
     }
 
-    /// Lets these actions happen at their times.
+    /// Schedules each action at its time.
     pub(crate) fn schedule(&mut self, actions: &[(Time, Action)]) {
         self.actions = actions.to_vec();
         self.faults_to_come = actions.iter().filter(|(_, action)| matches!(action, Action::Fault(_))).count();
@@ -217,7 +216,7 @@ impl World {
         }
     }
 
-    /// Lets time pass until then, from one thing that happens to the next, or until a promise is broken.
+    /// Processes events until `end` or the first violation.
     pub(crate) fn run_until(&mut self, end: Time) {
         while self.oracle.violation.is_none() {
             let Some(at) = self.next().filter(|&at| at <= end) else {
@@ -229,7 +228,7 @@ impl World {
         }
     }
 
-    /// When something happens next.
+    /// Returns the time of the next event.
     pub(crate) fn next(&self) -> Option<Time> {
         let wake = self.wakes.peek().map(|&Reverse((at, ..))| at);
         let clients = self.clients.iter().filter_map(|client| Some(client.due?.max(client.paused_until)));
@@ -237,7 +236,7 @@ impl World {
         wake.into_iter().chain(server).chain(clients).min()
     }
 
-    /// What is due now: input first, then deadlines (CA-7).
+    /// Handles everything that is due: input first, then deadlines (CA-7).
     fn step(&mut self) {
         let mut turns = 0;
         while let Some(&Reverse((at, _, wake))) = self.wakes.peek()
@@ -318,11 +317,11 @@ impl World {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::StartServer);
         }
-        // Lives have tokens of their own, in no order (FI-7, FI-8).
+        // Incarnations use disjoint, unordered token ranges (FI-7, FI-8).
         let life = (self.host.lives * 619 + self.seed % 1000) % 1000 + 1;
         self.host.lives += 1;
         let (first, last) = match &self.cluster {
-            // One counter for all of them (CL-1).
+            // A cluster has one counter across all incarnations (CL-1).
             Some(cluster) => (cluster.next_token(), u64::MAX),
             None => (life * TOKENS_PER_LIFE, (life + 1) * TOKENS_PER_LIFE - 1),
         };
@@ -405,7 +404,7 @@ impl World {
         self.client_turn(client);
     }
 
-    /// When a piece that is sent now arrives.
+    /// Returns the arrival time of a piece sent now.
     pub(super) fn arrival(&mut self, link: LinkNo) -> Time {
         let Link { client, random, .. } = &mut self.links[link];
         let (until, slow) = self.clients[*client].slow;
@@ -416,7 +415,7 @@ impl World {
     pub(super) fn add_link(&mut self, client: usize, connection: ConnectionId, there: There) -> LinkNo {
         let number = self.links.len();
         let process = self.clients[client].process;
-        // A link's luck follows from whose it is, not from what others do.
+        // A link's random stream depends only on its own client, so other clients do not affect it.
         let opened = self.links.iter().filter(|link| link.client == client).count();
         let random = Random::split(self.seed, ((client as u64 + 1) << 32) + opened as u64);
         let capacity = self.weather.capacity;
@@ -426,7 +425,7 @@ impl World {
     }
 }
 
-/// One read or write in pieces: all at once, byte by byte, or anyhow.
+/// Returns the length of the next read or write: all of `len`, one byte, or a random part.
 pub(super) fn piece_len(random: &mut Random, splits: u64, len: usize) -> usize {
     if len <= 1 || !random.chance(splits) {
         return len;

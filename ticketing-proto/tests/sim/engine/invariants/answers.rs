@@ -1,6 +1,5 @@
-//! Each acquire that the server received is answered once at most: no grant after `T` or `B`, neither of them after a
-//! grant, no answer that nobody asked for (OP-4, RD-1). `T` says that a wait is over (OP-3), or, with a wait of 0,
-//! that the key is held or kept for somebody (OP-2).
+//! The server replies at most once to each acquire, and never without a request (OP-4, RD-1). `T` means that
+//! the wait expired (OP-3) or, for a zero wait, that the key is held or reserved (OP-2).
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use crate::engine::wire::{Frame, Key};
 
 #[derive(Default)]
 pub(crate) struct Answers {
-    /// Immediate attempts that were refused in this turn, on keys that only a grant of the same turn can have held.
+    /// The keys of zero-wait acquires refused in this turn that only a grant in the same turn can explain.
     doubtful: Vec<Key>,
 }
 
@@ -41,7 +40,7 @@ impl Invariant for Answers {
                             facts.now < hold.until && (!hold.is_over || facts.is_released_now(hold.token))
                         })
                     };
-                    // Those who came earlier are in front.
+                    // The key is reserved if an earlier request heads its queue.
                     let is_kept =
                         |key| facts.waiting[key][0] < facts.asked_by(*link, *owner).expect("it is known");
                     if request.wait == 0 && !request.keys.iter().any(|key| was_held(key) || is_kept(key)) {

@@ -1,5 +1,5 @@
-//! A result that is certain is true: nothing was granted, and nothing ever will be (OP-4, CA-4, CA-8). A grant that the
-//! server took back before it was delivered is none (OP-7, TR-10).
+//! A definite failure is never preceded or followed by a grant (OP-4, CA-4, CA-8). A grant revoked before
+//! delivery does not count (OP-7, TR-10).
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::engine::wire::Frame;
 
 #[derive(Default)]
 pub(crate) struct Certainty {
-    /// The tokens that servers gave, by process and owner.
+    /// The granted tokens, by process and owner.
     granted: BTreeMap<(ProcessNo, u64), u64>,
-    /// Those of whom the client knows for certain that nothing is held.
+    /// The definite failures, by process and owner.
     nothing: BTreeMap<(ProcessNo, u64), AcquireError>,
 }
 

@@ -1,5 +1,5 @@
-//! Whatever is not wanted any more is released as soon as there is a way (CR-3, CA-11): grants that made no ticket,
-//! and tickets that were given up. A client that closes keeps those in its account of which it is not decided (CC-6).
+//! A client releases dropped tickets, and grants that did not become tickets, as soon as it has a usable
+//! connection (CR-3, CA-11). A closing client does not forget unclaimed grants (CC-6).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,16 +10,16 @@ use super::{Invariant, Verdict, must};
 use crate::engine::facts::{CallNo, Event, Facts, ProcessNo};
 use crate::engine::wire::Frame;
 
-/// After this time a release is given up.
+/// The time after which a client abandons a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct Compensation {
-    /// Grants that reached their client, and are neither a ticket nor unwanted yet.
+    /// Grants that reached their client but are neither claimed nor abandoned.
     undecided: BTreeMap<CallNo, u64>,
-    /// Tokens that are to be released, with the time since when.
+    /// The tokens that must be released, each with the time at which that became necessary.
     owed: BTreeMap<ProcessNo, BTreeMap<u64, Instant>>,
-    /// Those of which a release has gone out.
+    /// The tokens for which a release has been sent.
     released: BTreeSet<(ProcessNo, u64)>,
 }
 
@@ -93,7 +93,7 @@ impl Invariant for Compensation {
 }
 
 impl Compensation {
-    /// A grant whose caller has not come by the deadline is no ticket any more (CA-7).
+    /// Requires the release of grants that were not claimed by their deadline (CA-7).
     fn give_late_grants_up(&mut self, facts: &Facts, process: ProcessNo, now: Instant) {
         let undecided = std::mem::take(&mut self.undecided);
         for (number, token) in undecided {

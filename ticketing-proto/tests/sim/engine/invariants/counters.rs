@@ -1,6 +1,6 @@
-//! What the server counts is what was seen: waiters, acquires in flight, and holds, which may be counted until somebody
-//! looks at them (AD-1, OP-7). So no waiter of a dead connection is kept, and none is granted the lock behind
-//! everybody's back.
+//! The server's counts of waiters, in-flight acquires and holds match the observed ones (AD-1, OP-7). An
+//! expired hold may be counted until the table removes it. This detects waiters of closed connections and
+//! grants that were never sent.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};
@@ -19,7 +19,7 @@ impl Invariant for Counters {
         let in_flight = facts.acquires_in_flight();
         must!(usage.acquires.used == in_flight, "{} in flight, seen {in_flight}", usage.acquires.used);
         let known = facts.holds.values().filter(|hold| !hold.is_over).count() as u64;
-        // Keys that are kept for somebody count as well.
+        // Keys reserved for a multi-key waiter also count.
         let kept = facts.keys_kept() as u64;
         let (held, valid, known) = (usage.keys.used, facts.keys_held() as u64 + kept, known + kept);
         must!((valid..=known).contains(&held), "{held} holds; of {known} known ones {valid} are valid");

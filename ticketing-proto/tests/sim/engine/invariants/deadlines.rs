@@ -1,5 +1,5 @@
-//! A call ends by its deadline and its grace (CA-1, CA-4, CA-12), a release within 5 s (CR-1), and a waiter at the server
-//! by the end of its wait (OP-3).
+//! An acquire completes by its deadline plus grace (CA-1, CA-4, CA-12), a release within 5 s (CR-1), and a
+//! server-side waiter by the end of its wait (OP-3).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Cause, Event, Facts};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A fast clock passes over moments: it shows the next one.
+/// A fast clock skips some readings, so a timer may fire one nanosecond late.
 const CLOCK_STEP: Duration = Duration::from_nanos(1);
 
 pub(crate) struct Deadlines;

@@ -1,5 +1,5 @@
-//! A waiter's grant does not go out to a peer whose stream has ended, unless it had begun to (TR-10); and what was on its
-//! way to a live peer is not taken back.
+//! The server does not start sending a waiter's grant to a peer that has sent EOF (TR-10), and never
+//! withdraws a frame from a live peer.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};

@@ -1,4 +1,4 @@
-//! In the end nothing is left: no hold, no waiter, no timer, no ghost, no queued release, no connection.
+//! No hold, waiter, timer, abandoned acquire, queued release or connection remains at the end of a run.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};

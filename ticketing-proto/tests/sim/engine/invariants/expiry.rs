@@ -1,5 +1,5 @@
-//! No hold ends early (OP-6): before a key is granted again, the hold was released, taken back undelivered, or its lease
-//! was over.
+//! No hold ends early (OP-6): a key is granted again only after its hold was released, was revoked before
+//! delivery, or expired.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};

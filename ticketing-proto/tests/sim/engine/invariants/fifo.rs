@@ -1,5 +1,5 @@
-//! A key's queue is served first come, first served (OP-9): nobody has a key, alone or with others, for which somebody waits
-//! who came earlier.
+//! Each key's queue is FIFO (OP-9): no request, including a multi-key one, is granted ahead of an earlier
+//! waiter.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts, State};
@@ -17,7 +17,7 @@ impl Invariant for Fifo {
             return Ok(());
         };
         let Some(granted) = facts.asked_by(*link, *owner) else { return Ok(()) };
-        // Timeouts of this turn are facts already.
+        // This turn's timeouts have already been applied to `facts`.
         let queues = facts.requests[granted].keys.iter().filter_map(|key| facts.waiting.get(key));
         let earlier = queues.flatten().find(|&&waiting| waiting < granted);
         if let Some(&earlier) = earlier {

@@ -1,6 +1,6 @@
-//! A gate closes when nine tenths of its limit are used and opens below three quarters, without a new request (AD-1).
-//! Meanwhile whoever needs it gets `B`, and nobody does otherwise, but for a full queue (AD-3), a connection with too
-//! much in flight (AD-4), and the end of the tokens (FI-6).
+//! An admission gate closes at 90% of its limit, and reopens below 75% without needing a new request (AD-1).
+//! A request gets `B` if it needs a closed gate. The only other reasons for `B` are a full queue (AD-3), the
+//! per-connection limit (AD-4) and token exhaustion (FI-6).
 
 use std::ops::RangeInclusive;
 use std::slice;
@@ -17,11 +17,11 @@ pub(crate) struct Gates {
     acquires: Gate,
     keys: Gate,
     waiters: Gate,
-    /// Acquires that came in this turn.
+    /// The number of keys requested in this turn.
     arrived: u64,
-    /// Answers that were given or delivered in this turn, each of which may have made room.
+    /// The number of replies offered or delivered in this turn. Each may have freed capacity.
     left: u64,
-    /// The first one of them, and what it must get.
+    /// The first acquire of this turn, and its expected reply.
     first: Option<(LinkNo, u64, Expected)>,
 }
 
@@ -32,18 +32,19 @@ enum Expected {
     Either,
 }
 
-/// What is known of a gate.
+/// The oracle's knowledge of a gate's state.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 enum Gate {
     #[default]
     Open,
     Closed,
-    /// It may have closed, or opened, in the middle of a turn.
+    /// The gate may have opened or closed during a turn.
     Unknown,
 }
 
 impl Gate {
-    /// After a time in which the usage was `used` at its end, and always `between` these.
+    /// Returns the next state, given bounds on the final usage (`used`) and on the usage meanwhile
+    /// (`between`).
     fn judge(self, used: RangeInclusive<u64>, between: RangeInclusive<u64>, limit: u32) -> Self {
         let limit = u64::from(limit);
         let closes = |used: u64| used * 10 >= limit * 9;
@@ -124,7 +125,8 @@ impl Invariant for Gates {
                 self.acquires.check("acquires", usage.acquires)?;
                 if *cause == Cause::Due {
                     self.waiters.check("waiters", usage.waiters)?;
-                    // Holds that are over may be counted until somebody looks, and then count for nothing.
+                    // The count may include expired holds that are not yet removed. Check only if it has
+                    // none.
                     if usage.keys.used == facts.keys_held() as u64 {
                         self.keys.check("keys", usage.keys)?;
                     }
@@ -141,7 +143,7 @@ impl Gates {
         let limits = &facts.limits;
         let (acquires, held, waiters) =
             (facts.acquires_in_flight(), facts.keys_held() as u64, facts.waiters() as u64);
-        // What is due in this turn has been done by the server, and is not seen yet.
+        // The server has handled this turn's deadlines, but the oracle has not seen the results yet.
         let (changing_keys, due_waiters) = changing(facts);
         let (arrived, left) = (self.arrived, self.left);
         let judge = |gate: Gate, least: u64, most: u64, limit: u32| {
@@ -152,7 +154,7 @@ impl Gates {
         self.waiters = judge(self.waiters, waiters.saturating_sub(due_waiters), waiters, limits.waiters);
     }
 
-    /// What the first request of a turn must get (OP-10).
+    /// Returns the reply expected for the first request of a turn (OP-10).
     fn expected(&self, facts: &Facts, link: LinkNo, wait: u8, key: &Key) -> Expected {
         let limits = &facts.limits;
         let on_link = facts.in_flight.get(&link).copied().unwrap_or_default();
@@ -177,7 +179,7 @@ impl Gates {
         }
     }
 
-    /// Whether anything can have refused a request of this turn.
+    /// Returns whether any limit could have refused a request in this turn.
     fn may_refuse(&self, facts: &Facts, link: LinkNo, keys: &[Key]) -> bool {
         let limits = &facts.limits;
         let closes = |used: u64, limit: u32| used * 10 >= u64::from(limit) * 9;
@@ -192,8 +194,8 @@ impl Gates {
     }
 }
 
-/// Keys whose holds are over though somebody waits, and waiters of such keys, or whose waits are over: all of them change
-/// in this turn.
+/// Counts the keys and waiters that are about to change: free keys that have a queue, their waiters, and
+/// waiters whose wait has expired.
 fn changing(facts: &Facts) -> (u64, u64) {
     let (mut keys, mut waiters) = (0, 0);
     for (key, queue) in facts.waiting.iter().filter(|(_, queue)| !queue.is_empty()) {

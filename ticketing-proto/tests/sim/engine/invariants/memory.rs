@@ -1,10 +1,10 @@
-//! What is kept is bounded by what is under way: a connection owes 64 KiB and one read's replies at most (AD-5), and no
-//! request outlives its deadline, its grace and the time for the end of its connection (CA-5, CA-11, CR-3).
+//! Memory is bounded by the work in flight. A connection buffers at most 64 KiB plus the replies to one read
+//! (AD-5). A client keeps no request beyond its deadline, grace and connection drain (CA-5, CA-11, CR-3).
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};
 
-/// 64 KiB, and what 4096 bytes of requests can add.
+/// 64 KiB plus the largest possible replies to 4096 bytes of requests.
 const MOST_OWED: usize = 64 * 1024 + 4096 / 10 * 146;
 pub(crate) struct Memory;
 

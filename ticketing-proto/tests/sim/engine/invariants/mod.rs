@@ -1,4 +1,4 @@
-//! What must hold, one promise in each file.
+//! The invariants that the oracle checks, one per file.
 
 mod answers;
 mod backed;
@@ -27,11 +27,11 @@ use super::facts::{Event, Facts};
 
 pub(crate) type Verdict = Result<(), String>;
 
-/// Something that must hold in every run.
+/// A property that must hold in every run.
 pub(crate) trait Invariant {
     fn name(&self) -> &'static str;
 
-    /// Judges an event by what was known before it.
+    /// Checks `event` against the facts from before it.
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict;
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Fails with this text unless the condition holds.
+/// Returns the formatted error unless the condition holds.
 macro_rules! must {
     ($holds:expr, $($text:tt)+) => {
         if !$holds {

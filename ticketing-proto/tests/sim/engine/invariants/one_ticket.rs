@@ -1,5 +1,5 @@
-//! A key has at most one valid ticket at any moment. A server that starts anew knows nothing of earlier holds, so this is
-//! promised for each of its lives. Who has a set has all its keys.
+//! A key has at most one valid ticket at a time, and a multi-key hold counts for each of its keys. A
+//! restarted server forgets its holds, so this applies within each server incarnation.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::clock::Time;

@@ -1,5 +1,5 @@
-//! A release is answered by `R` if its token is that of the hold, and by `N` if not; neither frees another one's hold
-//! (OP-5). What a caller is told was said by a server.
+//! A release gets `R` if its token holds the key and `N` otherwise, and never frees another hold (OP-5).
+//! Every result that a caller sees came from a server.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::engine::wire::Frame;
 
 #[derive(Default)]
 pub(crate) struct Releases {
-    /// What each process was told of which token.
+    /// The release replies that each process received: the token, and whether it was held.
     told: BTreeSet<(ProcessNo, u64, bool)>,
 }
 

@@ -1,5 +1,5 @@
-//! An acquire of which a byte may have gone out is never sent again, on any connection (CA-3), unless its connection was
-//! told that nothing was executed (CA-10).
+//! An acquire that may have been partly sent is never resent on any connection (CA-3), unless a redirect
+//! showed that it was not executed (CA-10).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::engine::wire::Frame;
 
 #[derive(Default)]
 pub(crate) struct Retransmission {
-    /// Over which link each went last.
+    /// The link on which each acquire was last sent.
     sent: BTreeMap<(ProcessNo, u64), LinkNo>,
     redirected: BTreeSet<LinkNo>,
 }

@@ -1,5 +1,5 @@
-//! A release that is not answered for 1 s goes over another usable connection too (CR-2), so that one that is half dead
-//! does not cost the lock its lease.
+//! A release that is unanswered for 1 s is also sent on another usable connection (CR-2), so that a half-dead
+//! connection does not leave the lock held until its lease expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,18 +10,18 @@ use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts, LinkNo, ProcessNo};
 use crate::engine::wire::Frame;
 
-/// So long after the latest try, and the longest pause of a retry.
+/// The maximum time between attempts: 1 s plus the longest retry delay.
 const PATIENCE: Duration = Duration::from_millis(1000 + 100);
-/// After this time a release is given up.
+/// The time after which a client abandons a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct SecondTry {
-    /// Since when a token may have been released: its grant has come, or its ticket was given up.
+    /// The earliest start of each token's release: when its grant arrived or its ticket was given up.
     since: BTreeMap<(ProcessNo, u64), Instant>,
-    /// Releases without an answer.
+    /// Unanswered releases.
     tried: BTreeMap<(ProcessNo, u64), Tries>,
-    /// The links of each process that were usable at the end of its latest turn, and since when.
+    /// Each process's usable links at the end of its last turn, with the time at which each became usable.
     usable: BTreeMap<ProcessNo, BTreeMap<LinkNo, Instant>>,
 }
 
@@ -66,7 +66,7 @@ impl Invariant for SecondTry {
                 self.since.remove(&(*process, *token));
                 self.tried.remove(&(*process, *token));
             }
-            // A connection that sends its client elsewhere is followed by a pause of its own (CC-2).
+            // A redirect is followed by its own retry delay (CC-2).
             Event::Heard { link, process, now, frame: Frame::Error(_) } => {
                 let of_process = self.tried.range_mut((*process, 0)..=(*process, u64::MAX));
                 of_process

@@ -1,5 +1,5 @@
-//! A frame carries the wait that remains when its first byte goes out, rounded up (CA-2), and none goes out at or after
-//! the deadline; only an immediate attempt carries 0 (CA-6).
+//! An acquire frame carries the wait that remains when its first byte is written, rounded up (CA-2), and is
+//! never sent at or after the deadline. Only a zero-wait acquire carries 0 (CA-6).
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};

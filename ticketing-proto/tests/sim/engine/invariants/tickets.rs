@@ -1,5 +1,6 @@
-//! A ticket is what a server granted for that very request, given before the call's deadline (CA-7), valid no longer than
-//! the lease from its first byte on, and with enough of it left for the work (CD-3).
+//! A ticket matches the server's grant for the same request and is issued before the call's deadline (CA-7).
+//! It is valid for at most the lease, counted from the request's first byte, and covers the work budget
+//! (CD-3).
 
 use std::collections::BTreeMap;
 

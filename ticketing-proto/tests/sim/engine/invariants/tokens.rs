@@ -1,5 +1,5 @@
-//! Tokens rise strictly with every grant, over all keys, in each of the server's lives (FI-6). Grants of one turn are seen
-//! in the order of their tokens.
+//! Within a server incarnation, tokens increase strictly across all keys (FI-6). The grants of one turn are
+//! reported in token order.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};
@@ -7,7 +7,7 @@ use crate::engine::wire::Frame;
 
 #[derive(Default)]
 pub(crate) struct Tokens {
-    /// The greatest one of this life.
+    /// The highest token of the current incarnation.
     latest: u64,
 }
 

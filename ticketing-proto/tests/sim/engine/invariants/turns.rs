@@ -1,5 +1,5 @@
-//! Nobody waits for a key that is free: whenever a hold ends, the next one is granted at once (OP-5, OP-6, OP-7). But who
-//! waits for several has them when all are free, and they are kept for it.
+//! No request waits for a free key: when a hold ends, the next waiter is granted immediately (OP-5, OP-6,
+//! OP-7). A multi-key waiter is granted once all its keys are free, and reserves them until then.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Cause, Event, Facts};
