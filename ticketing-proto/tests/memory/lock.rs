@@ -64,7 +64,7 @@ fn release(table: &mut Table, now: Instant, token: u64, key: KeyRef<'_>) -> bool
 fn pass(table: &mut Table, until: Instant) -> usize {
     let mut answers = 0;
     for calls in 0.. {
-        assert!(calls < 10_000, "it does not come to rest");
+        assert!(calls < 10_000, "the timeout makes no progress");
         let Some(timeout) = table.poll_timeout().filter(|&timeout| timeout <= until) else { break };
         table.handle_timeout(timeout);
         while table.poll_answer().is_some() {
@@ -81,7 +81,7 @@ fn key(len: usize, number: u64) -> Key {
 }
 
 #[test]
-fn a_held_key_of_16_bytes_takes_at_most_112() {
+fn a_held_16_byte_key_uses_at_most_112_bytes() {
     let before = live_bytes();
     let mut table = table();
     let mut most = 0.0_f64;
@@ -94,11 +94,11 @@ fn a_held_key_of_16_bytes_takes_at_most_112() {
     let bytes = (live_bytes() - before) as f64 / MILLION as f64;
     assert!(most <= 112.0 && bytes <= 112.0, "{bytes} bytes, {most} at most from 100 000 on");
     assert_as_recorded("a held key of a million", bytes, 83.0);
-    assert_as_recorded("a held key, at most from 100 000 on", most, 84.3);
+    assert_as_recorded("a held key, peak above 100,000 keys", most, 84.3);
 }
 
 #[test]
-fn a_held_key_of_16_bytes_takes_at_most_112_when_keys_come_and_go() {
+fn a_held_16_byte_key_uses_at_most_112_bytes_under_churn() {
     let before = live_bytes();
     let mut table = table();
     let held = 200_000;
@@ -115,11 +115,11 @@ fn a_held_key_of_16_bytes_takes_at_most_112_when_keys_come_and_go() {
     }
     let bytes = most as f64 / held as f64;
     assert!(bytes <= 112.0, "{bytes} bytes");
-    assert_as_recorded("a held key of those that come and go, at most", bytes, 87.9);
+    assert_as_recorded("a held key under churn, peak", bytes, 87.9);
 }
 
 #[test]
-fn a_waiter_takes_at_most_56() {
+fn a_waiter_uses_at_most_56_bytes() {
     let mut table = table();
     let key = key(16, 0);
     take(&mut table, Instant::ORIGIN, 250, key.as_key_ref());
@@ -138,7 +138,7 @@ fn a_waiter_takes_at_most_56() {
 }
 
 #[test]
-fn a_waiter_for_16_keys_takes_at_most_1200_and_leaves_nothing() {
+fn a_16_key_waiter_uses_at_most_1200_bytes_and_frees_them() {
     let mut table = table();
     let names: Vec<Key> = (0..16).map(|number| key(16, number)).collect();
     let keys = Keys::set(names.iter().map(Key::as_key_ref).collect()).unwrap();
@@ -161,7 +161,7 @@ fn a_waiter_for_16_keys_takes_at_most_1200_and_leaves_nothing() {
 }
 
 #[test]
-fn a_million_long_keys_taken_and_released_leave_nothing() {
+fn a_million_long_keys_are_reclaimed() {
     let keys: Vec<Key> = (0..MILLION).map(|number| key(128, number)).collect();
     let mut tokens = Vec::with_capacity(keys.len());
     let before = live_bytes();
@@ -179,14 +179,14 @@ fn a_million_long_keys_taken_and_released_leave_nothing() {
         }
         now = now + Duration::from_secs(300);
         pass(&mut table, now);
-        assert_eq!(table.poll_timeout(), None, "it has come to rest");
+        assert_eq!(table.poll_timeout(), None, "no timer remains");
         let kept = live_bytes() - before;
         assert!(kept <= KEPT, "{kept} bytes are kept after round {round}");
     }
 }
 
 #[test]
-fn a_million_waiters_pass_through_one_key_and_leave_nothing() {
+fn a_million_waiters_on_one_key_use_constant_memory() {
     let mut table = table();
     let key = key(16, 0);
     let mut held = take(&mut table, Instant::ORIGIN, 250, key.as_key_ref());
@@ -205,7 +205,7 @@ fn a_million_waiters_pass_through_one_key_and_leave_nothing() {
                 assert!(release(&mut table, Instant::ORIGIN, held.value(), key.as_key_ref()));
                 held = match table.poll_answer().map(|answer| answer.outcome) {
                     Some(Outcome::Granted(grant)) => grant.token,
-                    other => panic!("someone waits: {other:?}"),
+                    other => panic!("expected a grant to a waiter: {other:?}"),
                 };
                 table.answered(1);
             }
@@ -214,11 +214,11 @@ fn a_million_waiters_pass_through_one_key_and_leave_nothing() {
             steady = Some((live_bytes(), allocations()));
         }
     }
-    assert_eq!(steady, Some((live_bytes(), allocations())), "neither a byte nor an allocation more");
+    assert_eq!(steady, Some((live_bytes(), allocations())), "no growth and no further allocation");
 }
 
 #[test]
-fn a_burst_of_waiters_leaves_nothing() {
+fn a_burst_of_waiters_is_reclaimed() {
     let before = live_bytes();
     let mut table = table();
     for burst in 1..=3 {
@@ -240,7 +240,7 @@ fn a_burst_of_waiters_leaves_nothing() {
 }
 
 #[test]
-fn a_request_for_a_short_key_that_is_known_allocates_nothing() {
+fn requests_for_a_known_short_key_do_not_allocate() {
     let mut table = table();
     let key = Key::new(b"twenty-two-bytes-long.").unwrap();
     let mut held = take(&mut table, Instant::ORIGIN, 250, key.as_key_ref());
@@ -253,7 +253,7 @@ fn a_request_for_a_short_key_that_is_known_allocates_nothing() {
         assert!(release(table, Instant::ORIGIN, held.value(), key.as_key_ref()));
         match table.poll_answer().map(|answer| answer.outcome) {
             Some(Outcome::Granted(grant)) => held = grant.token,
-            other => panic!("someone waits: {other:?}"),
+            other => panic!("expected a grant to a waiter: {other:?}"),
         }
         table.answered(1);
         assert!(!release(table, Instant::ORIGIN, 7_000_000, key.as_key_ref()));

@@ -1,13 +1,13 @@
 //! Allocation and memory use tests, measured by a per-thread counting allocator.
 
 #[path = "../support/certificates.rs"]
-#[expect(dead_code, reason = "other tests need more of it")]
+#[expect(dead_code, reason = "shared with other test binaries")]
 mod certificates;
 #[path = "../support/counting.rs"]
 mod counting;
 mod lock;
 #[path = "../tls/rig.rs"]
-#[expect(dead_code, reason = "other tests need more of it")]
+#[expect(dead_code, reason = "shared with other test binaries")]
 mod rig;
 mod server;
 mod tls;

@@ -61,7 +61,7 @@ fn pairs(keys: impl Iterator<Item = u64>, first_token: u64) -> Vec<u8> {
 }
 
 #[test]
-fn an_idle_connection_costs_at_most_1_kib_also_after_a_burst() {
+fn an_idle_connection_uses_at_most_1_kib_even_after_a_burst() {
     const CONNECTIONS: isize = 1000;
     let mut server = server();
     let mut out = Vec::with_capacity(1 << 16);
@@ -87,7 +87,7 @@ fn an_idle_connection_costs_at_most_1_kib_also_after_a_burst() {
 
 /// Measures through the server, so the figures include connection and reply overhead.
 #[test]
-fn held_keys_and_waiters_cost_as_much_as_is_recorded() {
+fn memory_per_key_and_waiter_matches_the_baseline() {
     const COUNT: usize = 8000;
     let mut server = server();
     let mut out = Vec::with_capacity(1 << 16);
@@ -114,7 +114,7 @@ fn held_keys_and_waiters_cost_as_much_as_is_recorded() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_costs_a_bounded_amount() {
+fn a_peer_that_does_not_read_uses_bounded_memory() {
     let mut server = server();
     let id = connect(&mut server);
     let before = live_bytes();
@@ -127,7 +127,7 @@ fn a_peer_that_does_not_read_costs_a_bounded_amount() {
         server.handle_data(NOW, id, &bytes);
     }
     let cost = live_bytes() - before - bytes.capacity() as isize;
-    assert!(cost <= 200 * 1024, "{cost} bytes for 64 KiB owed, in the shortest frames that there are");
+    assert!(cost <= 200 * 1024, "{cost} bytes to buffer 64 KiB of minimum-size replies");
     server.handle_disconnected(NOW, id);
     drain(&mut server, &mut Vec::new());
     drop(bytes);
@@ -154,7 +154,7 @@ fn requests_allocate_nothing_in_the_steady_state() {
 }
 
 #[test]
-fn a_deep_pipeline_allocates_for_a_batch_and_not_for_a_request() {
+fn a_deep_pipeline_allocates_per_batch_not_per_request() {
     let mut server = server();
     let id = connect(&mut server);
     let mut out = Vec::with_capacity(1 << 16);
@@ -174,7 +174,7 @@ fn a_deep_pipeline_allocates_for_a_batch_and_not_for_a_request() {
 }
 
 #[test]
-fn a_hand_over_between_connections_allocates_nothing_in_the_steady_state() {
+fn passing_a_lock_between_connections_does_not_allocate() {
     let mut server = server();
     let ids = [connect(&mut server), connect(&mut server)];
     let mut out = Vec::with_capacity(1 << 16);

@@ -51,7 +51,7 @@ fn cost(versions: &[&'static SupportedProtocolVersion], record: usize) -> [f64; 
 }
 
 #[test]
-fn an_idle_connection_costs_at_most_20_kib_also_after_a_burst() {
+fn an_idle_connection_uses_at_most_20_kib_even_after_a_burst() {
     for (versions, record, recorded) in [
         (&[&TLS13], 4000, [8563.1, 8698.5]),
         (&[&TLS13], 16_000, [8563.1, 8698.5]),

@@ -19,7 +19,7 @@ const REPLIES: &[u8] =
     b"A\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01k\nT\0\0\0\0\0\0\0\x01k\nMnode:5225\nEbad_key\nL\n";
 
 #[test]
-fn the_count_sees_an_allocation() {
+fn the_counter_detects_an_allocation() {
     assert_eq!(allocations(|| drop(std::hint::black_box(vec![1_u8; 100]))), 1);
 }
 
@@ -64,7 +64,7 @@ fn replies_are_read_and_written_without_an_allocation() {
 }
 
 #[test]
-fn a_handshake_is_judged_without_an_allocation() {
+fn a_handshake_is_verified_without_an_allocation() {
     let secret = Secret::new(*b"secret");
     let nonce = nonce_text(&[7; 32]);
     let count = allocations(|| {

@@ -10,7 +10,7 @@
 //! | `SIM_EXTENDED` | `chosen_seed` uses the extended protocol for most clients |
 
 #[path = "../support/certificates.rs"]
-#[expect(dead_code, reason = "other tests need more of it")]
+#[expect(dead_code, reason = "shared with other test binaries")]
 mod certificates;
 mod engine;
 mod scenarios;
@@ -32,7 +32,7 @@ const TRACED: Watch = Watch { is_traced: true, hides_counters: false };
 
 fn number(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}, which is no number")))
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {text:?}")))
 }
 
 fn tls() -> Transport {
@@ -42,13 +42,13 @@ fn tls() -> Transport {
 }
 
 #[test]
-fn fixed_seeds_keep_every_promise() {
+fn fixed_seeds_satisfy_the_invariants() {
     assert_rich(&run_all(0..FIXED_SEEDS, &Transport::default()));
 }
 
 #[test]
 #[ignore = "2000 random seeds: .ci/full simulation"]
-fn fresh_seeds_keep_every_promise() {
+fn fresh_seeds_satisfy_the_invariants() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
     let first = number("SIM_SEED").unwrap_or(now.as_nanos() as u64 >> 10);
     let count = number("SIM_SEEDS").unwrap_or(FRESH_SEEDS);
@@ -68,14 +68,14 @@ fn fresh_seeds_keep_every_promise() {
 
 /// The oracle cannot decode TLS traffic, so it checks only callers' results, deadlines and leaks.
 #[test]
-fn runs_inside_tls_keep_the_promises() {
+fn tls_runs_satisfy_the_invariants() {
     run_all(0..TLS_SEEDS, &tls());
 }
 
 /// The oracle checks callers' results against the lock table's results and holders. It does not decode
 /// extended frames.
 #[test]
-fn extended_clients_keep_the_promises() {
+fn extended_clients_satisfy_the_invariants() {
     let transport = Transport { is_extended: true, ..Transport::default() };
     let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
     for mark in engine::extended::MARKS {
@@ -84,14 +84,14 @@ fn extended_clients_keep_the_promises() {
 }
 
 #[test]
-fn extended_clients_keep_the_promises_across_leader_changes() {
+fn extended_clients_satisfy_the_invariants_across_leader_changes() {
     let transport = Transport { is_extended: true, is_clustered: true, ..Transport::default() };
     let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
     assert!(tally.contains_key("a copy found its hold") && tally.contains_key("a ticket was renewed"));
 }
 
 #[test]
-fn extended_clients_keep_the_promises_over_tls() {
+fn extended_clients_satisfy_the_invariants_over_tls() {
     run_all(0..2, &Transport { is_extended: true, ..tls() });
 }
 
@@ -100,8 +100,8 @@ fn the_same_seed_gives_the_same_trace() {
     for seed in 0..TRACED_SEEDS {
         let trace = || run(&Plan::new(seed), Transport::default(), TRACED).trace;
         let (first, second) = (trace(), trace());
-        assert!(first.len() > 10_000, "seed {seed} has hardly a trace");
-        assert!(first == second, "seed {seed} went another way the second time");
+        assert!(first.len() > 10_000, "the trace of seed {seed} is too short");
+        assert!(first == second, "seed {seed} is not deterministic");
     }
 }
 
@@ -125,9 +125,9 @@ fn chosen_seed() {
 /// The server repeatedly gains and loses leadership, so replies are delayed or lost. The oracle checks all
 /// client results, but only the server's grants.
 #[test]
-fn a_leader_that_comes_and_goes_keeps_the_promises() {
+fn base_clients_satisfy_the_invariants_across_leader_changes() {
     let transport = Transport { is_clustered: true, ..Transport::default() };
     let count = number("SIM_SEEDS").unwrap_or(CLUSTER_SEEDS);
     let tally = run_all(0..count, &transport);
-    assert!(tally["lose the lead"] > count, "{tally:#?}");
+    assert!(tally["lose leadership"] > count, "{tally:#?}");
 }

@@ -19,9 +19,9 @@ macro_rules! over_each_transport {
 }
 
 over_each_transport! {
-    a_lock_goes_from_hand_to_hand,
-    a_lease_that_ends_goes_to_the_waiter_after_the_ticket_was_over,
-    a_wait_that_runs_out_is_certain_with_grace_and_indeterminate_without,
+    a_released_lock_passes_to_the_waiter,
+    a_waiter_is_granted_after_the_holders_ticket_expires,
+    a_timeout_is_definite_with_grace_and_indeterminate_without,
     a_waiter_that_gave_up_does_not_get_the_lock,
     cancelled_acquires_do_not_poison_the_next,
     a_restart_forgets_holds_and_clients_reconnect,
@@ -53,7 +53,7 @@ fn pass(world: &mut World, span: Duration) {
 }
 
 fn begin(world: &mut World, client: usize, key: &str, options: AcquireOptions) -> CallNo {
-    let call = world.acquire(client, key, options, false).expect("nothing wrong with the call");
+    let call = world.acquire(client, key, options, false).expect("a valid call");
     pass(world, Duration::ZERO);
     call
 }
@@ -78,7 +78,7 @@ fn assert_nothing_is_left(world: &World) {
     assert_eq!(world.outstanding(), 0);
 }
 
-fn a_lock_goes_from_hand_to_hand(transport: &Transport) {
+fn a_released_lock_passes_to_the_waiter(transport: &Transport) {
     let mut world = world(transport, 2, 1, CALM);
     let first = begin(&mut world, 0, "k", options(0, 30));
     let held = granted(&mut world, first);
@@ -95,7 +95,7 @@ fn a_lock_goes_from_hand_to_hand(transport: &Transport) {
 }
 
 /// L19, CD-3: the ticket expires before the server's deadline, and the waiter is granted at that deadline.
-fn a_lease_that_ends_goes_to_the_waiter_after_the_ticket_was_over(transport: &Transport) {
+fn a_waiter_is_granted_after_the_holders_ticket_expires(transport: &Transport) {
     let mut world = world(transport, 2, 1, CALM);
     let first = begin(&mut world, 0, "k", options(0, 5));
     let granted_at = world.client_now(0);
@@ -111,7 +111,7 @@ fn a_lease_that_ends_goes_to_the_waiter_after_the_ticket_was_over(transport: &Tr
 }
 
 /// CA-5, CA-12
-fn a_wait_that_runs_out_is_certain_with_grace_and_indeterminate_without(transport: &Transport) {
+fn a_timeout_is_definite_with_grace_and_indeterminate_without(transport: &Transport) {
     let mut world = world(transport, 3, 1, Weather { delay: millis(3), ..CALM });
     pass(&mut world, millis(100));
     let first = begin(&mut world, 0, "k", options(0, 200));
@@ -198,7 +198,7 @@ fn a_shutdown_lets_waiters_try_again(transport: &Transport) {
     let waiting = begin(&mut world, 1, "k", options(20, 60));
     assert!(world.shut_server_down(secs(1)));
     pass(&mut world, millis(900));
-    assert_eq!(world.claim(waiting), None, "it has a caller and time");
+    assert_eq!(world.claim(waiting), None, "the acquire is still pending");
     pass(&mut world, secs(5));
     granted(&mut world, waiting);
 }

@@ -45,6 +45,6 @@ pub(crate) fn live_bytes() -> isize {
 /// # Panics
 /// If `bytes` exceeds `recorded` by more than 10%.
 pub(crate) fn assert_as_recorded(what: &str, bytes: f64, recorded: f64) {
-    println!("{what}: {bytes:.1} bytes, {recorded} are recorded");
-    assert!(bytes <= recorded * 1.1, "{what}: {bytes:.1} bytes, more than a tenth above {recorded}");
+    println!("{what}: {bytes:.1} bytes, baseline {recorded}");
+    assert!(bytes <= recorded * 1.1, "{what}: {bytes:.1} bytes, more than 10% above {recorded}");
 }

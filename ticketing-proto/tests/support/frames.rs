@@ -81,7 +81,7 @@ impl Side for Replies {
                 MalformedReply::BadKey(_) => "bad_key",
                 MalformedReply::BadAddress => "bad_address",
                 MalformedReply::UnknownReason => "unknown_reason",
-                _ => "something that this test does not know",
+                _ => "unknown error",
             },
         })?;
         let mut encoded = Vec::new();
@@ -108,7 +108,7 @@ impl Side for Replies {
         match error {
             DecodeError::UnknownOp { .. } => "unknown_op",
             DecodeError::LineTooLong => "line_too_long",
-            _ => "something that this test does not know",
+            _ => "unknown error",
         }
     }
 }
@@ -134,14 +134,10 @@ pub(crate) fn decode<'a, S: Side>(pieces: impl IntoIterator<Item = &'a [u8]>) ->
                 }
             }
         }
-        assert!(input.is_empty(), "the decoder gives up only when all of its input is taken");
+        assert!(input.is_empty(), "the decoder returns `None` only after consuming all input");
     }
     let end = if decoder.is_mid_frame() { End::Inside } else { End::Between };
-    assert_eq!(
-        decoder.finish().is_err(),
-        end == End::Inside,
-        "the end of the stream is judged by the same state"
-    );
+    assert_eq!(decoder.finish().is_err(), end == End::Inside, "`finish` agrees with `is_mid_frame`");
     (frames, end)
 }
 

@@ -314,7 +314,7 @@ impl Run {
                     Some(_) => self.extended.granted.contains(&grant.token),
                     None => self.granted.contains(&(grant.token, id.owner())),
                 };
-                assert!(was_granted, "nobody granted it");
+                assert!(was_granted, "a ticket without a grant");
                 self.extended.validity.insert(id, grant.valid_until);
                 let left = grant.valid_until.saturating_since(self.now);
                 assert!(left >= options.min_work_budget && !left.is_zero(), "CD-3");
@@ -359,11 +359,11 @@ impl Run {
     /// Advances time without further input, and checks that every call and then the close complete.
     fn finish(mut self) {
         self.pass(Duration::from_secs(300));
-        assert!(self.calls.is_empty() && self.extended.calls.is_empty(), "calls without an end");
+        assert!(self.calls.is_empty() && self.extended.calls.is_empty(), "some calls did not complete");
         self.broker.close(self.now);
         self.turn();
         self.pass(Duration::from_secs(30));
-        assert!(self.is_closed, "a close without an end");
+        assert!(self.is_closed, "the close did not complete");
         assert_eq!(self.broker.outstanding(), 0);
         assert_eq!(self.broker.poll_timeout(), None);
     }
@@ -373,7 +373,7 @@ impl Run {
         let mut turns = 0;
         while let Some(at) = self.broker.poll_timeout().filter(|&at| at <= end) {
             turns += 1;
-            assert!(turns < 20_000, "it wants to be woken for ever: {:?}", self.broker.timeout_reason());
+            assert!(turns < 20_000, "the timeout makes no progress: {:?}", self.broker.timeout_reason());
             self.now = self.now.max(at);
             self.broker.handle_timeout(self.now);
             self.turn();

@@ -60,7 +60,7 @@ fn written_holds(data: &[u8]) {
     if let Ok(holds) = Holds::read(&sealed, [1, 2]) {
         let mut written = Vec::new();
         holds.write(&mut written);
-        assert_eq!(written, sealed, "one written form");
+        assert_eq!(written, sealed, "the encoding is canonical");
     }
 }
 
@@ -74,7 +74,7 @@ fn commands(mut data: &[u8]) {
         let Ok(command) = Change::read(&mut data) else { break };
         let mut written = Vec::new();
         command.write(&mut written);
-        assert_eq!(written, before[..before.len() - data.len()], "one written form");
+        assert_eq!(written, before[..before.len() - data.len()], "the encoding is canonical");
         assert_eq!(one.apply_change(&command), other.apply_change(&command));
     }
     let [one, other] = [one, other].map(|holds| {

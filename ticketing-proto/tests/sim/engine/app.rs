@@ -201,7 +201,7 @@ impl World {
         Some(client)
     }
 
-    pub(super) fn claim_when_told(&mut self, call: CallNo) {
+    pub(super) fn claim_if_completed(&mut self, call: CallNo) {
         let Call { is_over, is_claimed, is_cancelled, .. } = self.oracle.facts.calls[call];
         if is_over && !is_claimed && !is_cancelled && self.caller(call, Wake::Claim(call)).is_some() {
             self.claim(call);
@@ -237,7 +237,7 @@ impl World {
         Some(outcome)
     }
 
-    pub(super) fn cancel_in_time(&mut self, call: CallNo) {
+    pub(super) fn cancel_if_unclaimed(&mut self, call: CallNo) {
         if !self.oracle.facts.calls[call].is_claimed && self.caller(call, Wake::Cancel(call)).is_some() {
             self.cancel(call);
         }

@@ -69,9 +69,10 @@ pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
     run_each(seeds, transport, Watch::default(), |plan, Report { violation, tally, .. }| {
         let failure = match violation {
             Some(violation) => Some(describe(plan, &violation, transport)),
-            None => emptiness(plan, &tally).map(|what| format!("seed {} is too empty: {what}", plan.seed)),
+            None => emptiness(plan, &tally)
+                .map(|what| format!("seed {} has too little activity: {what}", plan.seed)),
         };
-        let mut results = results.lock().expect("nobody panics with it");
+        let mut results = results.lock().expect("not poisoned");
         for (what, count) in tally {
             *results.0.entry(what).or_default() += count;
         }
@@ -79,7 +80,7 @@ pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
         results.1.get_or_insert(failure);
         ControlFlow::Break(())
     });
-    let (tally, failure) = results.into_inner().expect("nobody panics with it");
+    let (tally, failure) = results.into_inner().expect("not poisoned");
     if let Some(failure) = failure {
         panic!("{failure}");
     }
@@ -112,7 +113,7 @@ fn describe(plan: &Plan, violation: &Violation, transport: &Transport) -> String
     let kept = shrink(plan, SHRINKING_TRIES, fails);
     let smallest = plan.only(&kept);
     let found = judge(&smallest, transport, Watch::default()).violation;
-    let mut text = format!("seed {} broke a promise: {violation:#?}\n", plan.seed);
+    let mut text = format!("seed {} violated an invariant: {violation:#?}\n", plan.seed);
     writeln!(text, "{} of its {} actions are enough:", kept.len(), plan.actions.len()).expect("a string");
     for (number, (at, action)) in kept.iter().zip(&smallest.actions) {
         writeln!(text, "{number:>5} {:>12.6} {action:?}", at.as_secs_f64()).expect("a string");

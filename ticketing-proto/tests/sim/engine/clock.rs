@@ -38,7 +38,7 @@ impl Clock {
 }
 
 #[test]
-fn a_clock_tells_when_it_will_show_a_time() {
+fn when_is_the_inverse_of_read() {
     for ppm in [-499, 0, 3, 499] {
         let clock = Clock { origin: Duration::from_secs(77), ppm, slept: Duration::from_millis(1) };
         for nanos in [1, 999, 1_000_001, 59_999_999_999] {

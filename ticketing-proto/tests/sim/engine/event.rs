@@ -93,7 +93,7 @@ pub(crate) enum Event {
     },
     /// An application started an acquire.
     Called {
-        #[expect(dead_code, reason = "traces show it")]
+        #[expect(dead_code, reason = "shown in traces")]
         call: CallNo,
     },
     /// The broker reported that the call has an outcome.

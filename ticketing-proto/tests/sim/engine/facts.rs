@@ -20,9 +20,9 @@ pub(crate) type CallNo = usize;
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) link: LinkNo,
-    #[expect(dead_code, reason = "reports of violations show it")]
+    #[expect(dead_code, reason = "shown in violation reports")]
     pub(crate) process: ProcessNo,
-    #[expect(dead_code, reason = "reports of violations show it")]
+    #[expect(dead_code, reason = "shown in violation reports")]
     pub(crate) owner: u64,
     /// Sorted, for a multi-key request.
     pub(crate) keys: Vec<Key>,
@@ -51,7 +51,7 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) token: u64,
-    #[expect(dead_code, reason = "reports of violations show it")]
+    #[expect(dead_code, reason = "shown in violation reports")]
     pub(crate) granted: Instant,
     pub(crate) until: Instant,
     /// Whether the hold was released, or revoked before delivery.
@@ -172,7 +172,7 @@ impl Facts {
     }
 
     /// Returns whether all of a request's keys are free and it is first in each queue.
-    pub(crate) fn is_its_turn(&self, request: usize) -> bool {
+    pub(crate) fn is_grantable(&self, request: usize) -> bool {
         let is_first = |key| self.waiting.get(key).and_then(|queue| queue.first()) == Some(&request);
         self.requests[request].keys.iter().all(|key| self.held(key).is_none() && is_first(key))
     }

@@ -192,7 +192,7 @@ impl ServerLocks {
     fn leader(&mut self) -> &mut Leader {
         match &mut self.kind {
             Kind::Leader(leader) => leader,
-            Kind::Table(_) => panic!("it is no cluster's"),
+            Kind::Table(_) => panic!("the server is not clustered"),
         }
     }
 
@@ -260,7 +260,7 @@ impl Cluster {
     }
 
     /// Commits a random prefix of the pending entries, as a new leader would, and discards the rest.
-    fn lose_the_rest(&mut self, now: Instant) {
+    fn commit_prefix_and_truncate(&mut self, now: Instant) {
         for _ in 0..self.random.below(self.log.len() as u64 + 1) {
             self.apply_next(now);
         }
@@ -307,7 +307,7 @@ impl World {
         if cluster.is_led && !is_new {
             return;
         }
-        cluster.lose_the_rest(now);
+        cluster.commit_prefix_and_truncate(now);
         if is_new {
             cluster.applied = vec![(u64::MAX, now)];
         }
@@ -348,7 +348,7 @@ impl World {
         // A planned transfer still commits and answers the pending entries.
         let is_planned = cluster.random.chance(30);
         if !is_planned {
-            cluster.lose_the_rest(now);
+            cluster.commit_prefix_and_truncate(now);
         }
         let role = match cluster.random.below(4) {
             0 => Role::NoLeader,
@@ -358,7 +358,7 @@ impl World {
         };
         let vacancy = Duration::from_nanos(cluster.random.below(LONGEST_VACANCY.as_nanos() as u64));
         if self.host.server.is_some() {
-            self.count("lose the lead");
+            self.count("lose leadership");
             self.serve(Cause::Other, Vec::new(), |server, now| {
                 server.change(now, |hub| {
                     if !is_planned {

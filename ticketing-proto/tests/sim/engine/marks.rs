@@ -5,13 +5,13 @@ use super::wire::Frame;
 
 pub(crate) const MARKS: [&str; 8] = [
     "a cancelled acquire was granted",
-    "a grant was taken back at the end of the stream",
-    "a grant was taken back undelivered",
-    "a key was kept for who waits for others as well",
+    "a grant was revoked at EOF",
+    "an undelivered grant was revoked",
+    "a key was reserved for a multi-key waiter",
     "a set was granted after a wait",
     "an acquire was sent again after a redirect",
-    "the end of a lease granted the next",
-    "the end of a wait was told",
+    "a lease expired and a waiter was granted",
+    "a waiter timed out",
 ];
 
 /// Returns the coverage mark that `event` demonstrates, if any.

@@ -67,7 +67,7 @@ impl Oracle {
     pub(crate) fn note(&mut self, at: Time, line: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             let line = line();
-            writeln!(trace, "{:>13.6} {line}", at.as_secs_f64()).expect("a string takes everything");
+            writeln!(trace, "{:>13.6} {line}", at.as_secs_f64()).expect("writing to a string succeeds");
         }
     }
 

@@ -50,7 +50,7 @@ impl World {
         }
         if !self.is_quiet() {
             let left = (self.used(), self.outstanding());
-            let what = format!("with faults over it does not come to rest: {left:?} is left");
+            let what = format!("the system does not quiesce after the faults: {left:?} remains");
             self.oracle.fail(self.now, what);
         }
         // A retried fault may have been injected during this phase.
@@ -95,7 +95,7 @@ impl World {
                 if self.oracle.violation.is_some() {
                     return;
                 }
-                match self.ask_for_progress(client) {
+                match self.acquire_and_release(client) {
                     Some(Err(AcquireError::Indeterminate)) if !is_last => {}
                     Some(Ok(())) => break,
                     outcome => {
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Acquires and releases a lock. Returns `None` if the acquire did not complete.
-    fn ask_for_progress(&mut self, client: usize) -> Option<Result<(), AcquireError>> {
+    fn acquire_and_release(&mut self, client: usize) -> Option<Result<(), AcquireError>> {
         let options = AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
         let call = match self.acquire(client, "progress", options, false) {
             Ok(call) => call,

@@ -53,7 +53,7 @@ impl World {
         loop {
             self.handle_events(&mut turn);
             self.propose();
-            if !self.hear_of_sets(&mut turn) {
+            if !self.deliver_set_replies(&mut turn) {
                 break;
             }
         }

@@ -151,7 +151,7 @@ impl World {
 
     /// Delivers the backend's replies to multi-key users. Returns whether a grant was revoked because its
     /// user had left.
-    pub(super) fn hear_of_sets(&mut self, turn: &mut Turn) -> bool {
+    pub(super) fn deliver_set_replies(&mut self, turn: &mut Turn) -> bool {
         let now = self.server_now();
         let Some(server) = &mut self.host.server else { return false };
         let answers = server.change(now, |hub| hub.with(now, ServerLocks::take_answers));

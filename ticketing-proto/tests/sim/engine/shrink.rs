@@ -28,7 +28,7 @@ pub(crate) fn shrink(plan: &Plan, mut tries: usize, fails: impl Fn(&Plan) -> boo
 }
 
 #[test]
-fn a_plan_shrinks_to_what_makes_it_fail() {
+fn a_plan_shrinks_to_its_failing_actions() {
     let plan = Plan::new(1);
     let wanted = [7, 90, 91, plan.actions.len() - 1].map(|action| plan.actions[action].0);
     let has = |plan: &Plan, at| plan.actions.iter().any(|&(time, _)| time == at);

@@ -276,8 +276,8 @@ impl World {
             Wake::Accept(link) => self.accept(link),
             Wake::Lost { link, is_server } => self.lose_end(link, is_server),
             Wake::Act(action) => self.act(action),
-            Wake::Claim(call) => self.claim_when_told(call),
-            Wake::Cancel(call) => self.cancel_in_time(call),
+            Wake::Claim(call) => self.claim_if_completed(call),
+            Wake::Cancel(call) => self.cancel_if_unclaimed(call),
             Wake::LetGo(call) => self.let_go(call),
             Wake::Renew(call) => self.renew(call),
             Wake::Vanish(link) => {

@@ -22,7 +22,7 @@ impl Invariant for Answers {
         match event {
             _ if !facts.sees_requests => {}
             Event::TurnEnds { .. } => {
-                must!(self.doubtful.is_empty(), "there was a T, and these were free: {:?}", self.doubtful);
+                must!(self.doubtful.is_empty(), "T was sent for free keys: {:?}", self.doubtful);
             }
             Event::Started { .. } => self.doubtful.clear(),
             Event::Shown { link, frame, .. } => match frame {

@@ -78,7 +78,7 @@ impl Invariant for Compensation {
                 self.undecided.retain(|&call, _| facts.calls[call].process != *process);
             }
             Event::ClientTurnEnds { process, now, is_idle, .. } => {
-                self.give_late_grants_up(facts, *process, *now);
+                self.expire_unclaimed_grants(facts, *process, *now);
                 if !is_idle {
                     return Ok(());
                 }
@@ -94,7 +94,7 @@ impl Invariant for Compensation {
 
 impl Compensation {
     /// Requires the release of grants that were not claimed by their deadline (CA-7).
-    fn give_late_grants_up(&mut self, facts: &Facts, process: ProcessNo, now: Instant) {
+    fn expire_unclaimed_grants(&mut self, facts: &Facts, process: ProcessNo, now: Instant) {
         let undecided = std::mem::take(&mut self.undecided);
         for (number, token) in undecided {
             let call = &facts.calls[number];

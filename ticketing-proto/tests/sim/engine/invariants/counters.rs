@@ -15,9 +15,9 @@ impl Invariant for Counters {
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         let Event::TurnEnds { usage: Some(usage), .. } = event else { return Ok(()) };
         let waiters = facts.waiters();
-        must!(usage.waiters.used == waiters as u64, "{} waiters, seen were {waiters}", usage.waiters.used);
+        must!(usage.waiters.used == waiters as u64, "{} waiters, expected {waiters}", usage.waiters.used);
         let in_flight = facts.acquires_in_flight();
-        must!(usage.acquires.used == in_flight, "{} in flight, seen {in_flight}", usage.acquires.used);
+        must!(usage.acquires.used == in_flight, "{} in flight, expected {in_flight}", usage.acquires.used);
         let known = facts.holds.values().filter(|hold| !hold.is_over).count() as u64;
         // Keys reserved for a multi-key waiter also count.
         let kept = facts.keys_kept() as u64;

@@ -14,7 +14,7 @@ impl Invariant for Departures {
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
             Event::Withdrawn { link, frame } if facts.sees_requests => {
-                must!(facts.departed.contains(link), "{frame:?} was taken back from the live link {link}");
+                must!(facts.departed.contains(link), "{frame:?} was withdrawn from the live link {link}");
             }
             Event::TurnEnds { ended, .. } => {
                 for (link, frame) in ended {

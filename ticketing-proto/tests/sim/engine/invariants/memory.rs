@@ -16,7 +16,7 @@ impl Invariant for Memory {
     fn check(&mut self, _: &Facts, event: &Event) -> Verdict {
         match event {
             Event::TurnEnds { most_owed, .. } => {
-                must!(*most_owed <= MOST_OWED, "a connection owes {most_owed} bytes");
+                must!(*most_owed <= MOST_OWED, "a connection buffers {most_owed} bytes");
             }
             // Extended clients also renew, and retry for longer. `drained` checks that they keep nothing in the end.
             Event::ClientTurnEnds { process, outstanding, calls, releases, is_extended: false, .. } => {

@@ -30,7 +30,7 @@ impl Invariant for Releases {
                 };
                 let asked = facts.asked.get(link).and_then(|asked| asked.front());
                 let right = Some(&(*token, key.clone(), is_held));
-                must!(asked == right, "link {link} got {frame:?}, right was {asked:?} (token, key, held)");
+                must!(asked == right, "link {link} got {frame:?}, expected {asked:?} (token, key, held)");
             }
             Event::Heard { process, frame: Frame::Released { token, .. }, .. } => {
                 self.told.insert((*process, *token, true));
@@ -42,7 +42,7 @@ impl Invariant for Releases {
                 let call = &facts.calls[*call];
                 if let Some(ticket) = &call.ticket {
                     let said = (call.process, ticket.token, *outcome == Released::Released);
-                    must!(self.told.contains(&said), "{call:?} was told {outcome:?}, by nobody");
+                    must!(self.told.contains(&said), "{call:?} got {outcome:?}, which no server sent");
                 }
             }
             _ => {}

@@ -18,12 +18,12 @@ impl Invariant for Stamps {
             return Ok(());
         };
         let Some(call) = facts.call_of(*process, *owner) else {
-            return Err(format!("process {process} sent owner {owner}, which nobody asked for"));
+            return Err(format!("process {process} sent the unknown owner {owner}"));
         };
         must!(*now < call.deadline, "{call:?} goes out at {now:?}");
         let left = call.deadline.saturating_since(*now).as_nanos().div_ceil(1_000_000_000);
         let right = if call.is_immediate { 0 } else { left };
-        must!(u128::from(*wait) == right, "{call:?} goes out at {now:?} with wait {wait}, right is {right}");
+        must!(u128::from(*wait) == right, "{call:?} was sent at {now:?} with wait {wait}, expected {right}");
         let is_right = call.lease.as_secs() == u64::from(*lease) && call.key == *key;
         must!(is_right, "{call:?} goes out with lease {lease} and key {key}");
         Ok(())

@@ -15,7 +15,7 @@ impl Invariant for Turns {
         if let Event::TurnEnds { cause: Cause::Due, .. } = event {
             for &first in facts.waiting.values().filter_map(|queue| queue.first()) {
                 let asked = &facts.requests[first];
-                must!(!facts.is_its_turn(first), "all is free at {:?}, and {asked:?} waits", facts.now);
+                must!(!facts.is_grantable(first), "all is free at {:?}, and {asked:?} waits", facts.now);
             }
         }
         Ok(())
