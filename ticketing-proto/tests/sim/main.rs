@@ -19,7 +19,7 @@ use std::env;
 use std::time::SystemTime;
 
 use certificates::{Authority, Calendar};
-use engine::batch::{assert_rich, run_all};
+use engine::batch::{assert_coverage, run_all};
 use engine::{Plan, Transport, Watch, run};
 
 const FIXED_SEEDS: u64 = 500;
@@ -43,7 +43,7 @@ fn tls() -> Transport {
 
 #[test]
 fn fixed_seeds_satisfy_the_invariants() {
-    assert_rich(&run_all(0..FIXED_SEEDS, &Transport::default()));
+    assert_coverage(&run_all(0..FIXED_SEEDS, &Transport::default()));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn fresh_seeds_satisfy_the_invariants() {
     let tally = run_all(first..first + count, &Transport::default());
     println!("{tally:#?}");
     if count >= FRESH_SEEDS {
-        assert_rich(&tally);
+        assert_coverage(&tally);
     }
     for is_clustered in [false, true] {
         run_all(

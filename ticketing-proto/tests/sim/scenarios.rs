@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ticketing_proto::client::{AcquireError, AcquireOptions, Grant, Released};
 
-use crate::engine::{CALM, CallNo, Setting, Transport, Watch, Weather, World};
+use crate::engine::{CallNo, IDEAL, Network, Setting, Transport, Watch, World};
 
 macro_rules! over_each_transport {
     ($($scenario:ident,)*) => {
@@ -41,8 +41,8 @@ fn options(wait: u64, lease: u64) -> AcquireOptions {
     AcquireOptions::new(Duration::ZERO).wait(secs(wait)).lease(secs(lease))
 }
 
-fn world(transport: &Transport, clients: usize, seed: u64, weather: Weather) -> World {
-    let mut world = World::new(seed, &Setting::plain(clients, weather), transport.clone(), Watch::default());
+fn world(transport: &Transport, clients: usize, seed: u64, network: Network) -> World {
+    let mut world = World::new(seed, &Setting::plain(clients, network), transport.clone(), Watch::default());
     pass(&mut world, Duration::ZERO);
     world
 }
@@ -79,7 +79,7 @@ fn assert_nothing_is_left(world: &World) {
 }
 
 fn a_released_lock_passes_to_the_waiter(transport: &Transport) {
-    let mut world = world(transport, 2, 1, CALM);
+    let mut world = world(transport, 2, 1, IDEAL);
     let first = begin(&mut world, 0, "k", options(0, 30));
     let held = granted(&mut world, first);
     let second = begin(&mut world, 1, "k", options(10, 30));
@@ -96,7 +96,7 @@ fn a_released_lock_passes_to_the_waiter(transport: &Transport) {
 
 /// L19, CD-3: the ticket expires before the server's deadline, and the waiter is granted at that deadline.
 fn a_waiter_is_granted_after_the_holders_ticket_expires(transport: &Transport) {
-    let mut world = world(transport, 2, 1, CALM);
+    let mut world = world(transport, 2, 1, IDEAL);
     let first = begin(&mut world, 0, "k", options(0, 5));
     let granted_at = world.client_now(0);
     let held = granted(&mut world, first);
@@ -112,7 +112,7 @@ fn a_waiter_is_granted_after_the_holders_ticket_expires(transport: &Transport) {
 
 /// CA-5, CA-12
 fn a_timeout_is_definite_with_grace_and_indeterminate_without(transport: &Transport) {
-    let mut world = world(transport, 3, 1, Weather { delay: millis(3), ..CALM });
+    let mut world = world(transport, 3, 1, Network { delay: millis(3), ..IDEAL });
     pass(&mut world, millis(100));
     let first = begin(&mut world, 0, "k", options(0, 200));
     pass(&mut world, millis(20));
@@ -130,8 +130,8 @@ fn a_timeout_is_definite_with_grace_and_indeterminate_without(transport: &Transp
 /// C08: a release just after a waiter's strict deadline grants the next waiter.
 fn a_waiter_that_gave_up_does_not_get_the_lock(transport: &Transport) {
     for seed in 0..50 {
-        let weather = Weather { delay: millis(5), capacity: 9, splits: 50 };
-        let mut world = world(transport, 3, seed, weather);
+        let network = Network { delay: millis(5), capacity: 9, splits: 50 };
+        let mut world = world(transport, 3, seed, network);
         pass(&mut world, secs(5));
         let first = begin(&mut world, 0, "k", options(0, 200));
         pass(&mut world, millis(300));
@@ -154,17 +154,17 @@ fn a_waiter_that_gave_up_does_not_get_the_lock(transport: &Transport) {
 
 /// C01: the next acquire gets its own reply, and the cancelled acquire's grant is released.
 fn cancelled_acquires_do_not_poison_the_next(transport: &Transport) {
-    let mut world = world(transport, 1, 1, CALM);
+    let mut world = world(transport, 1, 1, IDEAL);
     for round in 0..300 {
-        world.weather =
-            Weather { delay: millis(round % 4), capacity: 30 + round as usize % 30, splits: round % 100 };
-        let ghost = begin(&mut world, 0, "ghost", options(10, 200));
+        world.network =
+            Network { delay: millis(round % 4), capacity: 30 + round as usize % 30, splits: round % 100 };
+        let abandoned = begin(&mut world, 0, "ghost", options(10, 200));
         pass(&mut world, millis(round % 3));
-        world.cancel(ghost);
+        world.cancel(abandoned);
         let wanted = begin(&mut world, 0, "wanted", options(10, 200));
         pass(&mut world, millis(200));
         assert_eq!(granted(&mut world, wanted).key.as_str(), "wanted");
-        assert_eq!(world.claim(ghost), None);
+        assert_eq!(world.claim(abandoned), None);
         release(&mut world, wanted);
         pass(&mut world, millis(200));
         assert_eq!(world.used()[0], 0, "holds, in round {round}");
@@ -175,7 +175,7 @@ fn cancelled_acquires_do_not_poison_the_next(transport: &Transport) {
 
 /// N10, FI-7: clients reconnect automatically, and a token from before the restart releases nothing.
 fn a_restart_forgets_holds_and_clients_reconnect(transport: &Transport) {
-    let mut world = world(transport, 2, 1, CALM);
+    let mut world = world(transport, 2, 1, IDEAL);
     let first = begin(&mut world, 0, "k", options(0, 60));
     granted(&mut world, first);
     let waiting = begin(&mut world, 1, "k", options(20, 60));
@@ -192,7 +192,7 @@ fn a_restart_forgets_holds_and_clients_reconnect(transport: &Transport) {
 
 /// TR-8, RD-1: a shutdown tells waiters that their requests were not executed, so they can retry.
 fn a_shutdown_lets_waiters_try_again(transport: &Transport) {
-    let mut world = world(transport, 2, 1, CALM);
+    let mut world = world(transport, 2, 1, IDEAL);
     let first = begin(&mut world, 0, "k", options(0, 60));
     granted(&mut world, first);
     let waiting = begin(&mut world, 1, "k", options(20, 60));
@@ -205,19 +205,19 @@ fn a_shutdown_lets_waiters_try_again(transport: &Transport) {
 
 /// CC-6
 fn closing_clients_leave_nothing_behind(transport: &Transport) {
-    let mut world = world(transport, 2, 1, Weather { delay: millis(2), capacity: 40, splits: 20 });
+    let mut world = world(transport, 2, 1, Network { delay: millis(2), capacity: 40, splits: 20 });
     pass(&mut world, secs(5));
     let first = begin(&mut world, 0, "k", options(0, 60));
     pass(&mut world, millis(100));
     granted(&mut world, first);
-    let ghost = begin(&mut world, 1, "k", options(100, 60));
+    let abandoned = begin(&mut world, 1, "k", options(100, 60));
     pass(&mut world, millis(100));
     world.close(0);
     world.close(1);
     pass(&mut world, secs(1));
     world.discard(first);
     pass(&mut world, secs(8));
-    assert_eq!(world.claim(ghost), Some(Err(AcquireError::Indeterminate)));
+    assert_eq!(world.claim(abandoned), Some(Err(AcquireError::Indeterminate)));
     assert_eq!(world.open_ends(), 0);
     assert_nothing_is_left(&world);
 }

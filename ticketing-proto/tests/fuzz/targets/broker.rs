@@ -54,7 +54,7 @@ struct Peer {
     /// Decodes the server's output as the client does: a challenge line, then replies.
     challenge: LineDecoder,
     was_challenge: bool,
-    said: Decoder<FromServer>,
+    replies: Decoder<FromServer>,
     extended: Option<extended::Peer>,
 }
 
@@ -152,7 +152,7 @@ impl Run {
             }
             14..=21 => {
                 if let Some(id) = pick(u, self.peers.keys())? {
-                    let bytes = self.extended_reply(id, u).unwrap_or_else(|| self.say(u))?;
+                    let bytes = self.extended_reply(id, u).unwrap_or_else(|| self.random_replies(u))?;
                     let at = u.int_in_range(0..=bytes.len())?;
                     self.deliver(id, &bytes[..at]);
                     self.deliver(id, &bytes[at..]);
@@ -196,7 +196,7 @@ impl Run {
     }
 
     /// Generates a mix of matching replies, near misses and random bytes.
-    fn say(&self, u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
+    fn random_replies(&self, u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for _ in 0..u.int_in_range(1..=4)? {
             let asked = pick(u, self.sent.keys())?;
@@ -248,7 +248,7 @@ impl Run {
             if let Some(peer) = &mut peer.extended {
                 peer.note_grants(std::mem::take(&mut input), &mut self.extended);
             }
-            while let Ok(Some(frame)) = peer.said.next(&mut input) {
+            while let Ok(Some(frame)) = peer.replies.next(&mut input) {
                 match Reply::parse(frame) {
                     Ok(Reply::Acquired { token, owner, .. }) => {
                         self.granted.insert((token, owner));

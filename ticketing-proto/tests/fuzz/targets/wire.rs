@@ -26,7 +26,7 @@ pub(crate) fn decode(data: &[u8]) {
 
 fn check_side<S: Side>(data: &[u8], direction: Direction) {
     let (frames, end) = decode_pieces::<S>([data]);
-    let (expected, expected_end) = cut(data, direction);
+    let (expected, expected_end) = split_frames(data, direction);
     for (frame, expected) in frames.iter().zip(&expected) {
         assert_eq!(frame.raw, *expected);
         if let Some(encoded) = &frame.encoded {
@@ -36,9 +36,9 @@ fn check_side<S: Side>(data: &[u8], direction: Direction) {
     if frames.len() == expected.len() {
         // No frame had fatal contents: such a frame would be in `expected` but not in `frames`.
         let end = match end {
-            End::Between => CutEnd::BetweenFrames,
-            End::Inside => CutEnd::MidFrame,
-            End::Fatal(_) => CutEnd::Worthless,
+            End::Between => StreamEnd::BetweenFrames,
+            End::Inside => StreamEnd::MidFrame,
+            End::Fatal(_) => StreamEnd::Fatal,
         };
         assert_eq!(end, expected_end);
     } else {
@@ -47,30 +47,30 @@ fn check_side<S: Side>(data: &[u8], direction: Direction) {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-enum CutEnd {
+enum StreamEnd {
     BetweenFrames,
     MidFrame,
-    Worthless,
+    Fatal,
 }
 
 /// Splits a complete stream into frames, each including its LF. This is the naive reference parser.
-fn cut(mut data: &[u8], direction: Direction) -> (Vec<&[u8]>, CutEnd) {
+fn split_frames(mut data: &[u8], direction: Direction) -> (Vec<&[u8]>, StreamEnd) {
     let mut frames = Vec::new();
     loop {
-        let Some((&op, _)) = data.split_first() else { return (frames, CutEnd::BetweenFrames) };
+        let Some((&op, _)) = data.split_first() else { return (frames, StreamEnd::BetweenFrames) };
         if op == b'\n' {
             data = &data[1..];
             continue;
         }
-        let Some(header_len) = header_len(direction, op) else { return (frames, CutEnd::Worthless) };
+        let Some(header_len) = header_len(direction, op) else { return (frames, StreamEnd::Fatal) };
         let behind_header = data.get(1 + header_len..).unwrap_or_default();
         match behind_header.iter().position(|&byte| byte == b'\n').map(|at| 1 + header_len + at) {
             Some(len) if len <= MAX_FRAME_LEN => {
                 frames.push(&data[..=len]);
                 data = &data[len + 1..];
             }
-            _ if data.len() > MAX_FRAME_LEN => return (frames, CutEnd::Worthless),
-            _ => return (frames, CutEnd::MidFrame),
+            _ if data.len() > MAX_FRAME_LEN => return (frames, StreamEnd::Fatal),
+            _ => return (frames, StreamEnd::MidFrame),
         }
     }
 }

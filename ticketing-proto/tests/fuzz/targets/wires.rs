@@ -13,7 +13,7 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::v3::{Decoder, Greeting, MAX_FRAME_LEN, Place, Request};
 
 pub(crate) fn wires(data: &[u8]) {
-    check_cuts(data);
+    check_framing(data);
     let mut u = Unstructured::new(data);
     // The case ends when the input is exhausted.
     let _ = serve(&mut u);
@@ -21,9 +21,9 @@ pub(crate) fn wires(data: &[u8]) {
 
 /// Compares the V3 decoder with a naive parser: the number of frames, and whether a framing error follows
 /// them.
-fn check_cuts(data: &[u8]) {
+fn check_framing(data: &[u8]) {
     let (mut rest, mut expected) = (data, 0);
-    let is_worthless = loop {
+    let is_fatal = loop {
         let least = match rest.first() {
             None => break false,
             Some(b'A') => 10,
@@ -53,7 +53,7 @@ fn check_cuts(data: &[u8]) {
                 let _ = Request::parse(frame);
             }
         }
-        assert_eq!((frames, failed), (expected, is_worthless), "in pieces of {piece}");
+        assert_eq!((frames, failed), (expected, is_fatal), "in pieces of {piece}");
     }
 }
 

@@ -98,8 +98,8 @@ impl World {
                 }
             }
             Action::Fault(fault) => {
-                if self.strike(fault) {
-                    self.faults_to_come -= 1;
+                if self.inject(fault) {
+                    self.pending_faults -= 1;
                 } else {
                     self.wake_at(self.now + FAULT_RETRY, Wake::Act(number));
                 }
@@ -114,7 +114,7 @@ impl World {
         self.count("operations");
         let options =
             AcquireOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(plan.grace);
-        self.strike_copy(&plan);
+        self.inject_copy_fault(&plan);
         match self.acquire_with(plan.client, &plan.key, options, plan.is_try, plan.extended.as_deref()) {
             Ok(call) => {
                 if let Some(after) = plan.cancels_after {
@@ -231,7 +231,7 @@ impl World {
             if let Some((after, _)) = script.extended.as_deref().and_then(|plan| plan.renewal) {
                 self.wake_at(self.now + after, Wake::Renew(call));
             }
-            self.wake_at(until, Wake::LetGo(call));
+            self.wake_at(until, Wake::Dispose(call));
         }
         self.client_turn(client);
         Some(outcome)
@@ -260,8 +260,8 @@ impl World {
     }
 
     /// Disposes of a ticket as its script specifies.
-    pub(super) fn let_go(&mut self, call: CallNo) {
-        if self.caller(call, Wake::LetGo(call)).is_none() {
+    pub(super) fn dispose(&mut self, call: CallNo) {
+        if self.caller(call, Wake::Dispose(call)).is_none() {
             return;
         }
         let Some(script) = self.scripts.get(&call) else { return };
@@ -343,7 +343,7 @@ impl World {
         host.back_after = None;
         host.closes_by = None;
         for link in host.links.clone() {
-            self.close_here(link);
+            self.close_client_end(link);
         }
         self.see(&Event::Died { process });
     }

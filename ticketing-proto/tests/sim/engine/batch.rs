@@ -11,7 +11,7 @@ use std::thread;
 use super::app::OUTCOMES;
 use super::marks::MARKS;
 use super::oracle::{Violation, Watch};
-use super::plan::{Fault, LEAST_CLIENTS, LEAST_FAULTS, LEAST_OPERATIONS, Plan};
+use super::plan::{Fault, MIN_CLIENTS, MIN_FAULTS, MIN_OPERATIONS, Plan};
 use super::run::{Report, run};
 use super::shrink::shrink;
 use super::world::Transport;
@@ -22,7 +22,7 @@ const SHRINKING_TRIES: usize = 600;
 pub(crate) type Tally = BTreeMap<&'static str, u64>;
 
 /// Runs a plan, and reports a panic as a violation.
-pub(crate) fn judge(plan: &Plan, transport: &Transport, watch: Watch) -> Report {
+pub(crate) fn run_catching_panics(plan: &Plan, transport: &Transport, watch: Watch) -> Report {
     catch_unwind(AssertUnwindSafe(|| run(plan, transport.clone(), watch))).unwrap_or_else(|panic| {
         let texts = (panic.downcast_ref::<String>().cloned(), panic.downcast_ref::<&str>().copied());
         let what = texts.0.unwrap_or_else(|| texts.1.unwrap_or("a panic without a text").into());
@@ -49,7 +49,7 @@ pub(crate) fn run_each(
                 return;
             }
             let plan = Plan::over(seed, transport);
-            if see(&plan, judge(&plan, transport, watch)).is_break() {
+            if see(&plan, run_catching_panics(&plan, transport, watch)).is_break() {
                 next.store(seeds.end, Ordering::Relaxed);
             }
         }
@@ -69,7 +69,7 @@ pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
     run_each(seeds, transport, Watch::default(), |plan, Report { violation, tally, .. }| {
         let failure = match violation {
             Some(violation) => Some(describe(plan, &violation, transport)),
-            None => emptiness(plan, &tally)
+            None => activity_shortfall(plan, &tally)
                 .map(|what| format!("seed {} has too little activity: {what}", plan.seed)),
         };
         let mut results = results.lock().expect("not poisoned");
@@ -88,17 +88,17 @@ pub(crate) fn run_all(seeds: Range<u64>, transport: &Transport) -> Tally {
 }
 
 /// Asserts that every outcome, fault kind and coverage mark occurred.
-pub(crate) fn assert_rich(tally: &Tally) {
+pub(crate) fn assert_coverage(tally: &Tally) {
     let kinds = OUTCOMES.iter().chain(&Fault::KINDS).chain(&MARKS);
     let missing: Vec<_> = kinds.filter(|kind| !tally.contains_key(**kind)).collect();
     assert!(missing.is_empty(), "these never occurred: {missing:?}, in {tally:#?}");
 }
 
 /// Describes the shortfall if a run has too few clients, operations or faults.
-fn emptiness(plan: &Plan, tally: &Tally) -> Option<String> {
+fn activity_shortfall(plan: &Plan, tally: &Tally) -> Option<String> {
     let of = |kinds: &[&str]| kinds.iter().filter_map(|kind| tally.get(kind)).sum::<u64>() as usize;
     let counts = [plan.setting.clients.len(), of(&["operations"]), of(&Fault::KINDS)];
-    let least = [LEAST_CLIENTS, LEAST_OPERATIONS, LEAST_FAULTS];
+    let least = [MIN_CLIENTS, MIN_OPERATIONS, MIN_FAULTS];
     let is_rich = counts.iter().zip(&least).all(|(count, least)| count >= least);
     (!is_rich).then(|| format!("clients, operations, faults: {counts:?}, at least {least:?}"))
 }
@@ -106,13 +106,13 @@ fn emptiness(plan: &Plan, tally: &Tally) -> Option<String> {
 /// Formats a violation with its shrunk plan and the command that reproduces it.
 fn describe(plan: &Plan, violation: &Violation, transport: &Transport) -> String {
     let fails = |smaller: &Plan| {
-        judge(smaller, transport, Watch::default())
+        run_catching_panics(smaller, transport, Watch::default())
             .violation
             .is_some_and(|found| found.invariant == violation.invariant)
     };
     let kept = shrink(plan, SHRINKING_TRIES, fails);
     let smallest = plan.only(&kept);
-    let found = judge(&smallest, transport, Watch::default()).violation;
+    let found = run_catching_panics(&smallest, transport, Watch::default()).violation;
     let mut text = format!("seed {} violated an invariant: {violation:#?}\n", plan.seed);
     writeln!(text, "{} of its {} actions are enough:", kept.len(), plan.actions.len()).expect("a string");
     for (number, (at, action)) in kept.iter().zip(&smallest.actions) {

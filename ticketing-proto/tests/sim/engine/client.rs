@@ -9,14 +9,14 @@ use ticketing_proto::time::Instant;
 use super::clock::Time;
 use super::extended::is_extended;
 use super::facts::{Event, LinkNo, ProcessNo};
-use super::link::{Piece, There};
+use super::link::{Piece, Remote};
 use super::plan::Impostor;
 use super::world::{Wake, World, piece_len};
 
 /// The time to drain a connection (CA-5) and then release a late grant (CR-3).
-const AFTERMATH: Duration = Duration::from_secs(2 + 5);
+const SETTLE_TIME: Duration = Duration::from_secs(2 + 5);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-const MOST_TURNS: usize = 10_000;
+const MAX_TURNS: usize = 10_000;
 
 impl World {
     /// Passes one input to a client's broker, then drains its events and output.
@@ -40,7 +40,7 @@ impl World {
         {
             self.with_broker(client, Broker::handle_timeout);
             turns += 1;
-            if turns > MOST_TURNS {
+            if turns > MAX_TURNS {
                 return self.oracle.fail(self.now, format!("a timeout of client {client} stays due"));
             }
         }
@@ -80,7 +80,7 @@ impl World {
         host.recent_calls.retain(|&call| {
             let call = &oracle.facts.calls[call];
             let is_open = !call.is_claimed && !call.is_cancelled;
-            is_open || now < (call.deadline + call.grace).max(resumed) + AFTERMATH
+            is_open || now < (call.deadline + call.grace).max(resumed) + SETTLE_TIME
         });
         let is_usable = |&&link: &&LinkNo| {
             let link = &links[link];
@@ -88,7 +88,7 @@ impl World {
         };
         let usable: Vec<_> = host.links.iter().filter(is_usable).copied().collect();
         let has_sent_all =
-            |&link: &LinkNo| !links[link].up.is_full && !broker.wants_transmit(links[link].here);
+            |&link: &LinkNo| !links[link].up.is_full && !broker.wants_transmit(links[link].client_id);
         let is_idle = oracle.facts.sees_wire && !usable.is_empty() && usable.iter().all(has_sent_all);
         let event = Event::ClientTurnEnds {
             process: host.process,
@@ -124,7 +124,7 @@ impl World {
                 if !self.clients[client].connecting.remove(&connection)
                     && let Some(link) = self.link_of(client, connection)
                 {
-                    self.close_here(link);
+                    self.close_client_end(link);
                 }
             }
             BrokerEvent::AcquireEnded(id) => {
@@ -154,19 +154,19 @@ impl World {
     }
 
     fn latency(&mut self) -> Duration {
-        Duration::from_nanos(self.random.below(self.weather.delay.as_nanos() as u64 + 1))
+        Duration::from_nanos(self.random.below(self.network.delay.as_nanos() as u64 + 1))
     }
 
     pub(super) fn link_of(&self, client: usize, connection: ConnectionId) -> Option<LinkNo> {
-        self.clients[client].links.iter().copied().find(|&link| self.links[link].here == connection)
+        self.clients[client].links.iter().copied().find(|&link| self.links[link].client_id == connection)
     }
 
     /// Closes the client's end of a link. Unread input turns the close into a reset.
-    pub(super) fn close_here(&mut self, number: LinkNo) {
+    pub(super) fn close_client_end(&mut self, number: LinkNo) {
         let client = self.links[number].client;
         self.clients[client].links.retain(|&link| link != number);
         let link = &mut self.links[number];
-        link.is_here = false;
+        link.is_client_open = false;
         let end = if link.down.len == 0 { Piece::End } else { Piece::Reset };
         link.down.kill();
         if link.down.is_full {
@@ -189,12 +189,12 @@ impl World {
         self.clients[client].connecting.remove(&connection);
         match impostor {
             Some(kind) => {
-                let link = self.add_link(client, connection, There::Impostor(kind));
+                let link = self.add_link(client, connection, Remote::Impostor(kind));
                 self.with_broker(client, |broker, now| broker.handle_connected(now, connection));
                 self.greet_as_impostor(link, kind);
             }
             None if is_up => {
-                let link = self.add_link(client, connection, There::Backlog);
+                let link = self.add_link(client, connection, Remote::Backlog);
                 self.with_broker(client, |broker, now| broker.handle_connected(now, connection));
                 self.wake_at(self.now, Wake::Accept(link));
             }
@@ -207,30 +207,30 @@ impl World {
     /// Writes as much of the broker's output as the transport accepts. Returns whether a write was attempted.
     fn send_up(&mut self, number: LinkNo) -> bool {
         let link = &mut self.links[number];
-        if !link.is_here || link.up.is_full {
+        if !link.is_client_open || link.up.is_full {
             return false;
         }
-        let (client, here, process) = (link.client, link.here, link.process);
+        let (client, client_id, process) = (link.client, link.client_id, link.process);
         let now = self.clients[client].clock.read(self.now);
         let Some(broker) = &mut self.clients[client].broker else { return false };
         let room = link.up.room();
         if room == 0 {
-            link.up.is_full = broker.wants_transmit(here);
+            link.up.is_full = broker.wants_transmit(client_id);
             return false;
         }
         let mut bytes = Vec::new();
-        if !broker.poll_transmit(now, here, &mut bytes) {
+        if !broker.poll_transmit(now, client_id, &mut bytes) {
             return false;
         }
         let len = bytes.len();
         let failing = link.failing_write.take();
         let taken = match failing {
-            None => piece_len(&mut link.random, self.weather.splits, room.min(len)),
+            None => piece_len(&mut link.random, self.network.splits, room.min(len)),
             Some(_) => room.min(len),
         };
         let is_whole = taken == len;
         if failing.is_none() {
-            broker.handle_transmitted(now, here, taken);
+            broker.handle_transmitted(now, client_id, taken);
             link.up.is_full = !is_whole;
         }
         let mut begun = Vec::new();
@@ -253,9 +253,9 @@ impl World {
             self.push_up(number, Piece::Reset);
             let Some(broker) = &mut self.clients[client].broker else { return false };
             if is_lost {
-                broker.handle_disconnected(now, here);
+                broker.handle_disconnected(now, client_id);
             } else {
-                broker.handle_write_failed(now, here);
+                broker.handle_write_failed(now, client_id);
             }
         }
         true
@@ -263,7 +263,7 @@ impl World {
 
     pub(super) fn push_up(&mut self, number: LinkNo, piece: Piece) {
         self.oracle.note(self.now, || format!("up {number} {piece:?}"));
-        if !self.links[number].is_there {
+        if !self.links[number].is_server_open {
             if matches!(piece, Piece::Bytes(_)) {
                 self.push_down(number, Piece::Reset);
             }
@@ -304,9 +304,9 @@ impl World {
     pub(super) fn deliver_down(&mut self, number: LinkNo) {
         loop {
             let link = &self.links[number];
-            let Some(at) = link.down.arrival().filter(|_| link.is_here) else { return };
-            let deaf_until = self.clients[link.client].deaf_until;
-            let at: Time = at.max(deaf_until);
+            let Some(at) = link.down.arrival().filter(|_| link.is_client_open) else { return };
+            let reads_paused_until = self.clients[link.client].reads_paused_until;
+            let at: Time = at.max(reads_paused_until);
             if at > self.now {
                 return self.wake_at(at, Wake::Down(number));
             }
@@ -317,37 +317,37 @@ impl World {
             if self.links[number].down.is_full {
                 self.wake_at(self.now, Wake::DownRoom(number));
             }
-            self.hear(number, piece);
+            self.receive_piece(number, piece);
         }
     }
 
-    fn hear(&mut self, number: LinkNo, piece: Piece) {
-        let (client, here) = (self.links[number].client, self.links[number].here);
+    fn receive_piece(&mut self, number: LinkNo, piece: Piece) {
+        let (client, client_id) = (self.links[number].client, self.links[number].client_id);
         self.oracle.note(self.now, || format!("client {client} reads {number} {piece:?}"));
         match piece {
             Piece::Bytes(bytes) => {
                 let mut rest = &bytes[..];
-                while !rest.is_empty() && self.links[number].is_here {
+                while !rest.is_empty() && self.links[number].is_client_open {
                     let link = &mut self.links[number];
                     let (part, behind) =
-                        rest.split_at(piece_len(&mut link.random, self.weather.splits, rest.len()));
+                        rest.split_at(piece_len(&mut link.random, self.network.splits, rest.len()));
                     rest = behind;
-                    self.hear_frames(number, part);
-                    self.with_broker(client, |broker, now| broker.handle_data(now, here, part));
+                    self.report_received_frames(number, part);
+                    self.with_broker(client, |broker, now| broker.handle_data(now, client_id, part));
                 }
             }
             Piece::End => {
-                self.with_broker(client, |broker, now| broker.handle_eof(now, here));
+                self.with_broker(client, |broker, now| broker.handle_eof(now, client_id));
             }
             Piece::Reset => {
-                self.with_broker(client, |broker, now| broker.handle_disconnected(now, here));
+                self.with_broker(client, |broker, now| broker.handle_disconnected(now, client_id));
             }
         }
     }
 
-    fn hear_frames(&mut self, number: LinkNo, part: &[u8]) {
+    fn report_received_frames(&mut self, number: LinkNo, part: &[u8]) {
         let link = &mut self.links[number];
-        if !self.oracle.facts.sees_wire || link.there == There::Impostor(Impostor::Stranger) {
+        if !self.oracle.facts.sees_wire || link.remote == Remote::Impostor(Impostor::WrongProtocol) {
             return;
         }
         let (process, client) = (link.process, link.client);
@@ -355,7 +355,7 @@ impl World {
         link.client_received.push(part, &mut frames);
         let now = self.client_now(client);
         for frame in frames {
-            self.see(&Event::Heard { link: number, process, now, frame });
+            self.see(&Event::ClientReceived { link: number, process, now, frame });
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) enum Departure {
     /// The client's stream reached EOF.
     Ended,
     /// The server has sent, or is about to send, its final frame.
-    Told,
+    Notified,
     /// The connection is closed.
     Gone,
 }
@@ -74,7 +74,7 @@ pub(crate) enum Event {
     TurnEnds {
         cause: Cause,
         usage: Option<Usage>,
-        most_owed: usize,
+        max_buffered: usize,
         ended: Vec<(LinkNo, Frame)>,
     },
     /// A client wrote the first byte of a frame.
@@ -85,7 +85,7 @@ pub(crate) enum Event {
         frame: Frame,
     },
     /// A client received a complete frame.
-    Heard {
+    ClientReceived {
         link: LinkNo,
         process: ProcessNo,
         now: Instant,

@@ -98,7 +98,7 @@ impl ExtendedPlan {
 
 impl World {
     /// Sets up the fault of an acquire that is about to start.
-    pub(super) fn strike_copy(&mut self, plan: &AcquirePlan) {
+    pub(super) fn inject_copy_fault(&mut self, plan: &AcquirePlan) {
         let Some((fault, span)) = plan.extended.as_ref().and_then(|plan| plan.fault) else { return };
         for link in self.open_links(plan.client) {
             match fault {
@@ -107,7 +107,7 @@ impl World {
                     self.wake_at(self.now, Wake::Lost { link, is_server: false });
                 }
                 CopyFault::UndeliveredReply => {
-                    let arrived = self.now + self.weather.delay + Duration::from_millis(1);
+                    let arrived = self.now + self.network.delay + Duration::from_millis(1);
                     self.links[link].down.capacity = 0;
                     self.wake_at(arrived, Wake::Vanish(link));
                     self.wake_at(arrived + span, Wake::Lost { link, is_server: true });

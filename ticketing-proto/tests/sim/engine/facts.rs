@@ -102,7 +102,7 @@ pub(crate) struct Facts {
     /// The number of the current server turn.
     pub(crate) turn: u64,
     /// The first and last token of each server incarnation.
-    pub(crate) lives: Vec<(u64, u64)>,
+    pub(crate) incarnations: Vec<(u64, u64)>,
     pub(crate) limits: Limits,
     /// Whether the oracle can decode the traffic, which requires the base protocol without TLS.
     pub(crate) sees_wire: bool,
@@ -134,7 +134,7 @@ impl Facts {
         Self {
             now: Instant::ORIGIN,
             turn: 0,
-            lives: Vec::new(),
+            incarnations: Vec::new(),
             limits: Limits::default(),
             sees_wire,
             sees_requests,
@@ -206,13 +206,13 @@ impl Facts {
     }
 
     /// Returns the server incarnation that issued `token`.
-    pub(crate) fn life_of(&self, token: u64) -> Option<usize> {
-        self.lives.iter().position(|&(first, last)| (first..=last).contains(&token))
+    pub(crate) fn incarnation_of(&self, token: u64) -> Option<usize> {
+        self.incarnations.iter().position(|&(first, last)| (first..=last).contains(&token))
     }
 
     /// Returns whether a standalone server has restarted since it issued `token`.
     pub(crate) fn was_forgotten(&self, token: u64) -> bool {
-        self.sees_requests && self.life_of(token) != self.lives.len().checked_sub(1)
+        self.sees_requests && self.incarnation_of(token) != self.incarnations.len().checked_sub(1)
     }
 
     /// Returns whether a release of `token` arrived in this turn.
@@ -238,7 +238,7 @@ impl Facts {
     pub(crate) fn apply(&mut self, event: &Event) {
         match event {
             Event::Started { limits, first_token, last_token } => {
-                self.lives.push((*first_token, *last_token));
+                self.incarnations.push((*first_token, *last_token));
                 self.start(*limits);
             }
             Event::TurnBegins { now } => {

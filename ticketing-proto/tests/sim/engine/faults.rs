@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::facts::LinkNo;
-use super::link::{Piece, There};
+use super::link::{Piece, Remote};
 use super::plan::{Fault, Impostor};
 use super::wire::Frame;
 use super::world::{Wake, World};
@@ -13,10 +13,10 @@ const CHALLENGE: &[u8] = b"sha256 AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n"
 
 impl World {
     /// Injects `fault`. Returns `false` if it had no link or server to act on.
-    pub(super) fn strike(&mut self, fault: Fault) -> bool {
+    pub(super) fn inject(&mut self, fault: Fault) -> bool {
         let (now, kind) = (self.now, fault.kind());
         let is_served = self.host.server.is_some();
-        let has_struck = match fault {
+        let was_injected = match fault {
             Fault::Stall { client, link, is_up, span } => self.on_link(client, link, |world, link| {
                 world.stall(link, is_up, span);
             }),
@@ -67,8 +67,8 @@ impl World {
                 self.pause(client, span)
             }
             Fault::StopReading { client, span } => {
-                let deaf_until = &mut self.clients[client].deaf_until;
-                *deaf_until = (now + span).max(*deaf_until);
+                let reads_paused_until = &mut self.clients[client].reads_paused_until;
+                *reads_paused_until = (now + span).max(*reads_paused_until);
                 true
             }
             Fault::KillServer { down, loses_data } => self.kill_server(down, loses_data),
@@ -101,11 +101,11 @@ impl World {
                 true
             }
         };
-        if has_struck {
+        if was_injected {
             self.count(kind);
             self.faults_end = self.faults_end.max(now + fault.span());
         }
-        has_struck
+        was_injected
     }
 
     /// Applies `act` to an open link of `client`, or of the next client that has one. Returns whether it
@@ -121,7 +121,7 @@ impl World {
 
     /// Returns the client's links that are open at both ends.
     pub(crate) fn open_links(&self, client: usize) -> Vec<LinkNo> {
-        self.clients[client].links.iter().copied().filter(|&link| self.links[link].is_there).collect()
+        self.clients[client].links.iter().copied().filter(|&link| self.links[link].is_server_open).collect()
     }
 
     pub(crate) fn stall(&mut self, link: LinkNo, is_up: bool, span: Duration) {
@@ -146,11 +146,11 @@ impl World {
         if until > self.now {
             return self.wake_at(until, Wake::Lost { link: number, is_server });
         }
-        if is_server && link.is_there {
-            self.disconnect_there(number);
-        } else if !is_server && link.is_here {
-            let here = link.here;
-            self.with_broker(client, |broker, now| broker.handle_disconnected(now, here));
+        if is_server && link.is_server_open {
+            self.reset_server_end(number);
+        } else if !is_server && link.is_client_open {
+            let client_id = link.client_id;
+            self.with_broker(client, |broker, now| broker.handle_disconnected(now, client_id));
         }
     }
 
@@ -179,8 +179,8 @@ impl World {
         self.host.blocked.clear();
         for number in 0..self.links.len() {
             let link = &mut self.links[number];
-            if link.is_there && !matches!(link.there, There::Impostor(_)) {
-                link.is_there = false;
+            if link.is_server_open && !matches!(link.remote, Remote::Impostor(_)) {
+                link.is_server_open = false;
                 link.up.kill();
                 if loses_data {
                     link.down.kill();
@@ -197,7 +197,7 @@ impl World {
     pub(super) fn greet_as_impostor(&mut self, number: LinkNo, kind: Impostor) {
         match kind {
             Impostor::Silent => {}
-            Impostor::Stranger => {
+            Impostor::WrongProtocol => {
                 self.push_down(number, Piece::Bytes(b"220 mail.example ESMTP\r\n".to_vec()));
             }
             Impostor::Refuser | Impostor::Rejecter => {
@@ -212,9 +212,9 @@ impl World {
     }
 
     pub(super) fn answer_as_impostor(&mut self, number: LinkNo, piece: Piece) {
-        let There::Impostor(kind) = self.links[number].there else { return };
+        let Remote::Impostor(kind) = self.links[number].remote else { return };
         let Piece::Bytes(bytes) = piece else {
-            self.links[number].is_there = false;
+            self.links[number].is_server_open = false;
             return self.push_down(number, Piece::End);
         };
         if !self.oracle.facts.sees_wire {

@@ -6,8 +6,8 @@ use ticketing_proto::limits::Limits;
 
 use super::clock::Time;
 use super::plan::{
-    AcquirePlan, Action, CALM, ClientSetting, Ending, Fault, Impostor, LEAST_CLIENTS, LEAST_FAULTS,
-    LEAST_OPERATIONS, Plan, SetEnding, SetPlan, Setting, Weather,
+    AcquirePlan, Action, ClientSetting, Ending, Fault, IDEAL, Impostor, MIN_CLIENTS, MIN_FAULTS,
+    MIN_OPERATIONS, Network, Plan, SetEnding, SetPlan, Setting,
 };
 use super::random::Random;
 
@@ -29,7 +29,7 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::split(seed, 0);
-        let clients = random.between(LEAST_CLIENTS as u64, 26) as usize;
+        let clients = random.between(MIN_CLIENTS as u64, 26) as usize;
         let is_on_grid = random.chance(20);
         let span = random.pick(&[8_000, 20_000, 45_000]);
         Self {
@@ -46,8 +46,8 @@ impl Generator {
 
     pub(super) fn plan(mut self) -> Plan {
         let setting = self.setting();
-        let acquires = self.random.between(LEAST_OPERATIONS as u64, 260);
-        let faults = self.random.between(LEAST_FAULTS as u64 + 4, 30);
+        let acquires = self.random.between(MIN_OPERATIONS as u64, 260);
+        let faults = self.random.between(MIN_FAULTS as u64 + 4, 30);
         let mut actions = Vec::new();
         for _ in 0..acquires {
             let acquire = self.acquire();
@@ -80,10 +80,10 @@ impl Generator {
 
     fn setting(&mut self) -> Setting {
         let is_on_grid = self.is_on_grid;
-        let weather = if is_on_grid && self.random.chance(50) {
-            CALM
+        let network = if is_on_grid && self.random.chance(50) {
+            IDEAL
         } else {
-            Weather {
+            Network {
                 delay: self.millis(0, 60),
                 capacity: self.random.pick(&[40, 300, 4096, 1 << 16]),
                 splits: self.random.pick(&[0, 10, 60]),
@@ -91,7 +91,7 @@ impl Generator {
         };
         let clients = (0..self.clients).map(|_| self.client_setting(is_on_grid)).collect();
         let server_ppm = if is_on_grid { 0 } else { self.random.between(0, 998) as i64 - 499 };
-        Setting { clients, limits: self.limits(), weather, server_ppm, end: self.end }
+        Setting { clients, limits: self.limits(), network, server_ppm, end: self.end }
     }
 
     fn client_setting(&mut self, is_on_grid: bool) -> ClientSetting {
@@ -175,7 +175,7 @@ impl Generator {
                 _ => Ending::Leak,
             },
         };
-        self.spoil(acquire)
+        self.maybe_invalidate(acquire)
     }
 
     fn set(&mut self) -> SetPlan {
@@ -202,7 +202,7 @@ impl Generator {
     }
 
     /// Makes a small fraction of the acquires invalid.
-    fn spoil(&mut self, acquire: AcquirePlan) -> AcquirePlan {
+    fn maybe_invalidate(&mut self, acquire: AcquirePlan) -> AcquirePlan {
         match self.random.below(200) {
             0 => AcquirePlan { key: "a key".into(), ..acquire },
             1 => AcquirePlan { wait: Duration::from_secs(256), ..acquire },
@@ -233,7 +233,8 @@ impl Generator {
             88..90 => Fault::Refuse { span: self.millis(500, 5000) },
             90..93 => Fault::Hang { client, span: self.millis(500, 12_000) },
             _ => {
-                let kinds = [Impostor::Silent, Impostor::Stranger, Impostor::Refuser, Impostor::Rejecter];
+                let kinds =
+                    [Impostor::Silent, Impostor::WrongProtocol, Impostor::Refuser, Impostor::Rejecter];
                 let kind = self.random.pick(&kinds);
                 Fault::Impostor { client, kind, span: self.millis(2000, 12_000) }
             }

@@ -12,11 +12,11 @@ use super::wire::{Direction, Received, Sent};
 pub(crate) struct Link {
     pub(crate) client: usize,
     pub(crate) process: ProcessNo,
-    pub(crate) here: ConnectionId,
-    pub(crate) there: There,
+    pub(crate) client_id: ConnectionId,
+    pub(crate) remote: Remote,
     /// Whether the client's end is open.
-    pub(crate) is_here: bool,
-    pub(crate) is_there: bool,
+    pub(crate) is_client_open: bool,
+    pub(crate) is_server_open: bool,
     /// The client has shut down its writing.
     pub(crate) is_write_shut: bool,
     pub(crate) up: Pipe,
@@ -34,7 +34,7 @@ pub(crate) struct Link {
 
 /// The peer at the server's end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum There {
+pub(crate) enum Remote {
     /// Connected, and not accepted yet.
     Backlog,
     Server(ConnectionId),
@@ -134,18 +134,18 @@ impl Link {
     pub(crate) fn new(
         client: usize,
         process: ProcessNo,
-        here: ConnectionId,
-        there: There,
+        client_id: ConnectionId,
+        remote: Remote,
         capacity: usize,
         random: Random,
     ) -> Self {
         Self {
             client,
             process,
-            here,
-            there,
-            is_here: true,
-            is_there: true,
+            client_id,
+            remote,
+            is_client_open: true,
+            is_server_open: true,
             is_write_shut: false,
             up: Pipe::new(capacity),
             down: Pipe::new(capacity),

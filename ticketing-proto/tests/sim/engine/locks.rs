@@ -21,6 +21,7 @@ use super::world::{Wake, World};
 
 /// The maximum duration of a leader epoch.
 const LONGEST_TERM: Duration = Duration::from_secs(6);
+/// The maximum time without a leader.
 const LONGEST_VACANCY: Duration = Duration::from_millis(1500);
 /// The maximum commit latency of a log entry.
 const LONGEST_COMMIT: Duration = Duration::from_millis(150);
@@ -327,7 +328,7 @@ impl World {
         }
         let term = Duration::from_nanos(cluster.random.below(LONGEST_TERM.as_nanos() as u64));
         if self.now + term < self.end {
-            self.wake_at(self.now + term, Wake::LoseLead);
+            self.wake_at(self.now + term, Wake::StepDown);
         }
     }
 
@@ -337,9 +338,9 @@ impl World {
     }
 
     /// Makes the server step down, and schedules its re-election.
-    pub(super) fn lose_lead(&mut self) {
+    pub(super) fn step_down(&mut self) {
         if self.host.paused_until > self.now {
-            return self.wake_at(self.host.paused_until, Wake::LoseLead);
+            return self.wake_at(self.host.paused_until, Wake::StepDown);
         }
         self.leave_all_sets();
         let now = self.server_now();

@@ -18,7 +18,7 @@ pub(crate) const MARKS: [&str; 8] = [
 pub(super) fn mark(facts: &Facts, event: &Event) -> Option<&'static str> {
     let [cancelled, end_of_stream, undelivered, kept, set, redirect, lease, wait] = MARKS;
     match event {
-        Event::Heard { process, frame: Frame::Acquired { owner, .. }, .. } => {
+        Event::ClientReceived { process, frame: Frame::Acquired { owner, .. }, .. } => {
             facts.call_of(*process, *owner)?.is_cancelled.then_some(cancelled)
         }
         Event::Withdrawn { link, frame: Frame::Acquired { .. } } => {

@@ -26,6 +26,6 @@ mod world;
 
 pub(crate) use facts::CallNo;
 pub(crate) use oracle::Watch;
-pub(crate) use plan::{CALM, Plan, Setting, Weather};
+pub(crate) use plan::{IDEAL, Network, Plan, Setting};
 pub(crate) use run::run;
 pub(crate) use world::{Transport, World};

@@ -10,9 +10,9 @@ use super::generator::Generator;
 use super::wire::Key;
 use super::world::Transport;
 
-pub(crate) const LEAST_CLIENTS: usize = 20;
-pub(crate) const LEAST_OPERATIONS: usize = 200;
-pub(crate) const LEAST_FAULTS: usize = 10;
+pub(crate) const MIN_CLIENTS: usize = 20;
+pub(crate) const MIN_OPERATIONS: usize = 200;
+pub(crate) const MIN_FAULTS: usize = 10;
 
 /// A complete run, except for per-link delays and fragmentation, which are also derived from the seed.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Plan {
 pub(crate) struct Setting {
     pub(crate) clients: Vec<ClientSetting>,
     pub(crate) limits: Limits,
-    pub(crate) weather: Weather,
+    pub(crate) network: Network,
     /// The drift of the server's clock in parts per million.
     pub(crate) server_ppm: i64,
     /// The time after which no new action starts.
@@ -36,7 +36,7 @@ pub(crate) struct Setting {
 
 impl Setting {
     /// Returns a setting with identical clients and no clock drift.
-    pub(crate) fn plain(clients: usize, weather: Weather) -> Self {
+    pub(crate) fn plain(clients: usize, network: Network) -> Self {
         let client = ClientSetting {
             ppm: 0,
             origin: Duration::from_secs(1000),
@@ -47,7 +47,7 @@ impl Setting {
         Self {
             clients: vec![client; clients],
             limits: Limits::default(),
-            weather,
+            network,
             server_ppm: 0,
             end: Time::ZERO,
         }
@@ -65,7 +65,7 @@ pub(crate) struct ClientSetting {
 
 /// The delay, capacity and fragmentation of every link.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Weather {
+pub(crate) struct Network {
     /// The maximum delay of each piece.
     pub(crate) delay: Duration,
     /// The maximum number of bytes in transit per direction.
@@ -74,7 +74,7 @@ pub(crate) struct Weather {
     pub(crate) splits: u64,
 }
 
-pub(crate) const CALM: Weather = Weather { delay: Duration::ZERO, capacity: 1 << 20, splits: 0 };
+pub(crate) const IDEAL: Network = Network { delay: Duration::ZERO, capacity: 1 << 20, splits: 0 };
 
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
@@ -255,7 +255,7 @@ pub(crate) enum Impostor {
     /// Accepts the connection and sends nothing.
     Silent,
     /// Sends the greeting of another protocol.
-    Stranger,
+    WrongProtocol,
     /// Rejects every handshake with `auth_failed`.
     Refuser,
     /// Rejects every acquire with `bad_lease`.
@@ -330,7 +330,7 @@ impl Fault {
             Self::Refuse { .. } => "refuse connects",
             Self::Hang { .. } => "hang connects",
             Self::Impostor { kind: Impostor::Silent, .. } => "impostor: silent",
-            Self::Impostor { kind: Impostor::Stranger, .. } => "impostor: stranger",
+            Self::Impostor { kind: Impostor::WrongProtocol, .. } => "impostor: stranger",
             Self::Impostor { kind: Impostor::Refuser, .. } => "impostor: refuser",
             Self::Impostor { kind: Impostor::Rejecter, .. } => "impostor: rejecter",
         }

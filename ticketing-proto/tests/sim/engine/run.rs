@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::world::{Transport, World};
 
 /// The time allowed for recovery after the last action. It covers the longest fault, wait, grace and lease.
-const AFTERMATH: Duration = Duration::from_secs(120);
+const SETTLE_TIME: Duration = Duration::from_secs(120);
 
 /// The maximum duration of a close (CC-6).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub(crate) fn run(plan: &Plan, transport: Transport, watch: Watch) -> Report {
     let mut world = World::new(plan.seed, &plan.setting, transport, watch);
     world.schedule(&plan.actions);
     world.run_until(plan.setting.end);
-    let phases = [World::calm_down, World::make_progress, World::drain];
+    let phases = [World::quiesce, World::make_progress, World::drain];
     for phase in phases {
         if world.oracle.violation.is_none() {
             phase(&mut world);
@@ -41,9 +41,9 @@ pub(crate) fn run(plan: &Plan, transport: Transport, watch: Watch) -> Report {
 
 impl World {
     /// Runs until all faults have ended, all calls have completed and no hold remains.
-    fn calm_down(&mut self) {
-        let end = self.now + AFTERMATH;
-        self.mend_links();
+    fn quiesce(&mut self) {
+        let end = self.now + SETTLE_TIME;
+        self.heal_links();
         while !self.is_quiet() && self.now < end && self.oracle.violation.is_none() {
             let next = self.now + Duration::from_millis(500);
             self.run_until(next);
@@ -54,10 +54,10 @@ impl World {
             self.oracle.fail(self.now, what);
         }
         // A retried fault may have been injected during this phase.
-        self.mend_links();
+        self.heal_links();
     }
 
-    fn mend_links(&mut self) {
+    fn heal_links(&mut self) {
         for link in &mut self.links {
             link.up.capacity = link.up.capacity.max(4096);
             link.down.capacity = link.down.capacity.max(4096);
@@ -76,7 +76,7 @@ impl World {
         };
         self.host.server.is_some()
             && self.host.back_after.is_none()
-            && self.faults_to_come == 0
+            && self.pending_faults == 0
             && self.faults_end <= self.now
             && self.used() == [0; 3]
             && self.outstanding() == 0
@@ -157,7 +157,10 @@ impl World {
     }
 
     pub(crate) fn open_ends(&self) -> usize {
-        self.links.iter().map(|link| usize::from(link.is_here) + usize::from(link.is_there)).sum()
+        self.links
+            .iter()
+            .map(|link| usize::from(link.is_client_open) + usize::from(link.is_server_open))
+            .sum()
     }
 
     pub(crate) fn is_ready(&self, client: usize) -> bool {

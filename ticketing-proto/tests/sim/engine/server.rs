@@ -7,7 +7,7 @@ use ticketing_proto::server::ServerEvent;
 use ticketing_proto::time::Instant;
 
 use super::facts::{Cause, Departure, Event, LinkNo, ProcessNo};
-use super::link::{Piece, There};
+use super::link::{Piece, Remote};
 use super::wire::{Frame, Offered};
 use super::world::{Server, Wake, World, piece_len};
 
@@ -18,7 +18,7 @@ pub(super) struct Turn {
     withdrawn: Vec<(LinkNo, Frame)>,
     pub(super) shown: Vec<(LinkNo, Frame)>,
     pub(super) delivered: Vec<(LinkNo, Frame)>,
-    most_owed: usize,
+    max_buffered: usize,
 }
 
 impl Turn {
@@ -103,19 +103,19 @@ impl World {
             ServerEvent::ShutdownWrite(id) => self.push_down(self.host.links[&id], Piece::End),
             ServerEvent::Close { connection, .. } => {
                 if let Some(link) = self.host.links.remove(&connection) {
-                    self.close_there(link, turn);
+                    self.close_server_end(link, turn);
                 }
             }
             _ => {}
         }
     }
 
-    fn close_there(&mut self, number: LinkNo, turn: &mut Turn) {
+    fn close_server_end(&mut self, number: LinkNo, turn: &mut Turn) {
         turn.departed.push((number, Departure::Gone));
         self.host.blocked.remove(&number);
         let link = &mut self.links[number];
         turn.withdrawn.extend(link.server_sent.end().into_iter().map(|frame| (number, frame)));
-        link.is_there = false;
+        link.is_server_open = false;
         // A close with unread input makes the kernel send a reset.
         let end = if link.up.len == 0 { Piece::End } else { Piece::Reset };
         self.push_down(number, end);
@@ -138,12 +138,12 @@ impl World {
             }
         }
         let told = turn.shown.iter().filter(|(_, frame)| matches!(frame, Frame::Error(_)));
-        turn.departed.extend(told.map(|&(link, _)| (link, Departure::Told)));
+        turn.departed.extend(told.map(|&(link, _)| (link, Departure::Notified)));
         for &(link, how) in &turn.departed {
             self.see(&Event::Departed { link, how });
         }
-        let is_judged = self.oracle.facts.sees_requests;
-        for (link, frame) in frames.into_iter().filter(|_| is_judged) {
+        let is_checked = self.oracle.facts.sees_requests;
+        for (link, frame) in frames.into_iter().filter(|_| is_checked) {
             // The input of a connection that closed in the same turn was not executed.
             if !turn.has_departed(link) {
                 self.see(&Event::Received { link, process: self.process_at(link), frame });
@@ -162,10 +162,10 @@ impl World {
         for (link, frame) in turn.delivered {
             self.see(&Event::Delivered { link, frame });
         }
-        if let Some(server) = self.host.server.as_ref().filter(|_| is_judged) {
+        if let Some(server) = self.host.server.as_ref().filter(|_| is_checked) {
             let usage = (!self.oracle.hides_counters).then(|| server.hub().usage());
             let ended = self.ended_links();
-            self.see(&Event::TurnEnds { cause, usage, most_owed: turn.most_owed, ended });
+            self.see(&Event::TurnEnds { cause, usage, max_buffered: turn.max_buffered, ended });
         }
     }
 
@@ -189,11 +189,11 @@ impl World {
             let now = self.host.clock.read(self.now);
             let sees_wire = self.oracle.facts.sees_wire;
             let link = &mut self.links[number];
-            let There::Server(id) = link.there else { return };
-            let Some(server) = self.host.server.as_mut().filter(|_| link.is_there) else { return };
+            let Remote::Server(id) = link.remote else { return };
+            let Some(server) = self.host.server.as_mut().filter(|_| link.is_server_open) else { return };
             let mut bytes = Vec::new();
             let has_any = server.poll_transmit(id, &mut bytes);
-            turn.most_owed = turn.most_owed.max(bytes.len());
+            turn.max_buffered = turn.max_buffered.max(bytes.len());
             if sees_wire {
                 let earlier = link.server_sent.offer(&bytes);
                 compare(number, earlier, &link.server_sent.waiting, turn);
@@ -204,7 +204,7 @@ impl World {
             }
             let room = link.down.room().min(bytes.len());
             let taken =
-                if link.down.is_full { 0 } else { piece_len(&mut link.random, self.weather.splits, room) };
+                if link.down.is_full { 0 } else { piece_len(&mut link.random, self.network.splits, room) };
             server.handle_transmitted(now, id, taken);
             if sees_wire {
                 let (_, done) = link.server_sent.take(taken);
@@ -230,7 +230,7 @@ impl World {
 
     pub(super) fn push_down(&mut self, number: LinkNo, piece: Piece) {
         self.oracle.note(self.now, || format!("down {number} {piece:?}"));
-        if !self.links[number].is_here {
+        if !self.links[number].is_client_open {
             // The client has closed, so the bytes are dropped and the server gets a reset.
             if matches!(piece, Piece::Bytes(_)) {
                 self.push_up(number, Piece::Reset);
@@ -258,7 +258,7 @@ impl World {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::Accept(number));
         }
-        if self.links[number].there != There::Backlog || !self.links[number].is_there {
+        if self.links[number].remote != Remote::Backlog || !self.links[number].is_server_open {
             return;
         }
         let mut nonce = [0; 32];
@@ -267,13 +267,13 @@ impl World {
         let accepted = self.host.server.as_mut().and_then(|server| server.accept(now, nonce).ok());
         match accepted {
             Some(id) => {
-                self.links[number].there = There::Server(id);
+                self.links[number].remote = Remote::Server(id);
                 self.host.links.insert(id, number);
                 self.serve(Cause::Other, Vec::new(), |_, _| ());
                 self.wake_at(self.now, Wake::Up(number));
             }
             None => {
-                self.links[number].is_there = false;
+                self.links[number].is_server_open = false;
                 self.push_down(number, Piece::Reset);
             }
         }
@@ -287,19 +287,19 @@ impl World {
             if at > self.now {
                 return self.wake_at(at, Wake::Up(number));
             }
-            if !link.is_there {
+            if !link.is_server_open {
                 link.up.kill();
                 return self.make_room_up(number);
             }
-            match link.there {
-                There::Backlog => return,
-                There::Impostor(_) => {
+            match link.remote {
+                Remote::Backlog => return,
+                Remote::Impostor(_) => {
                     let Some(piece) = link.up.read(self.now, usize::MAX) else { return };
                     self.make_room_up(number);
                     self.answer_as_impostor(number, piece);
                     continue;
                 }
-                There::Server(id) => {
+                Remote::Server(id) => {
                     if self.host.paused_until > self.now {
                         return self.wake_at(self.host.paused_until, Wake::Up(number));
                     }
@@ -315,7 +315,7 @@ impl World {
     }
 
     fn read(&mut self, number: LinkNo, piece: Piece) {
-        let There::Server(id) = self.links[number].there else { return };
+        let Remote::Server(id) = self.links[number].remote else { return };
         self.oracle.note(self.now, || format!("server reads {number} {piece:?}"));
         match piece {
             Piece::Bytes(bytes) => {
@@ -323,7 +323,7 @@ impl World {
                 while !rest.is_empty() {
                     let link = &mut self.links[number];
                     let (part, behind) =
-                        rest.split_at(piece_len(&mut link.random, self.weather.splits, rest.len()));
+                        rest.split_at(piece_len(&mut link.random, self.network.splits, rest.len()));
                     rest = behind;
                     let mut frames = Vec::new();
                     if self.oracle.facts.sees_wire && !self.oracle.facts.departed.contains(&number) {
@@ -346,11 +346,11 @@ impl World {
         }
     }
 
-    pub(super) fn disconnect_there(&mut self, number: LinkNo) {
-        if let There::Server(_) = self.links[number].there {
+    pub(super) fn reset_server_end(&mut self, number: LinkNo) {
+        if let Remote::Server(_) = self.links[number].remote {
             self.read(number, Piece::Reset);
         }
-        self.links[number].is_there = false;
+        self.links[number].is_server_open = false;
     }
 
     /// Starts a graceful shutdown, which notifies every connection and removes all waiters (TR-8). The server
@@ -361,7 +361,7 @@ impl World {
         }
         self.leave_all_sets();
         self.host.back_after = Some(down);
-        let departed = self.host.links.values().map(|&link| (link, Departure::Told)).collect();
+        let departed = self.host.links.values().map(|&link| (link, Departure::Notified)).collect();
         self.turn(Cause::Other, departed, Vec::new(), Server::shut_down);
         true
     }

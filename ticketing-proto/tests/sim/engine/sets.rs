@@ -24,7 +24,7 @@ pub(super) const FIRST: u64 = 1 << 40;
 pub(super) struct SetUser {
     plan: SetPlan,
     /// The server incarnation that received the acquire.
-    life: u64,
+    incarnation: u64,
     asked: Instant,
     state: State,
 }
@@ -78,7 +78,7 @@ impl World {
             return;
         }
         let user = self.sets.len();
-        let (life, asked) = (self.host.lives, self.server_now());
+        let (incarnation, asked) = (self.host.incarnations, self.server_now());
         let SetPlan { wait, lease, ref keys, .. } = plan;
         let owner = user as u64 + 1;
         let frame = Frame::AcquireSet { wait, lease, owner, keys: keys.clone() };
@@ -86,7 +86,7 @@ impl World {
         if let Some(after) = plan.leaves_after {
             self.wake_at(self.now + after, Wake::SetLeaves(user));
         }
-        self.sets.push(SetUser { plan, life, asked, state: State::Waiting });
+        self.sets.push(SetUser { plan, incarnation, asked, state: State::Waiting });
         self.ask_locks(Cause::Due, Vec::new(), vec![(link_of(user), frame)], |locks, now| {
             let (wait, lease) = (Some(Duration::from_secs(wait.into())), LeaseSecs::new(lease.into()));
             let lease = lease.expect("not 0");
@@ -102,11 +102,11 @@ impl World {
         if self.host.paused_until > self.now {
             return self.wake_at(self.host.paused_until, Wake::SetEnds(user));
         }
-        let SetUser { ref plan, life, state, .. } = self.sets[user];
+        let SetUser { ref plan, incarnation, state, .. } = self.sets[user];
         let (State::Held { token }, mut keys, ending) = (state, plan.keys.clone(), plan.ending) else {
             return;
         };
-        if life != self.host.lives || !self.serves_sets() || ending == SetEnding::Leak {
+        if incarnation != self.host.incarnations || !self.serves_sets() || ending == SetEnding::Leak {
             return;
         }
         if ending == SetEnding::Release {
@@ -130,8 +130,8 @@ impl World {
 
     /// Disconnects a waiting user.
     pub(super) fn leave_set(&mut self, user: usize) {
-        let SetUser { life, state, .. } = self.sets[user];
-        if state != State::Waiting || life != self.host.lives || !self.serves_sets() {
+        let SetUser { incarnation, state, .. } = self.sets[user];
+        if state != State::Waiting || incarnation != self.host.incarnations || !self.serves_sets() {
             return;
         }
         if self.host.paused_until > self.now {

@@ -16,18 +16,18 @@ use ticketing_proto::wire::auth::Secret;
 use super::clock::{Clock, Time};
 use super::extended::is_extended;
 use super::facts::{CallNo, Cause, Event, LinkNo, ProcessNo};
-use super::link::{Link, There};
+use super::link::{Link, Remote};
 use super::locks::{Cluster, ServerLocks};
 use super::marks::mark;
 use super::oracle::{Oracle, Watch};
-use super::plan::{AcquirePlan, Action, ClientSetting, Impostor, Setting, Weather};
+use super::plan::{AcquirePlan, Action, ClientSetting, Impostor, Network, Setting};
 use super::random::Random;
 use super::sets::SetUser;
 
 /// The maximum number of turns at one instant. More indicates a busy loop.
-const MOST_TURNS: usize = 10_000;
+const MAX_TURNS: usize = 10_000;
 /// The size of each server incarnation's token range.
-const TOKENS_PER_LIFE: u64 = 1 << 20;
+const TOKENS_PER_INCARNATION: u64 = 1 << 20;
 
 pub(super) type Server = ticketing_proto::server::Server<ServerLocks>;
 
@@ -61,7 +61,7 @@ pub(super) enum Wake {
     Act(usize),
     Claim(CallNo),
     Cancel(CallNo),
-    LetGo(CallNo),
+    Dispose(CallNo),
     Renew(CallNo),
     /// The client sees a reset, and the server does not.
     Vanish(LinkNo),
@@ -73,7 +73,7 @@ pub(super) enum Wake {
     /// The first pending log entry commits.
     Commit,
     Lead,
-    LoseLead,
+    StepDown,
 }
 
 /// A client's host and process.
@@ -95,7 +95,7 @@ pub(super) struct Client {
     pub(super) releases: BTreeMap<ReleaseId, (CallNo, Instant)>,
     pub(super) resumed: Instant,
     pub(super) paused_until: Time,
-    pub(super) deaf_until: Time,
+    pub(super) reads_paused_until: Time,
     pub(super) slow: (Time, Duration),
     pub(super) hangs_until: Time,
     pub(super) impostor: Option<(Impostor, Time)>,
@@ -118,13 +118,13 @@ pub(super) struct ServerHost {
     pub(super) refuses_until: Time,
     /// The delay from the end of a shutdown to the start of the next process.
     pub(super) back_after: Option<Duration>,
-    pub(super) lives: u64,
+    pub(super) incarnations: u64,
 }
 
 pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) oracle: Oracle,
-    pub(crate) weather: Weather,
+    pub(crate) network: Network,
     pub(super) transport: Transport,
     pub(super) limits: Limits,
     pub(super) host: ServerHost,
@@ -142,7 +142,7 @@ pub(crate) struct World {
     /// The script of each call that an action started.
     pub(super) scripts: BTreeMap<CallNo, AcquirePlan>,
     pub(super) tally: BTreeMap<&'static str, u64>,
-    pub(super) faults_to_come: usize,
+    pub(super) pending_faults: usize,
     /// The end of the last fault injected so far.
     pub(super) faults_end: Time,
     pub(super) random: Random,
@@ -170,7 +170,7 @@ impl World {
             oracle: Oracle::new(sees_wire, !transport.is_clustered, watch),
             cluster: transport.is_clustered.then(|| Cluster::new(seed)),
             end: setting.end,
-            weather: setting.weather,
+            network: setting.network,
             transport,
             limits: setting.limits,
             host: ServerHost {
@@ -183,7 +183,7 @@ impl World {
                 suspended_until: Time::ZERO,
                 refuses_until: Time::ZERO,
                 back_after: None,
-                lives: 0,
+                incarnations: 0,
             },
             clients: Vec::new(),
             processes: Vec::new(),
@@ -193,7 +193,7 @@ impl World {
             actions: Vec::new(),
             scripts: BTreeMap::new(),
             tally: BTreeMap::new(),
-            faults_to_come: 0,
+            pending_faults: 0,
             faults_end: Time::ZERO,
             random: Random::split(seed, 1),
             seed,
@@ -210,7 +210,7 @@ impl World {
     /// Schedules each action at its time.
     pub(crate) fn schedule(&mut self, actions: &[(Time, Action)]) {
         self.actions = actions.to_vec();
-        self.faults_to_come = actions.iter().filter(|(_, action)| matches!(action, Action::Fault(_))).count();
+        self.pending_faults = actions.iter().filter(|(_, action)| matches!(action, Action::Fault(_))).count();
         for (number, &(at, _)) in actions.iter().enumerate() {
             self.wake_at(at, Wake::Act(number));
         }
@@ -246,7 +246,7 @@ impl World {
             self.wakes.pop();
             self.wake(wake);
             turns += 1;
-            if turns > MOST_TURNS {
+            if turns > MAX_TURNS {
                 return self.oracle.fail(self.now, "input does not end".into());
             }
         }
@@ -257,7 +257,7 @@ impl World {
         {
             self.serve(Cause::Due, Vec::new(), Server::handle_timeout);
             turns += 1;
-            if turns > MOST_TURNS {
+            if turns > MAX_TURNS {
                 return self.oracle.fail(self.now, "the server's timeout stays due".into());
             }
         }
@@ -278,7 +278,7 @@ impl World {
             Wake::Act(action) => self.act(action),
             Wake::Claim(call) => self.claim_if_completed(call),
             Wake::Cancel(call) => self.cancel_if_unclaimed(call),
-            Wake::LetGo(call) => self.let_go(call),
+            Wake::Dispose(call) => self.dispose(call),
             Wake::Renew(call) => self.renew(call),
             Wake::Vanish(link) => {
                 self.links[link].up.kill();
@@ -290,7 +290,7 @@ impl World {
             Wake::SetLeaves(user) => self.leave_set(user),
             Wake::Commit => self.commit(),
             Wake::Lead => self.lead(false),
-            Wake::LoseLead => self.lose_lead(),
+            Wake::StepDown => self.step_down(),
         }
     }
 
@@ -318,19 +318,19 @@ impl World {
             return self.wake_at(self.host.paused_until, Wake::StartServer);
         }
         // Incarnations use disjoint, unordered token ranges (FI-7, FI-8).
-        let life = (self.host.lives * 619 + self.seed % 1000) % 1000 + 1;
-        self.host.lives += 1;
+        let incarnation = (self.host.incarnations * 619 + self.seed % 1000) % 1000 + 1;
+        self.host.incarnations += 1;
         let (first, last) = match &self.cluster {
             // A cluster has one counter across all incarnations (CL-1).
             Some(cluster) => (cluster.next_token(), u64::MAX),
-            None => (life * TOKENS_PER_LIFE, (life + 1) * TOKENS_PER_LIFE - 1),
+            None => (incarnation * TOKENS_PER_INCARNATION, (incarnation + 1) * TOKENS_PER_INCARNATION - 1),
         };
         let token = |value| Token::new(value).expect("not 0");
         let config = ServerConfig {
             secret: secret(),
             limits: self.limits,
             tokens: TokenRange { next: token(first), last: token(last) },
-            hash_seed: [self.seed, life],
+            hash_seed: [self.seed, incarnation],
             tls: self.transport.server.clone(),
         };
         let now = self.server_now();
@@ -368,7 +368,7 @@ impl World {
             releases: BTreeMap::new(),
             resumed: Instant::ORIGIN,
             paused_until: Time::ZERO,
-            deaf_until: Time::ZERO,
+            reads_paused_until: Time::ZERO,
             slow: (Time::ZERO, Duration::ZERO),
             hangs_until: Time::ZERO,
             impostor: None,
@@ -408,18 +408,18 @@ impl World {
     pub(super) fn arrival(&mut self, link: LinkNo) -> Time {
         let Link { client, random, .. } = &mut self.links[link];
         let (until, slow) = self.clients[*client].slow;
-        let most = self.weather.delay + if self.now < until { slow } else { Duration::ZERO };
+        let most = self.network.delay + if self.now < until { slow } else { Duration::ZERO };
         self.now + Duration::from_nanos(random.below(most.as_nanos() as u64 + 1))
     }
 
-    pub(super) fn add_link(&mut self, client: usize, connection: ConnectionId, there: There) -> LinkNo {
+    pub(super) fn add_link(&mut self, client: usize, connection: ConnectionId, remote: Remote) -> LinkNo {
         let number = self.links.len();
         let process = self.clients[client].process;
         // A link's random stream depends only on its own client, so other clients do not affect it.
         let opened = self.links.iter().filter(|link| link.client == client).count();
         let random = Random::split(self.seed, ((client as u64 + 1) << 32) + opened as u64);
-        let capacity = self.weather.capacity;
-        self.links.push(Link::new(client, process, connection, there, capacity, random));
+        let capacity = self.network.capacity;
+        self.links.push(Link::new(client, process, connection, remote, capacity, random));
         self.clients[client].links.push(number);
         number
     }

@@ -30,7 +30,7 @@ impl Invariant for Compensation {
 
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::Heard { process, now, frame: Frame::Acquired { token, owner, .. }, .. } => {
+            Event::ClientReceived { process, now, frame: Frame::Acquired { token, owner, .. }, .. } => {
                 let call = facts.by_owner[&(*process, *owner)];
                 let asked = &facts.calls[call];
                 if asked.is_cancelled || asked.is_claimed {

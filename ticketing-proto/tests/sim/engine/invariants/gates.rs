@@ -45,7 +45,7 @@ enum Gate {
 impl Gate {
     /// Returns the next state, given bounds on the final usage (`used`) and on the usage meanwhile
     /// (`between`).
-    fn judge(self, used: RangeInclusive<u64>, between: RangeInclusive<u64>, limit: u32) -> Self {
+    fn update(self, used: RangeInclusive<u64>, between: RangeInclusive<u64>, limit: u32) -> Self {
         let limit = u64::from(limit);
         let closes = |used: u64| used * 10 >= limit * 9;
         let opens = |used: u64| used * 4 < limit * 3;
@@ -84,14 +84,14 @@ impl Invariant for Gates {
             Event::TurnBegins { .. } => (self.first, self.arrived, self.left) = (None, 0, 0),
             Event::Received { link, frame: Frame::Acquire { wait, owner, key, .. }, .. } => {
                 if self.first.is_none() {
-                    self.judge(facts);
+                    self.update(facts);
                     self.first = Some((*link, *owner, self.expected(facts, *link, *wait, key)));
                 }
                 self.arrived += 1;
             }
             Event::Received { link, frame: Frame::AcquireSet { owner, keys, .. }, .. } => {
                 if self.first.is_none() {
-                    self.judge(facts);
+                    self.update(facts);
                     self.first = Some((*link, *owner, Expected::Either));
                 }
                 self.arrived += keys.len() as u64;
@@ -120,7 +120,7 @@ impl Invariant for Gates {
             Event::Delivered { .. } => self.left += 1,
             Event::TurnEnds { cause, usage, .. } => {
                 must!(!matches!(self.first, Some((.., Expected::Busy))), "no B: {self:?}");
-                self.judge(facts);
+                self.update(facts);
                 let Some(usage) = usage else { return Ok(()) };
                 self.acquires.check("acquires", usage.acquires)?;
                 if *cause == Cause::Due {
@@ -139,19 +139,19 @@ impl Invariant for Gates {
 }
 
 impl Gates {
-    fn judge(&mut self, facts: &Facts) {
+    fn update(&mut self, facts: &Facts) {
         let limits = &facts.limits;
         let (acquires, held, waiters) =
             (facts.acquires_in_flight(), facts.keys_held() as u64, facts.waiters() as u64);
         // The server has handled this turn's deadlines, but the oracle has not seen the results yet.
         let (changing_keys, due_waiters) = changing(facts);
         let (arrived, left) = (self.arrived, self.left);
-        let judge = |gate: Gate, least: u64, most: u64, limit: u32| {
-            gate.judge(least..=most, least.saturating_sub(left)..=most + arrived + left, limit)
+        let update = |gate: Gate, least: u64, most: u64, limit: u32| {
+            gate.update(least..=most, least.saturating_sub(left)..=most + arrived + left, limit)
         };
-        self.acquires = judge(self.acquires, acquires, acquires, limits.acquires);
-        self.keys = judge(self.keys, held, held + changing_keys, limits.keys);
-        self.waiters = judge(self.waiters, waiters.saturating_sub(due_waiters), waiters, limits.waiters);
+        self.acquires = update(self.acquires, acquires, acquires, limits.acquires);
+        self.keys = update(self.keys, held, held + changing_keys, limits.keys);
+        self.waiters = update(self.waiters, waiters.saturating_sub(due_waiters), waiters, limits.waiters);
     }
 
     /// Returns the reply expected for the first request of a turn (OP-10).

@@ -5,7 +5,7 @@ use super::{Invariant, Verdict, must};
 use crate::engine::facts::{Event, Facts};
 
 /// 64 KiB plus the largest possible replies to 4096 bytes of requests.
-const MOST_OWED: usize = 64 * 1024 + 4096 / 10 * 146;
+const MAX_BUFFERED: usize = 64 * 1024 + 4096 / 10 * 146;
 pub(crate) struct Memory;
 
 impl Invariant for Memory {
@@ -15,8 +15,8 @@ impl Invariant for Memory {
 
     fn check(&mut self, _: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::TurnEnds { most_owed, .. } => {
-                must!(*most_owed <= MOST_OWED, "a connection buffers {most_owed} bytes");
+            Event::TurnEnds { max_buffered, .. } => {
+                must!(*max_buffered <= MAX_BUFFERED, "a connection buffers {max_buffered} bytes");
             }
             // Extended clients also renew, and retry for longer. `drained` checks that they keep nothing in the end.
             Event::ClientTurnEnds { process, outstanding, calls, releases, is_extended: false, .. } => {

@@ -45,18 +45,18 @@ impl Invariant for OneTicket {
 
 impl OneTicket {
     fn check_free(&self, facts: &Facts, time: Time, token: u64, key: &Key) -> Verdict {
-        let life = facts.life_of(token);
+        let incarnation = facts.incarnation_of(token);
         for other in facts.calls.iter().filter(|other| other.keys().any(|held| held == key)) {
             if let Some(ticket) = &other.ticket {
                 let is_over = ticket.is_given_up || ticket.valid_until <= time;
                 must!(
-                    is_over || facts.life_of(ticket.token) != life,
+                    is_over || facts.incarnation_of(ticket.token) != incarnation,
                     "{token} is given for {key} while there is {ticket:?} of {other:?}"
                 );
             }
         }
         for set in self.sets.iter().filter(|set| set.keys.contains(key)) {
-            let is_over = set.until <= time || facts.life_of(set.token) != life;
+            let is_over = set.until <= time || facts.incarnation_of(set.token) != incarnation;
             must!(is_over, "{token} is given for {key} while there is {set:?}");
         }
         Ok(())

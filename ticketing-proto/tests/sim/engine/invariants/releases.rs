@@ -32,10 +32,10 @@ impl Invariant for Releases {
                 let right = Some(&(*token, key.clone(), is_held));
                 must!(asked == right, "link {link} got {frame:?}, expected {asked:?} (token, key, held)");
             }
-            Event::Heard { process, frame: Frame::Released { token, .. }, .. } => {
+            Event::ClientReceived { process, frame: Frame::Released { token, .. }, .. } => {
                 self.told.insert((*process, *token, true));
             }
-            Event::Heard { process, frame: Frame::NotHeld { token, .. }, .. } => {
+            Event::ClientReceived { process, frame: Frame::NotHeld { token, .. }, .. } => {
                 self.told.insert((*process, *token, false));
             }
             Event::ReleaseEnded { call, outcome: Some(outcome), .. } if facts.sees_wire => {

@@ -29,10 +29,10 @@ impl Invariant for Retransmission {
                     );
                 }
             }
-            Event::Heard { link, frame: Frame::Error(reason), .. } if &**reason != "bad_lease" => {
+            Event::ClientReceived { link, frame: Frame::Error(reason), .. } if &**reason != "bad_lease" => {
                 self.redirected.insert(*link);
             }
-            Event::Heard { link, frame: Frame::Moved(_), .. } => _ = self.redirected.insert(*link),
+            Event::ClientReceived { link, frame: Frame::Moved(_), .. } => _ = self.redirected.insert(*link),
             _ => {}
         }
         Ok(())

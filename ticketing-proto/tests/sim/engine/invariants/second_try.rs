@@ -11,7 +11,7 @@ use crate::engine::facts::{Event, Facts, LinkNo, ProcessNo};
 use crate::engine::wire::Frame;
 
 /// The maximum time between attempts: 1 s plus the longest retry delay.
-const PATIENCE: Duration = Duration::from_millis(1000 + 100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1000 + 100);
 /// The time after which a client abandons a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,7 +38,7 @@ impl Invariant for SecondTry {
 
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::Heard { process, now, frame: Frame::Acquired { token, .. }, .. } => {
+            Event::ClientReceived { process, now, frame: Frame::Acquired { token, .. }, .. } => {
                 self.since.insert((*process, *token), *now);
             }
             Event::GaveUp { call, now } => {
@@ -58,7 +58,7 @@ impl Invariant for SecondTry {
                     tries.latest = *now;
                 }
             }
-            Event::Heard {
+            Event::ClientReceived {
                 process,
                 frame: Frame::Released { token, .. } | Frame::NotHeld { token, .. },
                 ..
@@ -67,7 +67,7 @@ impl Invariant for SecondTry {
                 self.tried.remove(&(*process, *token));
             }
             // A redirect is followed by its own retry delay (CC-2).
-            Event::Heard { link, process, now, frame: Frame::Error(_) } => {
+            Event::ClientReceived { link, process, now, frame: Frame::Error(_) } => {
                 let of_process = self.tried.range_mut((*process, 0)..=(*process, u64::MAX));
                 of_process
                     .filter(|(_, tries)| tries.links.contains(link))
@@ -86,7 +86,7 @@ impl Invariant for SecondTry {
                 let of_process = self.tried.range((*process, 0)..=(*process, u64::MAX));
                 for (&(_, token), tries) in of_process.filter(|_| *is_idle) {
                     let has_it = |link: &LinkNo, usable_since: Instant| {
-                        tries.links.contains(link) || *now < usable_since.max(tries.latest) + PATIENCE
+                        tries.links.contains(link) || *now < usable_since.max(tries.latest) + RETRY_INTERVAL
                     };
                     let idle = usable.iter().find(|&(link, &since)| !has_it(link, since));
                     must!(

@@ -20,7 +20,7 @@ impl Invariant for Tickets {
 
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::Heard { process, frame: Frame::Acquired { token, owner, key }, .. } => {
+            Event::ClientReceived { process, frame: Frame::Acquired { token, owner, key }, .. } => {
                 self.heard.insert((*process, *owner), (*token, key.clone()));
             }
             Event::Claimed { call, now, outcome: Ok(grant), .. } => {
@@ -38,10 +38,10 @@ impl Invariant for Tickets {
                         *token == grant.token.value() && **key == *grant.key.as_str()
                     };
                     must!(heard.is_some_and(is_that), "{call:?} got {grant:?}, granted was {heard:?}");
-                    let vouched = call.begun.map(|begun| begun + (call.lease - call.lease / 1000));
+                    let latest_expiry = call.begun.map(|begun| begun + (call.lease - call.lease / 1000));
                     must!(
-                        vouched.is_some_and(|until| grant.valid_until <= until),
-                        "{call:?} got {grant:?}, valid until {vouched:?} at most"
+                        latest_expiry.is_some_and(|until| grant.valid_until <= until),
+                        "{call:?} got {grant:?}, valid until {latest_expiry:?} at most"
                     );
                 }
             }
