@@ -24,10 +24,10 @@ const SLICES: usize = 1000;
 fn main() {
     for held in [1000, 100_000, 1_000_000] {
         uncontended(held);
-        yardstick(held);
+        baseline(held);
     }
     for waiters in [1, 1000, 100_000] {
-        hand_over(waiters);
+        promotion(waiters);
     }
     timers();
 }
@@ -49,7 +49,7 @@ fn keys(prefix: &str, count: usize) -> Vec<Key> {
     (0..count).map(|number| Key::new(format!("{prefix}-{number:012}").as_bytes()).unwrap()).collect()
 }
 
-fn ask(table: &mut Table, number: u64, wait: u8, lease: u8, key: KeyRef<'_>) -> Option<Outcome> {
+fn acquire(table: &mut Table, number: u64, wait: u8, lease: u8, key: KeyRef<'_>) -> Option<Outcome> {
     let connection = ConnectionId::new(number % 64);
     let (wait, lease) = (Some(Duration::from_secs(wait.into())), LeaseSecs::new(lease.into()).unwrap());
     table.acquire(NOW, Acquire { connection, id: number, wait, lease }, key)
@@ -61,7 +61,7 @@ fn release(table: &mut Table, now: Instant, token: u64, key: KeyRef<'_>) -> bool
 }
 
 fn take(table: &mut Table, key: KeyRef<'_>) -> Token {
-    match ask(table, 0, 0, 250, key) {
+    match acquire(table, 0, 0, 250, key) {
         Some(Outcome::Granted(grant)) => grant.token,
         other => panic!("the key is free: {other:?}"),
     }
@@ -69,9 +69,9 @@ fn take(table: &mut Table, key: KeyRef<'_>) -> Token {
 
 /// Samples in nanoseconds per operation.
 #[derive(Default)]
-struct Spans(Vec<f64>);
+struct Samples(Vec<f64>);
 
-impl Spans {
+impl Samples {
     fn slice(&mut self, mut act: impl FnMut()) {
         let start = Clock::now();
         (0..SLICE).for_each(|_| act());
@@ -106,27 +106,27 @@ fn uncontended(held: usize) {
     table.answered(held);
 
     let mut next = shuffled(held);
-    let mut spans = Spans::default();
+    let mut samples = Samples::default();
     for _ in 0..SLICES {
-        spans.slice(|| {
+        samples.slice(|| {
             let key = free_keys[next()];
             let token = take(&mut table, key);
             assert!(release(&mut table, NOW, token.value(), key));
             table.answered(1);
         });
     }
-    spans.print(&format!("acquire and release of some free key, {held} others held"));
+    samples.print(&format!("acquire and release of some free key, {held} others held"));
 
-    let mut spans = Spans::default();
+    let mut samples = Samples::default();
     for _ in 0..SLICES {
-        spans.slice(|| {
+        samples.slice(|| {
             let at = next();
             assert!(release(&mut table, NOW, tokens[at].value(), held_keys[at]));
             tokens[at] = take(&mut table, held_keys[at]);
             table.answered(1);
         });
     }
-    spans.print(&format!("release and acquire of some key of {held} held ones"));
+    samples.print(&format!("release and acquire of some key of {held} held ones"));
 }
 
 /// A key of up to 22 bytes.
@@ -151,28 +151,28 @@ impl Hash for Inline {
     }
 }
 
-fn yardstick(held: usize) {
+fn baseline(held: usize) {
     let (held_keys, free_keys) = (keys("key", held), keys("new", held));
     let mut map: HashMap<Inline, (u64, u64)> =
         held_keys.iter().map(|key| (Inline::new(key.as_key_ref()), (1, 2))).collect();
     let free_keys: Vec<KeyRef<'_>> = free_keys.iter().map(Key::as_key_ref).collect();
     let mut next = shuffled(held);
-    let mut spans = Spans::default();
+    let mut samples = Samples::default();
     for _ in 0..SLICES {
-        spans.slice(|| {
+        samples.slice(|| {
             let key = free_keys[next()];
             map.insert(Inline::new(key), (3, 4));
             assert!(map.remove(&Inline::new(key)).is_some());
         });
     }
-    spans.print(&format!("yardstick: a bare map of {held}, insert and remove"));
+    samples.print(&format!("yardstick: a bare map of {held}, insert and remove"));
 }
 
 /// Measures queueing and granting for 100,000 waiters in total, with `waiters` on each key.
-fn hand_over(waiters: usize) {
+fn promotion(waiters: usize) {
     let keys = keys("key", 100_000 / waiters);
     let keys: Vec<KeyRef<'_>> = keys.iter().map(Key::as_key_ref).collect();
-    let (mut joins, mut hand_overs) = (Spans::default(), Spans::default());
+    let (mut joins, mut promotions) = (Samples::default(), Samples::default());
     for _ in 0..10 {
         let mut table = table();
         let mut tokens: Vec<Token> = keys.iter().map(|&key| take(&mut table, key)).collect();
@@ -180,13 +180,13 @@ fn hand_over(waiters: usize) {
         for _ in 0..100_000 / SLICE {
             joins.slice(|| {
                 let number: usize = numbers.next().expect("an endless range");
-                let outcome = ask(&mut table, number as u64, 255, 30, keys[number % keys.len()]);
+                let outcome = acquire(&mut table, number as u64, 255, 30, keys[number % keys.len()]);
                 assert_eq!(outcome, None);
             });
         }
         let mut numbers = 0..;
         for _ in 0..100_000 / SLICE {
-            hand_overs.slice(|| {
+            promotions.slice(|| {
                 let at: usize = numbers.next().expect("an endless range") % keys.len();
                 assert!(release(&mut table, NOW, tokens[at].value(), keys[at]));
                 match table.poll_answer().map(|answer| answer.outcome) {
@@ -197,7 +197,7 @@ fn hand_over(waiters: usize) {
         }
     }
     joins.print(&format!("an acquire joins the queue, up to {waiters} waiters on a key"));
-    hand_overs.print(&format!("hand-over: a release and the answer, {waiters} waiters on a key"));
+    promotions.print(&format!("hand-over: a release and the answer, {waiters} waiters on a key"));
 }
 
 fn timers() {
@@ -205,24 +205,24 @@ fn timers() {
     let keys = keys("key", COUNT);
     let spread = |number: usize| (number * 7919 % 250 + 1) as u8;
     for (name, lease) in [("of one length", None), ("of all lengths", Some(spread))] {
-        let (mut holds, mut waits) = (Spans::default(), Spans::default());
+        let (mut holds, mut waits) = (Samples::default(), Samples::default());
         for _ in 0..10 {
             let mut table = table();
             for (number, key) in keys.iter().enumerate() {
                 let lease = lease.map_or(30, |lease| lease(number));
-                let outcome = ask(&mut table, 0, 0, lease, key.as_key_ref());
+                let outcome = acquire(&mut table, 0, 0, lease, key.as_key_ref());
                 assert!(matches!(outcome, Some(Outcome::Granted(_))));
             }
-            holds.add(time_all_out(&mut table), COUNT);
+            holds.add(expire_all(&mut table), COUNT);
 
             let mut table = self::table();
             take(&mut table, keys[0].as_key_ref());
             for number in 0..COUNT {
                 let wait = lease.map_or(30, |wait| wait(number)).min(249);
-                let outcome = ask(&mut table, number as u64, wait, 30, keys[0].as_key_ref());
+                let outcome = acquire(&mut table, number as u64, wait, 30, keys[0].as_key_ref());
                 assert_eq!(outcome, None);
             }
-            waits.add(time_all_out(&mut table), COUNT);
+            waits.add(expire_all(&mut table), COUNT);
         }
         holds.print(&format!("a hold ends and is reclaimed, leases {name}"));
         waits.print(&format!("a wait ends and is answered, waits {name}"));
@@ -230,7 +230,7 @@ fn timers() {
 }
 
 /// Expires all leases and waits, and returns the time taken.
-fn time_all_out(table: &mut Table) -> Duration {
+fn expire_all(table: &mut Table) -> Duration {
     let end = NOW + Duration::from_secs(600);
     let start = Clock::now();
     while table.poll_timeout().is_some_and(|timeout| timeout <= end) {

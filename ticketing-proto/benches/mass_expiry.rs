@@ -17,7 +17,7 @@ const RUNS: usize = 5;
 
 /// The parameters of one run.
 #[derive(Clone, Copy)]
-struct Scene {
+struct Scenario {
     name: &'static str,
     key_limit: u32,
     /// The interval between grants.
@@ -27,27 +27,28 @@ struct Scene {
 }
 
 fn main() {
-    let scene = Scene { name: "all at once", key_limit: 4_000_000, step: Duration::ZERO, waiter_each: None };
-    let scenes = [
-        scene,
-        Scene { name: "spread over the second", step: Duration::from_nanos(999), ..scene },
-        Scene { name: "all at once, each tenth with a waiter", waiter_each: Some(10), ..scene },
+    let scenario =
+        Scenario { name: "all at once", key_limit: 4_000_000, step: Duration::ZERO, waiter_each: None };
+    let scenarios = [
+        scenario,
+        Scenario { name: "spread over the second", step: Duration::from_nanos(999), ..scenario },
+        Scenario { name: "all at once, each tenth with a waiter", waiter_each: Some(10), ..scenario },
         // The millionth key reaches the 90% watermark, which stops admission.
-        Scene { name: "all at once, the gate for keys closed", key_limit: 1_111_111, ..scene },
+        Scenario { name: "all at once, the gate for keys closed", key_limit: 1_111_111, ..scenario },
     ];
-    for scene in scenes {
-        let runs: Vec<Calls> = (0..RUNS).map(|_| run(scene)).collect();
-        let best = |at: usize| runs.iter().map(|run| run.spans[at]).min().expect("there are runs");
-        let spans: Vec<Duration> = (0..runs[0].spans.len()).map(best).collect();
-        let [first, rest @ ..] = &spans[..] else { panic!("there is an acquire") };
+    for scenario in scenarios {
+        let runs: Vec<Calls> = (0..RUNS).map(|_| run(scenario)).collect();
+        let best = |at: usize| runs.iter().map(|run| run.durations[at]).min().expect("there are runs");
+        let durations: Vec<Duration> = (0..runs[0].durations.len()).map(best).collect();
+        let [first, rest @ ..] = &durations[..] else { panic!("there is an acquire") };
         let (ending, reclaiming) = rest.split_at(runs[0].ending);
         println!(
             "{}: ended by {} calls in {:?}, the longest {:?}; memory reclaimed by {} calls in {:?}, the longest \
              {:?}; the first acquire of another key {first:?}",
-            scene.name,
+            scenario.name,
             ending.len(),
             ending.iter().sum::<Duration>(),
-            ending.iter().max().expect("they end"),
+            ending.iter().max().expect("at least one call"),
             reclaiming.len(),
             reclaiming.iter().sum::<Duration>(),
             reclaiming.iter().max().unwrap_or(&Duration::ZERO),
@@ -57,16 +58,17 @@ fn main() {
 
 /// The durations of the first acquire after the deadline and of each `handle_timeout` call.
 struct Calls {
-    spans: Vec<Duration>,
+    durations: Vec<Duration>,
     /// The number of `handle_timeout` calls until all leases had expired.
     ending: usize,
 }
 
-fn run(scene: Scene) -> Calls {
-    let limits = Limits { keys: scene.key_limit, acquires: u32::MAX, waiters: 200_000, ..Limits::default() };
+fn run(scenario: Scenario) -> Calls {
+    let limits =
+        Limits { keys: scenario.key_limit, acquires: u32::MAX, waiters: 200_000, ..Limits::default() };
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
     let mut table = Table::new(Instant::ORIGIN, TableConfig { limits, tokens, hash_seed: [1, 2] });
-    let ask = |table: &mut Table, now, number: u64, wait| {
+    let acquire = |table: &mut Table, now, number: u64, wait| {
         let key = Key::new(format!("key-{number:012}").as_bytes()).unwrap();
         let connection = ConnectionId::new(number % 64);
         let lease = LeaseSecs::new(LEASE.as_secs() as u16).unwrap();
@@ -77,26 +79,26 @@ fn run(scene: Scene) -> Calls {
     };
     let mut now = Instant::ORIGIN;
     for number in 0..LEASES {
-        assert!(matches!(ask(&mut table, now, number, 0).0, Some(Outcome::Granted(_))));
-        if scene.waiter_each.is_some_and(|each| number % each == 0) {
-            assert_eq!(ask(&mut table, now, number, 255).0, None);
+        assert!(matches!(acquire(&mut table, now, number, 0).0, Some(Outcome::Granted(_))));
+        if scenario.waiter_each.is_some_and(|each| number % each == 0) {
+            assert_eq!(acquire(&mut table, now, number, 255).0, None);
         }
-        now = now + scene.step;
+        now = now + scenario.step;
     }
 
     now = now + LEASE;
-    let (outcome, first) = ask(&mut table, now, LEASES, 0);
-    assert!(matches!(outcome, Some(Outcome::Granted(_))), "what is overdue never counts");
-    let left = 1 + scene.waiter_each.map_or(0, |each| LEASES / each);
-    let (mut spans, mut ending) = (vec![first], 0);
+    let (outcome, first) = acquire(&mut table, now, LEASES, 0);
+    assert!(matches!(outcome, Some(Outcome::Granted(_))), "expired holds do not count towards the limit");
+    let left = 1 + scenario.waiter_each.map_or(0, |each| LEASES / each);
+    let (mut durations, mut ending) = (vec![first], 0);
     // Only the sweep expires holds without waiters, so advance to its deadline.
     now = now + Duration::from_secs(5);
     while table.poll_timeout().is_some_and(|timeout| timeout <= now) {
         let start = Clock::now();
         table.handle_timeout(now);
-        spans.push(start.elapsed());
+        durations.push(start.elapsed());
         while table.poll_answer().is_some() {}
         ending += usize::from(table.usage().keys.used > left);
     }
-    Calls { spans, ending: ending + 1 }
+    Calls { durations, ending: ending + 1 }
 }

@@ -11,10 +11,10 @@ use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 
 #[path = "../tests/support/certificates.rs"]
-#[expect(dead_code, reason = "tests need more of it")]
+#[expect(dead_code, reason = "shared with the tests")]
 mod certificates;
 #[path = "../tests/tls/rig.rs"]
-#[expect(dead_code, reason = "tests need more of it")]
+#[expect(dead_code, reason = "shared with the tests")]
 mod rig;
 
 use rig::{Peer, START, World, acquire, connect, exchange, release, server};
@@ -27,7 +27,7 @@ const HANDSHAKES: usize = 300;
 fn request(world: &World, versions: &[&'static SupportedProtocolVersion], batch: usize) -> Duration {
     let mut server = server((!versions.is_empty()).then(|| world.server_tls()));
     let (id, mut peer) = if versions.is_empty() {
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         let mut challenge = Vec::new();
         assert!(server.poll_transmit(id, &mut challenge));
         server.handle_transmitted(START, id, challenge.len());
@@ -59,15 +59,15 @@ fn request(world: &World, versions: &[&'static SupportedProtocolVersion], batch:
             while server.poll_event().is_some() {}
             times.push(start.elapsed());
             if let Some(peer) = &mut peer {
-                black_box(peer.input(&out).expect("good TLS"));
+                black_box(peer.input(&out).expect("valid TLS"));
             }
         }
     }
     assert_eq!(server.hub().usage().keys.used, 0, "all was granted and released");
-    middle(times) / batch as u32
+    median(times) / batch as u32
 }
 
-fn middle(mut times: Vec<Duration>) -> Duration {
+fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     times[times.len() / 2]
 }
@@ -84,13 +84,13 @@ fn handshakes(world: &World) -> [Duration; 2] {
             let mut peer = Peer::client(&config);
             let hello = peer.output();
             let start = Instant::now();
-            let id = server.accept(START, [7; 32]).expect("room");
+            let id = server.accept(START, [7; 32]).expect("enough capacity");
             server.handle_data(START, id, &hello);
             let mut flight = Vec::new();
             assert!(server.poll_transmit(id, &mut flight));
             server.handle_transmitted(START, id, flight.len());
             let first = start.elapsed();
-            peer.input(&flight).expect("good TLS");
+            peer.input(&flight).expect("valid TLS");
             let finished = peer.output();
             let start = Instant::now();
             server.handle_data(START, id, &finished);
@@ -99,7 +99,7 @@ fn handshakes(world: &World) -> [Duration; 2] {
             server.handle_disconnected(START, id);
             while server.poll_event().is_some() {}
         }
-        middle(times)
+        median(times)
     };
     [measure(false), measure(true)]
 }

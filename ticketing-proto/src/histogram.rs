@@ -69,13 +69,13 @@ mod tests {
         let mut histogram = Histogram::default();
         histogram.record(nanos);
         let mut filled = histogram.buckets().filter(|&(_, count)| count > 0);
-        let (end, count) = filled.next().expect("it is in a bucket");
+        let (end, count) = filled.next().expect("the sample is in a bucket");
         assert_eq!((count, filled.next()), (1, None));
         end
     }
 
     #[test]
-    fn a_span_is_in_the_bucket_that_ends_at_it_or_first_behind_it() {
+    fn sample_lands_in_first_bucket_that_covers_it() {
         let second = 1_000_000_000;
         let cases = [
             (0, 1.0 / 8192.0),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_double_and_sums_do_not_overflow() {
+    fn bounds_double_and_sums_do_not_overflow() {
         let mut histogram = Histogram::default();
         assert_eq!((histogram.count(), histogram.sum(), histogram.mean()), (0, 0.0, None));
         let ends: alloc::vec::Vec<f64> = histogram.buckets().filter_map(|(end, _)| end).collect();

@@ -68,21 +68,21 @@ impl<'a> KeyRef<'a> {
     /// # Errors
     /// Returns [`InvalidKey`] with the violated rule.
     pub fn new(bytes: &'a [u8]) -> Result<Self, InvalidKey> {
-        Self::new_scanned(bytes, scan::first_odd(bytes).is_none())
+        Self::new_scanned(bytes, scan::first_non_plain(bytes).is_none())
     }
 
-    /// Like [`new`](Self::new), for scanned bytes. `is_plain` means that [`scan::first_odd`] found nothing.
+    /// Like [`new`](Self::new), for scanned bytes. `is_plain` means that [`scan::first_non_plain`] found nothing.
     #[inline]
     pub(crate) fn new_scanned(bytes: &'a [u8], is_plain: bool) -> Result<Self, InvalidKey> {
         if is_plain && (1..=MAX_KEY_LEN).contains(&bytes.len()) {
             Ok(Self(bytes))
         } else {
-            Self::judge(bytes)
+            Self::validate(bytes)
         }
     }
 
     #[inline(never)]
-    fn judge(bytes: &'a [u8]) -> Result<Self, InvalidKey> {
+    fn validate(bytes: &'a [u8]) -> Result<Self, InvalidKey> {
         if bytes.is_empty() {
             return Err(InvalidKey::Empty);
         }
@@ -120,7 +120,7 @@ impl<'a> KeyRef<'a> {
     /// Never, because the key was validated on construction.
     #[must_use]
     pub fn as_str(self) -> &'a str {
-        core::str::from_utf8(self.0).expect("a key is valid UTF-8 from its making on")
+        core::str::from_utf8(self.0).expect("keys are validated on construction")
     }
 
     /// Returns the key's bytes.
@@ -137,8 +137,8 @@ impl<'a> KeyRef<'a> {
         let bytes = self.as_bytes();
         let mut inline = [0; INLINE];
         match inline.get_mut(..bytes.len()) {
-            Some(room) => {
-                room.copy_from_slice(bytes);
+            Some(dest) => {
+                dest.copy_from_slice(bytes);
                 Key(Repr::Inline { len: bytes.len() as u8, bytes: inline })
             }
             None => Key(Repr::Boxed(Box::from(bytes))),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_space_and_the_line_feed_are_refused() {
+    fn only_space_and_line_feed_are_rejected() {
         assert_eq!(KeyRef::new(b"a b"), Err(InvalidKey::Space { at: 1 }));
         assert_eq!(KeyRef::new(b"ab\n"), Err(InvalidKey::LineFeed { at: 2 }));
         for legal in ["\0", "\r", "\t", "\u{a0}", "\u{feff}k", "e\u{301}", "\u{202e}"] {
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_utf8_is_refused_where_it_starts() {
+    fn invalid_utf8_is_rejected_with_its_offset() {
         assert_eq!(KeyRef::new(b"k\xed\xa0\x80"), Err(InvalidKey::NotUtf8 { at: 1 }));
     }
 

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_zero_is_named() {
+    fn zero_limit_error_names_the_limit() {
         assert_eq!(Limits::default().check(), Ok(()));
         let limits = Limits { waiters_per_key: 0, ..Limits::default() };
         assert_eq!(limits.check(), Err(ZeroLimit { name: "waiters_per_key" }));

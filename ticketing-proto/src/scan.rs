@@ -22,7 +22,7 @@ pub(crate) fn position(bytes: &[u8], needle: u8) -> Option<usize> {
 
 /// Returns the index of the first space, ASCII control character below it, or non-ASCII byte.
 #[inline]
-pub(crate) fn first_odd(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn first_non_plain(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
     let mut before = 0;
     for &word in words {
@@ -64,27 +64,27 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_first_of_its_kind_is_found(bytes in bytes(), needle in prop::sample::select(b"\n \0\x80\xff".to_vec())) {
+        fn position_matches_naive_search(bytes in bytes(), needle in prop::sample::select(b"\n \0\x80\xff".to_vec())) {
             let expected = bytes.iter().position(|&byte| byte == needle);
             prop_assert_eq!(position(&bytes, needle), expected);
         }
 
         #[test]
-        fn the_first_that_is_odd_is_found(bytes in bytes()) {
+        fn first_non_plain_matches_naive_search(bytes in bytes()) {
             let expected = bytes.iter().position(|&byte| byte <= b' ' || byte >= 0x80);
-            prop_assert_eq!(first_odd(&bytes), expected);
+            prop_assert_eq!(first_non_plain(&bytes), expected);
         }
     }
 
     #[test]
-    fn each_byte_counts_at_each_place() {
+    fn every_byte_is_detected_at_every_offset() {
         for len in 1..20 {
             for at in 0..len {
                 for byte in 0..=u8::MAX {
                     let mut bytes = alloc::vec![b'x'; len];
                     bytes[at] = byte;
-                    let odd = (byte <= b' ' || byte >= 0x80).then_some(at);
-                    assert_eq!(first_odd(&bytes), odd, "{byte:#04x} at {at} of {len}");
+                    let non_plain = (byte <= b' ' || byte >= 0x80).then_some(at);
+                    assert_eq!(first_non_plain(&bytes), non_plain, "{byte:#04x} at {at} of {len}");
                     if byte != b'x' {
                         assert_eq!(position(&bytes, byte), Some(at), "{byte:#04x} at {at} of {len}");
                     }

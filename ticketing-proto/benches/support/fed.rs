@@ -25,7 +25,7 @@ impl Fed {
         let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
         let config = ServerConfig::new(Secret::default(), tokens, [1, 2]);
         let mut hub = Hub::new(NOW, config).expect("no limit is 0");
-        let connection = hub.accept(NOW, [7; auth::NONCE_LEN]).expect("it has room");
+        let connection = hub.accept(NOW, [7; auth::NONCE_LEN]).expect("below the connection limit");
         let mut fed = Self { hub, connection, out: Vec::new() };
         fed.serve(&[]);
         let response = auth::respond(&Secret::default(), &fed.out[7..50]);

@@ -1,6 +1,6 @@
 #![no_main]
 
-#[expect(unused_imports, reason = "each target runs one of the bodies")]
+#[expect(unused_imports, reason = "each binary uses one of the shared targets")]
 #[path = "../../tests/fuzz/targets/mod.rs"]
 mod targets;
 

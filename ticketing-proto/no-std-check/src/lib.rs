@@ -20,10 +20,10 @@ use ticketing_proto::wire::auth::{LineDecoder, Secret, parse_challenge, respond}
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 
 /// An allocator that always fails.
-struct Nothing;
+struct NullAllocator;
 
 // SAFETY: an allocator may return null to signal that it is out of memory.
-unsafe impl GlobalAlloc for Nothing {
+unsafe impl GlobalAlloc for NullAllocator {
     unsafe fn alloc(&self, _: Layout) -> *mut u8 {
         core::ptr::null_mut()
     }
@@ -32,7 +32,7 @@ unsafe impl GlobalAlloc for Nothing {
 }
 
 #[global_allocator]
-static ALLOCATOR: Nothing = Nothing;
+static ALLOCATOR: NullAllocator = NullAllocator;
 
 #[panic_handler]
 fn halt(_: &PanicInfo<'_>) -> ! {
@@ -137,7 +137,7 @@ pub unsafe extern "C" fn ticketing_serve(data: *const u8, len: usize) -> usize {
 /// # Safety
 /// `data` points to `len` readable bytes.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn ticketing_ask(data: *const u8, len: usize) -> usize {
+pub unsafe extern "C" fn ticketing_acquire(data: *const u8, len: usize) -> usize {
     // SAFETY: the caller guarantees that `data` points to `len` readable bytes.
     let input = unsafe { bytes(data, len) };
     let now = Instant::ORIGIN;

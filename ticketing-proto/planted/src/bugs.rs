@@ -383,9 +383,9 @@ pub const REPLICATED: &[Bug] = &[
         100,
         &[edit(
             "server/connection.rs",
-            "            self.end_unanswered(now);
+            "            self.close_unanswered(now);
         } else if self",
-            "            if PLANTED { self.turn_away(now, Standing::NoLeader) } else { self.end_unanswered(now) }
+            "            if PLANTED { self.close_as_inactive(now, WireRole::NoLeader) } else { self.close_unanswered(now) }
         } else if self",
         )],
     ),

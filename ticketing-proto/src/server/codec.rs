@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::close::CloseReason;
 use super::credentials::{Credential, Keyring};
-use super::exchange::{Codec, Notice, Refusal, Refused, Standing};
+use super::exchange::{Codec, Notice, Refusal, Refused, WireRole};
 use super::extended::{self, Session};
 use super::peers::Deferred;
 use super::wires::{Wire, Wires};
@@ -90,11 +90,11 @@ impl Requests {
         }
     }
 
-    pub(super) fn is_inside_request(&self) -> bool {
+    pub(super) fn is_mid_frame(&self) -> bool {
         match self {
-            Self::Text(requests) => requests.is_inside_request(),
-            Self::T2(requests) => requests.is_inside_request(),
-            Self::V3(requests) => requests.is_inside_request(),
+            Self::Text(requests) => requests.is_mid_frame(),
+            Self::T2(requests) => requests.is_mid_frame(),
+            Self::V3(requests) => requests.is_mid_frame(),
             Self::Extended(session) => session.decoder.is_mid_frame(),
         }
     }
@@ -136,12 +136,12 @@ impl Protocol {
         }
     }
 
-    /// Returns the protocol's [`Codec::REFUSES_SINGLY`].
-    pub(super) const fn refuses_singly(self) -> bool {
+    /// Returns the protocol's [`Codec::REJECTS_PER_REQUEST`].
+    pub(super) const fn rejects_per_request(self) -> bool {
         match self {
-            Self::Text => text::Requests::REFUSES_SINGLY,
-            Self::T2 => t2::Requests::REFUSES_SINGLY,
-            Self::V3 => v3::Requests::REFUSES_SINGLY,
+            Self::Text => text::Requests::REJECTS_PER_REQUEST,
+            Self::T2 => t2::Requests::REJECTS_PER_REQUEST,
+            Self::V3 => v3::Requests::REJECTS_PER_REQUEST,
             Self::Extended => true,
         }
     }
@@ -174,13 +174,13 @@ impl Protocol {
         }
     }
 
-    /// Appends the rejection of a waiter, on a protocol that [has one](Self::refuses_singly).
-    pub(super) fn refuse_waiter(self, id: u64, standing: Standing<'_>, out: &mut Vec<u8>) {
-        let why = standing.refusal().unwrap_or(Refusal::NoLeader);
+    /// Appends the rejection of a waiter, on a protocol that [has one](Self::rejects_per_request).
+    pub(super) fn refuse_waiter(self, id: u64, wire_role: WireRole<'_>, out: &mut Vec<u8>) {
+        let why = wire_role.refusal().unwrap_or(Refusal::NoLeader);
         match self {
             Self::Text | Self::T2 => {}
             Self::V3 => v3::Requests::refuse(&Refused { why, asked: Asked::Waiter, id, key: &[] }, out),
-            Self::Extended => extended::redirect(id, standing).encode(out),
+            Self::Extended => extended::redirect(id, wire_role).encode(out),
         }
     }
 

@@ -5,7 +5,7 @@ use core::fmt;
 use super::close::{CloseReason, TimeoutReason};
 use super::codec::{Handshake, Protocol, Requests};
 use super::delivery::{Delivery, Service};
-use super::exchange::Standing;
+use super::exchange::WireRole;
 use super::liveness::Liveness;
 use super::peers::Deferred;
 use super::silence::Silence;
@@ -18,11 +18,11 @@ use crate::time::Instant;
 use crate::tls::{Channel, End, Opening, ServerTls};
 
 mod access;
-mod ending;
+mod closing;
 mod forwarding;
-mod leading;
 mod phase;
 mod report;
+mod role_change;
 pub(super) mod standalone;
 mod waiters;
 
@@ -30,7 +30,7 @@ pub(super) use report::Report;
 
 use access::Forbidden;
 use forwarding::Forwarding;
-use phase::{FrameClock, Open, Phase};
+use phase::{FrameTimer, Open, Phase};
 
 /// The server side of one connection: handshake, decoding, back-pressure, delivery and close.
 ///
@@ -84,8 +84,8 @@ struct Extras {
 #[derive(Clone, Copy)]
 enum LongLease {
     None,
-    ToTell(LeaseSecs),
-    Told,
+    Unreported(LeaseSecs),
+    Reported,
 }
 
 /// Input decrypted by [`Connection::open`].
@@ -113,7 +113,7 @@ impl Connection {
         known_policy: u16,
     ) -> Self {
         let mut delivery = Delivery::default();
-        delivery.say(|out| handshake.challenge(out));
+        delivery.push_frame(|out| handshake.challenge(out));
         Self {
             id,
             now,
@@ -185,7 +185,7 @@ impl Connection {
     /// Returns the number of bytes buffered for sending.
     #[must_use]
     pub fn owed(&self) -> usize {
-        self.channel.owed(self.delivery.owed())
+        self.channel.pending_bytes(self.delivery.pending_bytes())
     }
 
     /// Returns whether [`poll_transmit`](Self::poll_transmit) has output. Buffered output is withheld during
@@ -198,7 +198,9 @@ impl Connection {
 
     fn has_output(&self) -> bool {
         let may_send = matches!(self.phase, Phase::Handshake(_) | Phase::Open(_) | Phase::Flushing { .. });
-        may_send && !self.liveness.is_withholding() && self.channel.wants_transmit(self.delivery.owed() > 0)
+        may_send
+            && !self.liveness.is_withholding()
+            && self.channel.wants_transmit(self.delivery.pending_bytes() > 0)
     }
 
     /// Returns whether to read from the transport.
@@ -230,7 +232,7 @@ impl Connection {
 
     /// Decodes input and passes each complete request to `service`, in order (`OP-8`). Returns the counts of
     /// rejected requests.
-    #[expect(clippy::needless_pass_by_value, reason = "it is used up: nothing may be served twice")]
+    #[expect(clippy::needless_pass_by_value, reason = "consuming the input prevents executing it twice")]
     pub(super) fn receive(
         &mut self,
         now: Instant,
@@ -246,7 +248,7 @@ impl Connection {
         self.liveness.reset();
         self.read(now, &opened.opening.plain, wires, service, &mut refusals);
         if let (Some(lease), LongLease::None) = (refusals.long_lease, self.long_lease) {
-            self.long_lease = LongLease::ToTell(lease);
+            self.long_lease = LongLease::Unreported(lease);
         }
         match opened.opening.end {
             None => {}
@@ -278,25 +280,25 @@ impl Connection {
                     }
                     let welcome = self.protocol.welcome();
                     if !welcome.is_empty() {
-                        self.delivery.say(|out| out.extend_from_slice(welcome));
+                        self.delivery.push_frame(|out| out.extend_from_slice(welcome));
                     }
                     self.phase = Phase::Open(Open {
                         requests: session
                             .map_or_else(|| Requests::new(self.wire(), wires), Requests::Extended),
                         credential,
-                        clock: FrameClock::Off,
+                        frame_timer: FrameTimer::Off,
                         shut_down_at: None,
                     });
                 }
                 Ok(None) => {}
-                Err(fault) => self.fail(now, fault),
+                Err(cause) => self.fail(now, cause),
             }
         }
         let Phase::Open(open) = &mut self.phase else { return };
         if let Some(Extras { forwarding: Some(forwarding), .. }) = self.extras.as_deref_mut() {
             forwarding.input.extend_from_slice(input);
-        } else if let Err(fault) = open.read(now, input, &mut self.delivery, service, refusals) {
-            self.fail(now, fault);
+        } else if let Err(cause) = open.read(now, input, &mut self.delivery, service, refusals) {
+            self.fail(now, cause);
         }
     }
 
@@ -320,7 +322,7 @@ impl Connection {
             Phase::Handshake(_) => self.end(CloseReason::HandshakeEnded),
             Phase::Open(open) => match open.requests.finish() {
                 Ok(()) => self.flush(now, CloseReason::Ended, true),
-                Err(fault) => self.fail(now, fault),
+                Err(cause) => self.fail(now, cause),
             },
             Phase::Lingering { .. } => self.phase = Phase::Closed,
             Phase::Flushing { .. } | Phase::Closed => {}
@@ -364,7 +366,7 @@ impl Connection {
     /// it.
     #[must_use]
     pub fn wants_unacknowledged(&self, now: Instant) -> bool {
-        self.silence.wants_look(self.now.max(now)) && self.has_output()
+        self.silence.wants_check(self.now.max(now)) && self.has_output()
     }
 
     /// Reports the number of written bytes that are unsent or unacknowledged.
@@ -373,7 +375,7 @@ impl Connection {
     /// be revoked if the connection closes (`AD-6`).
     pub fn handle_unacknowledged(&mut self, now: Instant, len: usize) {
         let now = self.advance_clock(now);
-        if self.silence.look(now, len) {
+        if self.silence.check(now, len) {
             self.stalled_since = None;
         }
         self.refresh(now);
@@ -392,7 +394,7 @@ impl Connection {
             return false;
         }
         let before = out.len();
-        if self.delivery.owed() > 0 && self.channel.accepts_frames() {
+        if self.delivery.pending_bytes() > 0 && self.channel.accepts_frames() {
             let sent = self.channel.send(self.delivery.offer(), out);
             self.channel.held().into_iter().for_each(|held| self.delivery.hold(held));
             if let Err(error) = sent {
@@ -409,7 +411,7 @@ impl Connection {
         let now = self.advance_clock(now);
         if len > 0 {
             self.stalled_since = None;
-            self.silence.took(len);
+            self.silence.record_transmitted(len);
         }
         self.delivery.handle_transmitted(self.channel.take(len));
         self.channel.held().into_iter().for_each(|held| self.delivery.hold(held));
@@ -433,10 +435,10 @@ impl Connection {
             _ => false,
         };
         if matches!(answer, Deferred::Base(Answer { outcome: Outcome::Unknown, .. }))
-            && !self.refuses_singly()
+            && !self.rejects_per_request()
         {
             self.delivery.drop_answer(asked, grant);
-            self.end_unanswered(now);
+            self.close_unanswered(now);
         } else if self.is_open() || is_answering {
             let frame = self.delivery.begin_answer(asked, grant);
             self.protocol.answer(answer, frame.bytes);
@@ -450,8 +452,8 @@ impl Connection {
     /// Returns the first lease rejected for exceeding [`Wires::t2_max_lease`], once, for logging.
     #[must_use]
     pub fn poll_long_lease(&mut self) -> Option<LeaseSecs> {
-        let LongLease::ToTell(lease) = self.long_lease else { return None };
-        self.long_lease = LongLease::Told;
+        let LongLease::Unreported(lease) = self.long_lease else { return None };
+        self.long_lease = LongLease::Reported;
         Some(lease)
     }
 
@@ -475,10 +477,10 @@ impl Connection {
             Phase::Closed => return None,
         };
         let stall = self.stalled_since.map(|since| (since + WRITE_STALL_TIMEOUT, TimeoutReason::WriteStall));
-        let look = self.stalled_since.and_then(|since| self.silence.next_look(since));
-        let look = look.map(|at| (at, TimeoutReason::Silence));
+        let ack_check = self.stalled_since.and_then(|since| self.silence.next_check(since));
+        let ack_check = ack_check.map(|at| (at, TimeoutReason::Silence));
         let liveness = self.liveness.next_check().map(|at| (at, TimeoutReason::Liveness));
-        own.into_iter().chain(stall).chain(look).chain(liveness).min_by_key(|&(deadline, _)| deadline)
+        own.into_iter().chain(stall).chain(ack_check).chain(liveness).min_by_key(|&(deadline, _)| deadline)
     }
 
     /// Handles the timeouts that were due at `due`, in order.
@@ -492,11 +494,11 @@ impl Connection {
                 TimeoutReason::Frame => self.fail(now, CloseReason::FrameTimedOut),
                 TimeoutReason::WriteStall | TimeoutReason::Flush => self.end(CloseReason::WriteStalled),
                 TimeoutReason::Linger => self.phase = Phase::Closed,
-                TimeoutReason::Silence => self.silence.postpone_look(now),
+                TimeoutReason::Silence => self.silence.postpone_check(now),
                 TimeoutReason::Liveness => self.check_liveness(now),
                 TimeoutReason::Shutdown => {
                     let since = self.shut_down_at().unwrap_or(now);
-                    self.leave(since, CloseReason::NotActive, Standing::NotActive);
+                    self.close_with_role(since, CloseReason::NotActive, WireRole::NotActive);
                     // After a process pause, the flush deadline may have passed too. Return so that the final
                     // frame can be written first.
                     return;

@@ -7,7 +7,7 @@ use super::close::CloseReason;
 use super::credentials::Credential;
 use super::exchange::{Answered, Codec, Refusal, Refused, Request, revocable};
 use super::extended::Session;
-use super::outbox::{Begun, Kind, Outbox, Withdrawn};
+use super::outbox::{FrameWriter, Kind, Outbox, Withdrawn};
 use crate::lock::{Asked, Grant};
 
 /// A connection's outbox, with counts of unanswered requests and undelivered replies.
@@ -30,7 +30,7 @@ pub(super) struct Delivery {
 
 impl Delivery {
     /// Appends a frame that needs no request accounting.
-    pub(super) fn say(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn push_frame(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         self.outbox.push(Kind::Other, None, encode);
     }
 
@@ -57,15 +57,15 @@ impl Delivery {
     }
 
     /// Begins the reply to a deferred request. The caller appends the bytes.
-    pub(super) fn begin_answer(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
+    pub(super) fn begin_answer(&mut self, asked: Asked, grant: Option<Grant>) -> FrameWriter<'_> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
-        self.begin_answer_at_once(asked, grant)
+        self.begin_immediate_answer(asked, grant)
     }
 
     /// Begins an immediate reply. Inlined because `asked` is usually a constant.
     #[inline(always)]
-    pub(super) fn begin_answer_at_once(&mut self, asked: Asked, grant: Option<Grant>) -> Begun<'_> {
+    pub(super) fn begin_immediate_answer(&mut self, asked: Asked, grant: Option<Grant>) -> FrameWriter<'_> {
         let kind = match asked {
             Asked::Acquire => Kind::Acquire,
             Asked::Waiter => Kind::Waiter,
@@ -89,7 +89,7 @@ impl Delivery {
     }
 
     /// Returns the number of unanswered requests other than acquires, which have their own limit.
-    pub(super) const fn releases_under_way(&self) -> u32 {
+    pub(super) const fn pending_releases(&self) -> u32 {
         self.releases
     }
 
@@ -143,8 +143,8 @@ impl Delivery {
         self.finished = self.finished.saturating_add(acquires);
     }
 
-    pub(super) const fn owed(&self) -> usize {
-        self.outbox.owed()
+    pub(super) const fn pending_bytes(&self) -> usize {
+        self.outbox.pending_bytes()
     }
 
     pub(super) const fn in_flight(&self) -> u32 {
@@ -221,8 +221,8 @@ impl<'a, C: Codec> Answers<'a, C> {
 
     /// Queues the reply to the current request.
     #[inline(always)]
-    pub(super) fn answer_at_once(&mut self, answered: &Answered<'_>) {
-        let frame = self.delivery.begin_answer_at_once(answered.asked, revocable(answered.outcome));
+    pub(super) fn answer_immediately(&mut self, answered: &Answered<'_>) {
+        let frame = self.delivery.begin_immediate_answer(answered.asked, revocable(answered.outcome));
         C::answer(answered, frame.bytes);
         frame.end();
     }
@@ -241,7 +241,7 @@ impl<'a, C: Codec> Answers<'a, C> {
 
     /// Rejects the current request.
     pub(super) fn refuse(&mut self, asked: Asked, id: u64, key: &[u8], why: Refusal) {
-        self.delivery.say(|out| C::refuse(&Refused { why, asked, id, key }, out));
+        self.delivery.push_frame(|out| C::refuse(&Refused { why, asked, id, key }, out));
     }
 
     /// Returns the number of acquires in flight on this connection, including the current one (`AD-1`,

@@ -15,10 +15,10 @@ use crate::wire::{Reason, is_address};
 pub(super) trait Codec {
     /// Whether the protocol can reject a single request or report it as indeterminate. If not, the server
     /// closes the connection, which affects all pending requests (`RD-1`, `CL-10`).
-    const REFUSES_SINGLY: bool;
+    const REJECTS_PER_REQUEST: bool;
     /// Whether an acquire that repeats an earlier ID is a retry. See
     /// [`Locks::acquire_once`](crate::lock::Locks::acquire_once).
-    const ASKS_AGAIN: bool;
+    const RETRIES_BY_ID: bool;
     /// The keys of a set. Protocols without sets use an uninhabited type, which compiles out the code for
     /// sets.
     type Set<'a>: AsKeys<'a>
@@ -35,7 +35,7 @@ pub(super) trait Codec {
     ) -> Result<Option<Request<'a, Self::Set<'a>>>, CloseReason>;
 
     /// Returns whether a partial request is buffered.
-    fn is_inside_request(&self) -> bool;
+    fn is_mid_frame(&self) -> bool;
 
     /// Reports end of stream.
     ///
@@ -164,7 +164,7 @@ impl Refusal {
 
 /// A [`Role`], with the leader identified as one protocol variant requires.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Standing<'a> {
+pub(super) enum WireRole<'a> {
     Active,
     NotActive,
     NoLeader,
@@ -180,7 +180,7 @@ pub(super) struct Leader<'a> {
     pub(super) slot: u8,
 }
 
-impl Standing<'_> {
+impl WireRole<'_> {
     /// Returns the reason to reject requests, or `None` if the node is active.
     pub(super) const fn refusal(self) -> Option<Refusal> {
         match self {
@@ -192,13 +192,13 @@ impl Standing<'_> {
     }
 }
 
-impl From<Standing<'_>> for Role {
-    fn from(standing: Standing<'_>) -> Self {
-        match standing {
-            Standing::Active => Self::Active,
-            Standing::NotActive => Self::NotActive,
-            Standing::NoLeader => Self::NoLeader,
-            Standing::Moved(leader) => Self::Moved { leader: leader.address.into() },
+impl From<WireRole<'_>> for Role {
+    fn from(wire_role: WireRole<'_>) -> Self {
+        match wire_role {
+            WireRole::Active => Self::Active,
+            WireRole::NotActive => Self::NotActive,
+            WireRole::NoLeader => Self::NoLeader,
+            WireRole::Moved(leader) => Self::Moved { leader: leader.address.into() },
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::exchange::{Notice, Standing};
+use super::exchange::{Notice, WireRole};
 use crate::lock::{self, Asked, Grant, Horizon, OperationKind, Status};
 use crate::wire::extended::{Cancelled, Decoder, Reason, Reply};
 use crate::wire::{self, FromClient, is_address};
@@ -89,11 +89,11 @@ pub(super) fn reply(id: u64, status: &Status) -> Reply<'static> {
 }
 
 /// Returns the reply of a node that does not execute the request (`XF-2`).
-pub(super) fn redirect(id: u64, standing: Standing<'_>) -> Reply<'_> {
-    match standing {
-        Standing::Moved(leader) if is_address(leader.address) => Reply::Moved { id, leader: leader.address },
-        Standing::Moved(_) | Standing::NoLeader => Reply::Error { id, reason: Reason::NoLeader },
-        Standing::Active | Standing::NotActive => Reply::Error { id, reason: Reason::NotActive },
+pub(super) fn redirect(id: u64, wire_role: WireRole<'_>) -> Reply<'_> {
+    match wire_role {
+        WireRole::Moved(leader) if is_address(leader.address) => Reply::Moved { id, leader: leader.address },
+        WireRole::Moved(_) | WireRole::NoLeader => Reply::Error { id, reason: Reason::NoLeader },
+        WireRole::Active | WireRole::NotActive => Reply::Error { id, reason: Reason::NotActive },
     }
 }
 

@@ -1,6 +1,6 @@
 mod executing;
-mod look;
 mod policy;
+mod queries;
 mod serving;
 
 use alloc::boxed::Box;
@@ -10,7 +10,7 @@ use super::codec::Handshake;
 use super::config::{Refused, ServerConfig};
 use super::connection::{Connection, Opened, Report};
 use super::credentials::Keyring;
-use super::exchange::{Refusal, Standing};
+use super::exchange::{Refusal, WireRole};
 use super::extended::Session;
 use super::peers::{Deferred, Peers};
 use super::role::Role;
@@ -249,7 +249,7 @@ impl<L: Locks> Hub<L> {
             self.all_waiters_leave(now);
         }
         self.peers.wake_all();
-        self.keep_answers(now);
+        self.route_deferred(now);
     }
 
     /// Keeps the node inactive until `until`, so that locks granted before a restart can expire. Calling
@@ -270,7 +270,7 @@ impl<L: Locks> Hub<L> {
     /// Like [`receive`](Self::receive), for input that [`Connection::open`] decrypted outside the hub's
     /// mutex.
     pub fn receive_opened(&mut self, now: Instant, connection: &mut Connection, opened: Opened<'_>) {
-        let now = self.take_input(now, connection);
+        let now = self.prepare_input(now, connection);
         let id = connection.id();
         let was_authenticated = connection.is_authenticated();
         let (frames_before, forbidden_before) = (self.statistics.frames_in, self.statistics.forbidden);
@@ -284,12 +284,12 @@ impl<L: Locks> Hub<L> {
             extension: &self.extension,
             limits: &self.limits,
             statistics: &mut self.statistics,
-            standing: self.wires.standing(wire, &self.role),
+            wire_role: self.wires.wire_role(wire, &self.role),
             is_shutting_down: self.shut_down_at.is_some(),
-            is_turned_away: false,
+            is_redirected: false,
         };
         let refusals = connection.receive(now, opened, &self.wires, &mut serving);
-        let is_turned_away = serving.is_turned_away;
+        let is_redirected = serving.is_redirected;
         self.statistics.count_refusals(refusals);
         if connection.is_authenticated() && !was_authenticated {
             self.statistics.frames_in += 1;
@@ -298,23 +298,23 @@ impl<L: Locks> Hub<L> {
             if connection.is_extended() && !self.extension.is_offered {
                 self.apply_policy(now, connection);
             }
-            self.tell_role(now, connection);
+            self.notify_role(now, connection);
         }
         self.statistics.wires[wire as usize].frames_in += self.statistics.frames_in - frames_before;
         if self.statistics.forbidden != forbidden_before {
             connection.note_forbidden();
         }
-        if is_turned_away {
-            connection.turn_away(now, self.wires.standing(wire, &self.role));
+        if is_redirected {
+            connection.close_as_inactive(now, self.wires.wire_role(wire, &self.role));
         }
-        self.conclude(now, connection);
+        self.process_reports(now, connection);
     }
 
     /// Reports that the client closed its side of the connection (`TR-10`).
     pub fn receive_eof(&mut self, now: Instant, connection: &mut Connection) {
-        let now = self.take_input(now, connection);
+        let now = self.prepare_input(now, connection);
         connection.handle_eof(now);
-        self.conclude(now, connection);
+        self.process_reports(now, connection);
     }
 
     /// Handles the connection's timeouts that were due at `now`.
@@ -323,17 +323,17 @@ impl<L: Locks> Hub<L> {
     /// is true (64 KiB is enough), and call this method. That order keeps a pause of this process from
     /// counting against the client (`FR-6`, `TR-7`, `AD-6`).
     pub fn handle_connection_timeout(&mut self, now: Instant, connection: &mut Connection) {
-        let latest = self.catch_up(now, connection);
+        let latest = self.sync_connection(now, connection);
         connection.handle_timeout(now);
-        self.conclude(latest, connection);
+        self.process_reports(latest, connection);
     }
 
     /// Synchronizes a connection with the hub. The connection receives deferred replies, role changes and
     /// shutdown. The hub accounts for delivered replies, revokes undelivered grants and removes departed
     /// waiters.
     pub fn update(&mut self, now: Instant, connection: &mut Connection) {
-        let now = self.catch_up(now, connection);
-        self.conclude(now, connection);
+        let now = self.sync_connection(now, connection);
+        self.process_reports(now, connection);
     }
 
     /// Removes a closed, reset or dropped connection. Only its fully transmitted grants stay held (`OP-7`).
@@ -342,11 +342,11 @@ impl<L: Locks> Hub<L> {
         connection.handle_disconnected(now);
         self.waiters_leave(now, connection.id());
         self.deliver_answers(now, &mut connection);
-        self.conclude(now, &mut connection);
+        self.process_reports(now, &mut connection);
         self.peers.close(connection.id());
         self.statistics.wires[connection.wire() as usize].ended += 1;
         if let Some(reason) = connection.close_reason() {
-            self.statistics.count_end(reason, connection.told(reason), connection.is_authenticated());
+            self.statistics.count_end(reason, connection.sent_error(reason), connection.is_authenticated());
         }
     }
 
@@ -371,7 +371,7 @@ impl<L: Locks> Hub<L> {
             self.set_role(now, Role::Active);
         }
         self.locks.handle_timeout(now);
-        self.keep_answers(now);
+        self.route_deferred(now);
     }
 
     /// Starts a graceful shutdown (`TR-8`): rejects new connections, removes all waiters and wakes every
@@ -385,14 +385,14 @@ impl<L: Locks> Hub<L> {
         self.shut_down_at.get_or_insert(now);
         self.peers.wake_all();
         self.all_waiters_leave(now);
-        self.keep_answers(now);
+        self.route_deferred(now);
     }
 
     /// Runs `act` on the lock backend and routes any resulting replies.
     pub fn with<R>(&mut self, now: Instant, act: impl FnOnce(&mut L) -> R) -> R {
         let now = self.advance_clock(now);
         let result = act(&mut self.locks);
-        self.keep_answers(now);
+        self.route_deferred(now);
         result
     }
 
@@ -413,35 +413,35 @@ impl<L: Locks> Hub<L> {
     }
 
     /// Applies due lock deadlines (`OP-6`), deferred replies and role changes before new input is processed.
-    fn take_input(&mut self, now: Instant, connection: &mut Connection) -> Instant {
+    fn prepare_input(&mut self, now: Instant, connection: &mut Connection) -> Instant {
         let now = self.advance_clock(now);
         self.locks.handle_deadlines(now);
-        self.keep_answers(now);
-        self.catch_up(now, connection)
+        self.route_deferred(now);
+        self.sync_connection(now, connection)
     }
 
     /// Applies deferred replies, policy and role changes to a connection. It skips lock deadlines: if each
     /// connection woken by one batch of expiries ran the next batch, the work per call would be unbounded.
-    fn catch_up(&mut self, now: Instant, connection: &mut Connection) -> Instant {
+    fn sync_connection(&mut self, now: Instant, connection: &mut Connection) -> Instant {
         let now = self.advance_clock(now);
         self.deliver_answers(now, connection);
         if !connection.knows_policy(self.policy_version) {
             self.apply_policy(now, connection);
         }
-        self.tell_role(now, connection);
+        self.notify_role(now, connection);
         now
     }
 
-    fn tell_role(&self, now: Instant, connection: &mut Connection) {
+    fn notify_role(&self, now: Instant, connection: &mut Connection) {
         if !connection.knows_role(self.role_version) {
             let (wire, wires) = (connection.wire(), &self.wires);
-            let this = wires.this(wire, self.address.as_deref());
-            connection.handle_role(now, self.role_version, wires.standing(wire, &self.role), this);
+            let this_node = wires.this_node(wire, self.address.as_deref());
+            connection.handle_role(now, self.role_version, wires.wire_role(wire, &self.role), this_node);
         }
     }
 
     /// Applies any shutdown to a connection, then processes its reports and routes the resulting replies.
-    fn conclude(&mut self, now: Instant, connection: &mut Connection) {
+    fn process_reports(&mut self, now: Instant, connection: &mut Connection) {
         if let Some(since) = self.shut_down_at {
             connection.shut_down(since);
         }
@@ -462,7 +462,7 @@ impl<L: Locks> Hub<L> {
         let (frames, bytes) = connection.take_sent();
         self.statistics.frames_out += u64::from(frames);
         self.statistics.bytes_out += u64::from(bytes);
-        self.keep_answers(now);
+        self.route_deferred(now);
     }
 
     fn all_waiters_leave(&mut self, now: Instant) {
@@ -501,37 +501,37 @@ impl<L: Locks> Hub<L> {
     #[cold]
     fn reject_waiters(&mut self, now: Instant, connection: &mut Connection, left: &[u64]) {
         // Reject the removed waiters even if the node has become active again.
-        let standing = match self.wires.standing(connection.wire(), &self.role) {
-            Standing::Active if self.is_shutting_down() => Standing::NotActive,
-            Standing::Active => Standing::NoLeader,
-            standing => standing,
+        let wire_role = match self.wires.wire_role(connection.wire(), &self.role) {
+            WireRole::Active if self.is_shutting_down() => WireRole::NotActive,
+            WireRole::Active => WireRole::NoLeader,
+            wire_role => wire_role,
         };
-        if connection.refuses_singly() {
-            let why = standing.refusal().unwrap_or(Refusal::NoLeader);
+        if connection.rejects_per_request() {
+            let why = wire_role.refusal().unwrap_or(Refusal::NoLeader);
             left.iter().for_each(|_| self.statistics.count_refusal(why));
-            connection.refuse_waiters(now, left, standing);
+            connection.refuse_waiters(now, left, wire_role);
         } else if !self.is_shutting_down() {
-            connection.turn_away(now, standing);
+            connection.close_as_inactive(now, wire_role);
         }
         connection.waiters_left(now, left.len());
     }
 
     /// Routes deferred results. This runs several times per read and usually finds none.
     #[inline]
-    fn keep_answers(&mut self, now: Instant) {
+    fn route_deferred(&mut self, now: Instant) {
         if let Some(answer) = self.locks.poll_answer() {
-            self.keep_from(now, Deferred::Base(answer));
+            self.route_deferred_from(now, Deferred::Base(answer));
         } else if let Some(completion) = self.locks.poll_completion() {
-            self.keep_from(now, Deferred::Extended(completion));
+            self.route_deferred_from(now, Deferred::Extended(completion));
         }
     }
 
     #[inline(never)]
-    fn keep_from(&mut self, now: Instant, first: Deferred) {
+    fn route_deferred_from(&mut self, now: Instant, first: Deferred) {
         let Self { locks, peers, statistics, .. } = self;
         let mut next = Some(first);
         while let Some(answer) = next {
-            keep(locks, peers, statistics, now, answer);
+            store_reply(locks, peers, statistics, now, answer);
             next = locks
                 .poll_answer()
                 .map(Deferred::Base)
@@ -542,7 +542,7 @@ impl<L: Locks> Hub<L> {
 
 /// Stores a reply for its connection. If the connection is gone, drops the reply and revokes its grant.
 #[inline]
-fn keep<L: Locks>(
+fn store_reply<L: Locks>(
     locks: &mut L,
     peers: &mut Peers,
     statistics: &mut Statistics,
@@ -553,7 +553,7 @@ fn keep<L: Locks>(
         Deferred::Base(answer) => statistics.count(answer.asked, answer.outcome),
         Deferred::Extended(completion) => statistics.count_status(completion.kind, &completion.status),
     }
-    if let Err(answer) = peers.keep(answer) {
+    if let Err(answer) = peers.store_reply(answer) {
         let (asked, grant) = answer.accounting();
         if let Some(grant) = grant {
             statistics.grants_taken_back += 1;

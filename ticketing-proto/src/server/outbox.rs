@@ -92,8 +92,8 @@ pub(super) struct Outbox {
 }
 
 /// A frame that is being appended.
-#[must_use = "it is a frame only once it has an end"]
-pub(super) struct Begun<'a> {
+#[must_use = "call `end` to queue the frame"]
+pub(super) struct FrameWriter<'a> {
     pub(super) bytes: &'a mut Vec<u8>,
     before: usize,
     frames: &'a mut Vec<Frame>,
@@ -101,7 +101,7 @@ pub(super) struct Begun<'a> {
     grant: Option<Grant>,
 }
 
-impl Begun<'_> {
+impl FrameWriter<'_> {
     #[inline(always)]
     pub(super) fn end(self) {
         self.frames.push(Frame::new(self.bytes.len() - self.before, self.kind, self.grant));
@@ -118,12 +118,12 @@ impl Outbox {
 
     /// Like [`push`](Self::push), but lets the caller append the bytes directly.
     #[inline(always)]
-    pub(super) fn begin(&mut self, kind: Kind, grant: Option<Grant>) -> Begun<'_> {
+    pub(super) fn begin(&mut self, kind: Kind, grant: Option<Grant>) -> FrameWriter<'_> {
         if self.frames.len() == self.frames.capacity() {
             self.grow();
         }
         let Self { bytes, frames, .. } = self;
-        Begun { before: bytes.len(), bytes, frames, kind, grant }
+        FrameWriter { before: bytes.len(), bytes, frames, kind, grant }
     }
 
     /// Reserves capacity for single frames at first, and for a batch after that.
@@ -139,26 +139,26 @@ impl Outbox {
     }
 
     /// Returns the number of untransmitted bytes.
-    pub(super) const fn owed(&self) -> usize {
+    pub(super) const fn pending_bytes(&self) -> usize {
         self.bytes.len() - self.start - self.transmitted
     }
 
     /// Returns up to [`MAX_BATCH`] frames (`FR-11`). The same bytes are offered until they are transmitted.
     pub(super) fn offer(&mut self) -> &[u8] {
-        let batch: usize = self.waiting().iter().take(MAX_BATCH).map(|frame| frame.len()).sum();
+        let batch: usize = self.pending().iter().take(MAX_BATCH).map(|frame| frame.len()).sum();
         let next = &self.bytes[self.start + self.transmitted..self.start + batch];
         self.offered = next.len();
         next
     }
 
     /// Returns the frames that are not fully transmitted.
-    fn waiting(&self) -> &[Frame] {
+    fn pending(&self) -> &[Frame] {
         &self.frames[self.first..]
     }
 
     /// Returns the grants that are not fully transmitted.
     pub(super) fn grants(&self) -> impl Iterator<Item = Grant> {
-        self.waiting().iter().filter_map(|frame| frame.grant())
+        self.pending().iter().filter_map(|frame| frame.grant())
     }
 
     /// Returns the number of frames that are not fully transmitted.
@@ -172,7 +172,7 @@ impl Outbox {
         self.transmitted += len.min(self.offered);
         self.offered = 0;
         let (mut left, mut gone, mut acquires) = (self.transmitted, 0, 0);
-        for frame in self.waiting() {
+        for frame in self.pending() {
             let Some(rest) = left.checked_sub(frame.len()) else { break };
             left = rest;
             gone += 1;
@@ -181,30 +181,30 @@ impl Outbox {
         self.first += gone;
         self.start += self.transmitted - left;
         self.transmitted = left;
-        self.give_room_back();
+        self.reclaim_capacity();
         acquires
     }
 
     /// Marks the next `len` untransmitted bytes as offered, because TLS has encrypted them.
     pub(super) fn hold(&mut self, len: usize) {
-        debug_assert!(len <= self.owed(), "more is inside TLS than is owed");
+        debug_assert!(len <= self.pending_bytes(), "TLS holds more plaintext than is pending");
         self.offered = len;
     }
 
     /// Withdraws the fully buffered frames for which `matches(kind, is_grant)` is true.
     pub(super) fn withdraw(&mut self, matches: impl FnMut(Kind, bool) -> bool) -> Withdrawn {
-        let out_of_hand = self.start + self.transmitted + self.offered;
-        self.remove(out_of_hand, matches)
+        let committed = self.start + self.transmitted + self.offered;
+        self.remove(committed, matches)
     }
 
     /// Withdraws every frame that is neither fully transmitted nor offered.
     pub(super) fn withdraw_unfinished(&mut self) -> Withdrawn {
-        let out_of_hand =
+        let committed =
             if self.offered == 0 { self.start } else { self.start + self.transmitted + self.offered };
         if self.offered == 0 {
             self.transmitted = 0;
         }
-        self.remove(out_of_hand, |_, _| true)
+        self.remove(committed, |_, _| true)
     }
 
     /// Withdraws every frame that is not fully transmitted, including offered ones. Call it after the
@@ -233,11 +233,11 @@ impl Outbox {
             true
         });
         bytes.truncate(write);
-        self.give_room_back();
+        self.reclaim_capacity();
         withdrawn
     }
 
-    fn give_room_back(&mut self) {
+    fn reclaim_capacity(&mut self) {
         if self.frames() == 0 {
             (self.start, self.first) = (0, 0);
             if !self.frames.is_empty() {
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn offering_again_offers_the_same_until_some_of_it_is_transmitted() {
+    fn offer_repeats_until_bytes_are_transmitted() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "k"), false);
         push(&mut outbox, &Reply::Error(Reason::BadKey), false);
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(outbox.handle_transmitted(5), 0);
         assert_eq!(offered(&mut outbox), all[5..]);
         assert_eq!(outbox.handle_transmitted(all.len() - 5), 1);
-        assert_eq!(outbox.owed(), 0);
+        assert_eq!(outbox.pending_bytes(), 0);
     }
 
     #[test]
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_was_offered_is_not_transmitted() {
+    fn transmitted_length_is_clamped_to_the_offer() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "k"), false);
         assert_eq!(outbox.handle_transmitted(1000), 0);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn only_frames_of_which_no_byte_was_offered_or_transmitted_are_withdrawn() {
+    fn only_fully_buffered_frames_are_withdrawn() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "a"), true);
         push(&mut outbox, &acquired(2, "b"), true);
@@ -360,54 +360,54 @@ mod tests {
         outbox.handle_transmitted(1);
         push(&mut outbox, &acquired(3, "c"), false);
         push(&mut outbox, &acquired(4, "d"), true);
-        let back = outbox.withdraw(|kind, is_grant| kind == Kind::Waiter && is_grant);
-        let tokens: Vec<u64> = back.grants.iter().map(|grant| grant.token.value()).collect();
-        assert_eq!((back.acquires, tokens), (2, alloc::vec![2, 4]));
+        let withdrawn = outbox.withdraw(|kind, is_grant| kind == Kind::Waiter && is_grant);
+        let tokens: Vec<u64> = withdrawn.grants.iter().map(|grant| grant.token.value()).collect();
+        assert_eq!((withdrawn.acquires, tokens), (2, alloc::vec![2, 4]));
         let left = encoded(&[acquired(1, "a"), acquired(3, "c")]);
         assert_eq!(offered(&mut outbox), left[1..]);
 
         push(&mut outbox, &acquired(5, "e"), true);
-        let back = outbox.withdraw(|kind, is_grant| kind == Kind::Waiter && is_grant);
-        assert_eq!(back.grants, [grant(5)]);
+        let withdrawn = outbox.withdraw(|kind, is_grant| kind == Kind::Waiter && is_grant);
+        assert_eq!(withdrawn.grants, [grant(5)]);
         assert_eq!(outbox.handle_transmitted(left.len() - 1), 2);
-        assert_eq!(outbox.owed(), 0);
+        assert_eq!(outbox.pending_bytes(), 0);
     }
 
     #[test]
-    fn a_frame_that_is_partly_transmitted_is_unfinished() {
+    fn partly_transmitted_frame_is_unfinished() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "a"), false);
         push(&mut outbox, &Reply::TimedOut { owner: Owner::new(2).expect("an owner"), key: key("b") }, false);
         assert!(!offered(&mut outbox).is_empty());
         outbox.handle_transmitted(18);
-        let back = outbox.withdraw_unfinished();
-        assert_eq!(back.acquires, 2);
-        assert_eq!(back.grants, [grant(1)]);
-        assert_eq!(outbox.owed(), 0);
+        let withdrawn = outbox.withdraw_unfinished();
+        assert_eq!(withdrawn.acquires, 2);
+        assert_eq!(withdrawn.grants, [grant(1)]);
+        assert_eq!(outbox.pending_bytes(), 0);
     }
 
     #[test]
-    fn what_was_offered_is_unfinished_only_once_the_transport_is_gone() {
+    fn offered_frames_are_withdrawn_only_on_disconnect() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "a"), false);
         assert!(!offered(&mut outbox).is_empty());
         push(&mut outbox, &acquired(2, "b"), false);
         assert_eq!(outbox.withdraw_unfinished().grants.len(), 1);
-        assert_eq!(outbox.owed(), encoded(&[acquired(1, "a")]).len());
-        let back = outbox.withdraw_all();
-        assert_eq!(back.grants, [grant(1)]);
-        assert_eq!(outbox.owed(), 0);
+        assert_eq!(outbox.pending_bytes(), encoded(&[acquired(1, "a")]).len());
+        let withdrawn = outbox.withdraw_all();
+        assert_eq!(withdrawn.grants, [grant(1)]);
+        assert_eq!(outbox.pending_bytes(), 0);
     }
 
     #[test]
-    fn room_is_given_back_after_a_burst_and_kept_for_single_replies() {
+    fn capacity_is_freed_after_a_burst_and_kept_for_single_replies() {
         let mut outbox = Outbox::default();
         for number in 1..=5000 {
             push(&mut outbox, &acquired(number, "k"), false);
         }
         assert!(outbox.bytes.capacity() > 64 * 1024);
         let mut acquires = 0;
-        while outbox.owed() > 0 {
+        while outbox.pending_bytes() > 0 {
             let len = offered(&mut outbox).len();
             acquires += outbox.handle_transmitted(len);
         }

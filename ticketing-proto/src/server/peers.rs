@@ -45,7 +45,7 @@ const KEPT_SLOTS: usize = 1024;
 pub(super) struct Peers {
     peers: BTreeMap<ConnectionId, Peer>,
     unauthenticated: usize,
-    waiting: Waiting,
+    replies: ReplySlab,
     /// The request IDs of removed waiters, until their connection is updated.
     left: BTreeMap<ConnectionId, Vec<u64>>,
     /// The number of connections that need an update, which includes all with a stored reply.
@@ -61,12 +61,12 @@ struct Peer {
     first: u32,
     last: u32,
     is_authenticated: bool,
-    is_to_wake: bool,
+    needs_update: bool,
 }
 
 /// A slab of deferred replies, shared by all connections.
 #[derive(Default, Debug)]
-struct Waiting {
+struct ReplySlab {
     slots: Vec<Slot>,
     /// The head of the free list.
     free: Option<u32>,
@@ -90,7 +90,7 @@ impl Peers {
 
     /// Registers an unauthenticated connection.
     pub(super) fn open(&mut self, id: ConnectionId) {
-        let peer = Peer { first: NONE, last: NONE, is_authenticated: false, is_to_wake: false };
+        let peer = Peer { first: NONE, last: NONE, is_authenticated: false, needs_update: false };
         self.peers.insert(id, peer);
         self.unauthenticated += 1;
     }
@@ -109,25 +109,25 @@ impl Peers {
         if let Some(peer) = self.peers.remove(&id) {
             debug_assert_eq!(peer.first, NONE);
             self.left.remove(&id);
-            self.to_wake -= usize::from(peer.is_to_wake);
+            self.to_wake -= usize::from(peer.needs_update);
             self.unauthenticated -= usize::from(!peer.is_authenticated);
         }
     }
 
     /// Stores a reply and wakes its connection. Returns the reply if the connection is gone.
     #[inline]
-    pub(super) fn keep(&mut self, answer: Deferred) -> Result<(), Deferred> {
+    pub(super) fn store_reply(&mut self, answer: Deferred) -> Result<(), Deferred> {
         let id = answer.connection();
         let Some(peer) = self.peers.get_mut(&id) else { return Err(answer) };
-        if !core::mem::replace(&mut peer.is_to_wake, true) {
+        if !core::mem::replace(&mut peer.needs_update, true) {
             self.to_wake += 1;
             self.wake.push_back(id);
         }
-        let at = self.waiting.insert(answer);
+        let at = self.replies.insert(answer);
         if peer.first == NONE {
             peer.first = at;
         } else {
-            self.waiting.link(peer.last, at);
+            self.replies.link(peer.last, at);
         }
         peer.last = at;
         Ok(())
@@ -141,9 +141,9 @@ impl Peers {
             return Vec::new();
         }
         let Some(peer) = self.peers.get_mut(&id) else { return Vec::new() };
-        self.to_wake -= usize::from(core::mem::take(&mut peer.is_to_wake));
+        self.to_wake -= usize::from(core::mem::take(&mut peer.needs_update));
         let mut next = core::mem::replace(&mut peer.first, NONE);
-        while let Some((answer, following)) = self.waiting.remove(next) {
+        while let Some((answer, following)) = self.replies.remove(next) {
             give(&answer);
             next = following;
         }
@@ -164,7 +164,7 @@ impl Peers {
 
     pub(super) fn wake_all(&mut self) {
         for (&id, peer) in &mut self.peers {
-            if !core::mem::replace(&mut peer.is_to_wake, true) {
+            if !core::mem::replace(&mut peer.needs_update, true) {
                 self.to_wake += 1;
                 self.wake.push_back(id);
             }
@@ -172,7 +172,7 @@ impl Peers {
     }
 
     /// Iterates in ID order over the connections after `id`, with whether each is authenticated.
-    pub(super) fn behind(&self, id: Option<ConnectionId>) -> impl Iterator<Item = (ConnectionId, bool)> {
+    pub(super) fn after(&self, id: Option<ConnectionId>) -> impl Iterator<Item = (ConnectionId, bool)> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         self.peers.range((from, Bound::Unbounded)).map(|(&id, peer)| (id, peer.is_authenticated))
     }
@@ -181,14 +181,14 @@ impl Peers {
     pub(super) fn poll_wake(&mut self) -> Option<ConnectionId> {
         loop {
             let id = self.wake.pop_front()?;
-            if self.peers.get(&id).is_some_and(|peer| peer.is_to_wake) {
+            if self.peers.get(&id).is_some_and(|peer| peer.needs_update) {
                 return Some(id);
             }
         }
     }
 }
 
-impl Waiting {
+impl ReplySlab {
     #[inline]
     fn insert(&mut self, answer: Deferred) -> u32 {
         self.len += 1;
@@ -264,12 +264,12 @@ mod tests {
         }
         for round in 0..10 {
             for id in 1..=4 {
-                peers.keep(answer(1, id)).unwrap();
-                peers.keep(answer(2, 10 + id)).unwrap();
+                peers.store_reply(answer(1, id)).unwrap();
+                peers.store_reply(answer(2, 10 + id)).unwrap();
             }
             assert_eq!(delivered(&mut peers, 1), [1, 2, 3, 4]);
-            peers.keep(answer(3, 21)).unwrap();
-            peers.keep(answer(1, 5)).unwrap();
+            peers.store_reply(answer(3, 21)).unwrap();
+            peers.store_reply(answer(1, 5)).unwrap();
             assert_eq!(delivered(&mut peers, 2), [11, 12, 13, 14]);
             assert_eq!(delivered(&mut peers, 1), [5]);
             assert_eq!(delivered(&mut peers, 1), []);
@@ -277,12 +277,12 @@ mod tests {
                 assert_eq!(delivered(&mut peers, 3), vec![21; 1 + usize::from(round > 0)]);
             }
         }
-        assert!(peers.waiting.slots.len() <= 10, "slots are used again");
-        assert_eq!(peers.keep(answer(4, 1)), Err(answer(4, 1)));
+        assert!(peers.replies.slots.len() <= 10, "slots are reused");
+        assert_eq!(peers.store_reply(answer(4, 1)), Err(answer(4, 1)));
     }
 
     #[test]
-    fn one_who_is_to_be_woken_is_so_until_it_is_updated_or_is_gone() {
+    fn connection_is_woken_once_until_updated_or_closed() {
         let mut peers = Peers::default();
         let [first, second] = [1, 2].map(ConnectionId::new);
         peers.open(first);
@@ -293,36 +293,36 @@ mod tests {
             [Some(first), Some(second), None]
         );
         peers.wake_all();
-        peers.keep(answer(1, 1)).unwrap();
-        assert_eq!(peers.poll_wake(), None, "they are known to be woken");
+        peers.store_reply(answer(1, 1)).unwrap();
+        assert_eq!(peers.poll_wake(), None, "both were already woken");
         assert_eq!(delivered(&mut peers, 1), [1]);
         assert_eq!(peers.to_wake, 1);
         peers.close(second);
         assert_eq!(peers.to_wake, 0);
-        peers.keep(answer(1, 2)).unwrap();
+        peers.store_reply(answer(1, 2)).unwrap();
         assert_eq!((peers.poll_wake(), delivered(&mut peers, 1)), (Some(first), vec![2]));
         assert_eq!(peers.to_wake, 0);
     }
 
     #[test]
-    fn a_page_begins_behind_the_last_one_that_was_seen() {
+    fn paging_resumes_after_the_last_id() {
         let mut peers = Peers::default();
         let id = ConnectionId::new;
         [1, 2, 4].into_iter().for_each(|at| peers.open(id(at)));
         peers.authenticated(id(2));
-        assert!(peers.behind(None).take(2).eq([(id(1), false), (id(2), true)]));
+        assert!(peers.after(None).take(2).eq([(id(1), false), (id(2), true)]));
         peers.close(id(2));
-        assert!(peers.behind(Some(id(2))).eq([(id(4), false)]), "one that is gone has its place");
+        assert!(peers.after(Some(id(2))).eq([(id(4), false)]), "a closed ID is a valid cursor");
     }
 
     #[test]
-    fn the_memory_of_a_burst_is_given_back() {
+    fn memory_is_freed_after_a_burst() {
         let mut peers = Peers::default();
         peers.open(ConnectionId::new(1));
         for id in 1..=100_000 {
-            peers.keep(answer(1, id)).unwrap();
+            peers.store_reply(answer(1, id)).unwrap();
         }
         assert_eq!(delivered(&mut peers, 1).len(), 100_000);
-        assert!(peers.waiting.slots.capacity() <= KEPT_SLOTS);
+        assert!(peers.replies.slots.capacity() <= KEPT_SLOTS);
     }
 }

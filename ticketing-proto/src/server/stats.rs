@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_by_reason_are_in_the_order_of_the_reasons() {
+    fn all_arrays_are_in_discriminant_order() {
         for (at, reason) in Reason::ALL.into_iter().enumerate() {
             assert_eq!(reason as usize, at);
         }

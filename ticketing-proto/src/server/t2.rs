@@ -38,8 +38,8 @@ impl Requests {
 impl Codec for Requests {
     type Set<'a> = Infallible;
 
-    const REFUSES_SINGLY: bool = false;
-    const ASKS_AGAIN: bool = true;
+    const REJECTS_PER_REQUEST: bool = false;
+    const RETRIES_BY_ID: bool = true;
 
     #[inline]
     fn next<'a, 'i: 'a>(
@@ -67,7 +67,7 @@ impl Codec for Requests {
         }))
     }
 
-    fn is_inside_request(&self) -> bool {
+    fn is_mid_frame(&self) -> bool {
         self.decoder.is_mid_frame()
     }
 

@@ -86,8 +86,8 @@ impl Requests {
 impl Codec for Requests {
     type Set<'a> = Infallible;
 
-    const REFUSES_SINGLY: bool = false;
-    const ASKS_AGAIN: bool = false;
+    const REJECTS_PER_REQUEST: bool = false;
+    const RETRIES_BY_ID: bool = false;
 
     #[inline]
     fn next<'a, 'i: 'a>(
@@ -115,7 +115,7 @@ impl Codec for Requests {
         }
     }
 
-    fn is_inside_request(&self) -> bool {
+    fn is_mid_frame(&self) -> bool {
         self.0.is_mid_frame()
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Handshake {
 
 impl Handshake {
     pub(super) fn new(nonce: &[u8; NONCE_LEN], place: Place) -> Self {
-        let nonce = *nonce.first_chunk().expect("it is longer than this wire's");
+        let nonce = *nonce.first_chunk().expect("a V3 nonce is shorter than NONCE_LEN");
         Self { greeting: Greeting::new(place, nonce), proof: [0; PROOF_LEN], len: 0 }
     }
 
@@ -64,7 +64,7 @@ impl Handshake {
             }
             // A rejected client never reconnects. This one may have the right secret and an outdated node
             // list, so close silently.
-            None if self.greeting.is_of_node() => Err(CloseReason::OtherCluster),
+            None if self.greeting.is_cluster_node() => Err(CloseReason::OtherCluster),
             None => Err(CloseReason::AuthFailed),
         }
     }
@@ -86,8 +86,8 @@ impl Requests {
 impl Codec for Requests {
     type Set<'a> = Keys<'a>;
 
-    const REFUSES_SINGLY: bool = true;
-    const ASKS_AGAIN: bool = false;
+    const REJECTS_PER_REQUEST: bool = true;
+    const RETRIES_BY_ID: bool = false;
 
     #[inline]
     fn next<'a, 'i: 'a>(
@@ -127,7 +127,7 @@ impl Codec for Requests {
         }))
     }
 
-    fn is_inside_request(&self) -> bool {
+    fn is_mid_frame(&self) -> bool {
         self.decoder.is_mid_frame()
     }
 

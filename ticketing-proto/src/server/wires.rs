@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::exchange::{Leader, Standing};
+use super::exchange::{Leader, WireRole};
 use super::role::Role;
 use crate::limits::{LeaseSecs, MAX_LEASE};
 use crate::wire::v3::{NO_SLOT, Place};
@@ -94,12 +94,12 @@ impl Wires {
 
     /// Translates `role` for clients of `wire`. A leader that the protocol cannot identify becomes
     /// `NoLeader`.
-    pub(super) fn standing<'a>(&'a self, wire: Wire, role: &'a Role) -> Standing<'a> {
+    pub(super) fn wire_role<'a>(&'a self, wire: Wire, role: &'a Role) -> WireRole<'a> {
         match role {
-            Role::Active => Standing::Active,
-            Role::NotActive => Standing::NotActive,
-            Role::NoLeader => Standing::NoLeader,
-            Role::Moved { leader } => self.leader(wire, leader).map_or(Standing::NoLeader, Standing::Moved),
+            Role::Active => WireRole::Active,
+            Role::NotActive => WireRole::NotActive,
+            Role::NoLeader => WireRole::NoLeader,
+            Role::Moved { leader } => self.leader(wire, leader).map_or(WireRole::NoLeader, WireRole::Moved),
         }
     }
 
@@ -113,7 +113,7 @@ impl Wires {
     }
 
     /// Returns how this node, with the text-protocol `address`, announces itself as the leader.
-    pub(super) fn this<'a>(&'a self, wire: Wire, address: Option<&'a str>) -> Option<Leader<'a>> {
+    pub(super) fn this_node<'a>(&'a self, wire: Wire, address: Option<&'a str>) -> Option<Leader<'a>> {
         self.leader(wire, address?)
     }
 }

@@ -51,7 +51,7 @@ impl Stage {
         match *self {}
     }
 
-    pub(crate) const fn owed(&self) -> usize {
+    pub(crate) const fn pending_bytes(&self) -> usize {
         match *self {}
     }
 

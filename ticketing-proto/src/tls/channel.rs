@@ -78,18 +78,18 @@ impl Channel {
     }
 
     /// Returns the number of bytes left to transmit, given `frames` bytes of undelivered plaintext.
-    pub(crate) fn owed(&self, frames: usize) -> usize {
+    pub(crate) fn pending_bytes(&self, frames: usize) -> usize {
         match &self.0 {
             None => frames,
             // The remaining plaintext will never be encrypted.
-            Some(stage) if stage.has_failed() => stage.owed(),
-            Some(stage) => frames - stage.plain() + stage.owed(),
+            Some(stage) if stage.has_failed() => stage.pending_bytes(),
+            Some(stage) => frames - stage.plain() + stage.pending_bytes(),
         }
     }
 
     /// Returns whether ciphertext is pending.
     pub(crate) fn has_output(&self) -> bool {
-        self.0.as_ref().is_some_and(|stage| stage.owed() > 0)
+        self.0.as_ref().is_some_and(|stage| stage.pending_bytes() > 0)
     }
 
     /// Queues `close_notify`. No frames may follow.

@@ -86,7 +86,7 @@ pub(crate) struct Opening<'a> {
 
 /// The reason a TLS stream ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "without TLS nothing ends inside of it"))]
+#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only constructed with the `tls` feature"))]
 pub(crate) enum End {
     /// The peer sent `close_notify`.
     Closed,

@@ -50,7 +50,7 @@ impl Stage {
     pub(crate) fn server(tls: &ServerTls) -> Box<Self> {
         let config = tls.config();
         let connection =
-            ServerConnection::new(Arc::clone(config)).expect("the configuration was tried before");
+            ServerConnection::new(Arc::clone(config)).expect("`ServerTls::new` validated the configuration");
         Self::new(connection.into(), config.max_fragment_size)
     }
 
@@ -101,7 +101,7 @@ impl Stage {
         self.collect();
         if plain.len() > given || (was_handshaking && !self.tls.is_handshaking()) {
             // rustls buffered a partial record or flight. An empty read makes it shrink that buffer.
-            let _ = self.tls.read_tls(&mut Nothing);
+            let _ = self.tls.read_tls(&mut EmptyReader);
         }
         Opening { plain: plain.into(), end }
     }
@@ -132,7 +132,7 @@ impl Stage {
 
     /// Appends all pending ciphertext. The same bytes are repeated until [`take`](Self::take).
     pub(crate) fn show(&mut self, out: &mut Vec<u8>) {
-        if self.owed() > 0 {
+        if self.pending_bytes() > 0 {
             out.extend_from_slice(&self.sealed[self.taken..]);
             self.shown = self.sealed.len();
         }
@@ -158,7 +158,7 @@ impl Stage {
     }
 
     /// Returns the number of untransmitted ciphertext bytes.
-    pub(crate) const fn owed(&self) -> usize {
+    pub(crate) const fn pending_bytes(&self) -> usize {
         self.sealed.len() - self.taken
     }
 
@@ -208,7 +208,7 @@ impl Stage {
     /// Moves rustls's pending output to `sealed`.
     fn collect(&mut self) {
         while self.tls.wants_write() {
-            self.tls.write_tls(&mut self.sealed).expect("a vector takes all bytes");
+            self.tls.write_tls(&mut self.sealed).expect("writing to a Vec cannot fail");
         }
         if self.is_abandoned {
             self.sealed = Vec::new();
@@ -220,7 +220,7 @@ impl fmt::Debug for Stage {
     /// Omits keys and data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stage")
-            .field("owed", &self.owed())
+            .field("owed", &self.pending_bytes())
             .field("plain", &self.plain)
             .field("is_closed", &self.is_closed)
             .field("has_failed", &self.has_failed)
@@ -229,9 +229,9 @@ impl fmt::Debug for Stage {
 }
 
 /// A reader that always returns `WouldBlock`.
-struct Nothing;
+struct EmptyReader;
 
-impl Read for Nothing {
+impl Read for EmptyReader {
     fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }

@@ -176,8 +176,8 @@ impl LineDecoder {
         let lf = input.iter().position(|&byte| byte == b'\n');
         let part = input.get(..lf.unwrap_or(input.len())).unwrap_or_default();
         let end = self.len.saturating_add(part.len());
-        let room = self.line.get_mut(self.len..).unwrap_or_default();
-        room.iter_mut().zip(part).for_each(|(room, &byte)| *room = byte);
+        let dest = self.line.get_mut(self.len..).unwrap_or_default();
+        dest.iter_mut().zip(part).for_each(|(dest, &byte)| *dest = byte);
         self.len = end.min(MAX_FRAME_LEN);
         if self.failed || end > MAX_FRAME_LEN {
             self.failed = true;

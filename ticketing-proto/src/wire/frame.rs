@@ -73,7 +73,7 @@ pub struct Frame<'a, D> {
     pub header: &'a [u8],
     /// The bytes between the fixed header and the LF.
     pub body: &'a [u8],
-    /// Whether [`scan::first_odd`] finds nothing in the body.
+    /// Whether [`scan::first_non_plain`] finds nothing in the body.
     is_plain: bool,
     direction: PhantomData<fn() -> D>,
 }
@@ -85,13 +85,13 @@ impl<'a, D: Direction> Frame<'a, D> {
         let (&op, rest) = bytes.split_first()?;
         // The binary header may contain LF (`FR-2`), so the search starts after it.
         let (header, rest) = rest.split_at_checked(D::header_len(op)?)?;
-        let odd = scan::first_odd(rest)?;
-        let (body, rest) = rest.split_at_checked(odd)?;
+        let non_plain = scan::first_non_plain(rest)?;
+        let (body, rest) = rest.split_at_checked(non_plain)?;
         match rest.split_first()? {
-            (&LF, rest) if header.len().saturating_add(odd) < MAX_FRAME_LEN => {
+            (&LF, rest) if header.len().saturating_add(non_plain) < MAX_FRAME_LEN => {
                 Some((Self { op, header, body, is_plain: true, direction: PhantomData }, rest))
             }
-            _ => Self::split_odd(bytes, header.len()),
+            _ => Self::split_non_plain(bytes, header.len()),
         }
     }
 }
@@ -99,7 +99,7 @@ impl<'a, D: Direction> Frame<'a, D> {
 impl<'a, D> Frame<'a, D> {
     /// The slow path of `split`, for a body that is not plain ASCII.
     #[cold]
-    fn split_odd(bytes: &'a [u8], header_len: usize) -> Option<(Self, &'a [u8])> {
+    fn split_non_plain(bytes: &'a [u8], header_len: usize) -> Option<(Self, &'a [u8])> {
         let (&op, rest) = bytes.split_first()?;
         let (header, rest) = rest.split_at_checked(header_len)?;
         let (body, rest) = rest.split_at_checked(scan::position(rest, LF)?)?;
@@ -127,7 +127,7 @@ pub struct Decoder<D> {
     len: u8,
     /// Whether `carry` holds a frame that was already returned.
     spent: bool,
-    fault: Option<Fault>,
+    fault: Option<CompactError>,
     direction: PhantomData<fn() -> D>,
 }
 
@@ -135,7 +135,7 @@ const _: () = assert!(MAX_FRAME_LEN < u8::MAX as usize);
 
 /// A compact [`DecodeError`], which keeps the per-connection decoder small.
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum CompactError {
     UnknownOp(u8),
     LineTooLong,
     /// The decoder's `len` is the truncated length.
@@ -168,14 +168,14 @@ impl<D: Direction> Decoder<D> {
             frame
         } else {
             // Destructuring here lets the fast path keep its frame in registers.
-            let Some(frame) = self.next_of_any(input)? else { return Ok(None) };
+            let Some(frame) = self.next_slow(input)? else { return Ok(None) };
             frame
         };
         Ok(Some(frame))
     }
 
     #[inline(never)]
-    fn next_of_any<'a, 'input: 'a>(
+    fn next_slow<'a, 'input: 'a>(
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, D>>, DecodeError> {
@@ -201,7 +201,7 @@ impl<D: Direction> Decoder<D> {
     /// Returns [`DecodeError::Truncated`] for a partial frame, or the decoder's earlier error.
     pub fn finish(&mut self) -> Result<(), DecodeError> {
         if self.fault.is_none() && self.is_mid_frame() {
-            self.fault = Some(Fault::Truncated);
+            self.fault = Some(CompactError::Truncated);
         }
         self.fault.map_or(Ok(()), |fault| Err(self.error(fault)))
     }
@@ -246,39 +246,39 @@ impl<D: Direction> Decoder<D> {
     }
 
     /// Returns the index of the frame's LF, if received. The first `known` bytes were already searched.
-    fn find_end(bytes: &[u8], known: usize) -> Result<Option<usize>, Fault> {
+    fn find_end(bytes: &[u8], known: usize) -> Result<Option<usize>, CompactError> {
         let Some(&op) = bytes.first() else { return Ok(None) };
-        let header_len = D::header_len(op).ok_or(Fault::UnknownOp(op))?;
+        let header_len = D::header_len(op).ok_or(CompactError::UnknownOp(op))?;
         let from = header_len.saturating_add(1).max(known);
         let window = bytes.get(from..bytes.len().min(MAX_FRAME_LEN.saturating_add(1))).unwrap_or_default();
         match scan::position(window, LF) {
             Some(at) => Ok(Some(from.saturating_add(at))),
-            None if bytes.len() > MAX_FRAME_LEN => Err(Fault::LineTooLong),
+            None if bytes.len() > MAX_FRAME_LEN => Err(CompactError::LineTooLong),
             None => Ok(None),
         }
     }
 
     /// Buffers as much of `bytes` as fits, and returns that length.
     fn carry(&mut self, bytes: &[u8]) -> usize {
-        let room = self.carry.get_mut(usize::from(self.len)..).unwrap_or_default();
-        let taken = room.len().min(bytes.len());
-        room.iter_mut().zip(bytes).for_each(|(room, &byte)| *room = byte);
+        let dest = self.carry.get_mut(usize::from(self.len)..).unwrap_or_default();
+        let taken = dest.len().min(bytes.len());
+        dest.iter_mut().zip(bytes).for_each(|(dest, &byte)| *dest = byte);
         self.len = self.len.saturating_add(taken as u8);
         taken
     }
 
     #[cold]
-    fn fail(&mut self, fault: Fault) -> DecodeError {
+    fn fail(&mut self, fault: CompactError) -> DecodeError {
         self.fault = Some(fault);
         self.error(fault)
     }
 
     #[cold]
-    fn error(&self, fault: Fault) -> DecodeError {
+    fn error(&self, fault: CompactError) -> DecodeError {
         match fault {
-            Fault::UnknownOp(op) => DecodeError::UnknownOp { op },
-            Fault::LineTooLong => DecodeError::LineTooLong,
-            Fault::Truncated => DecodeError::Truncated { len: self.len.into() },
+            CompactError::UnknownOp(op) => DecodeError::UnknownOp { op },
+            CompactError::LineTooLong => DecodeError::LineTooLong,
+            CompactError::Truncated => DecodeError::Truncated { len: self.len.into() },
         }
     }
 }

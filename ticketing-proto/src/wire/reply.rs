@@ -103,7 +103,7 @@ impl<'a> Reply<'a> {
             (b'L', _) if body.is_empty() => Ok(Self::LeaderChanged { leader: None }),
             (b'L', _) => Ok(Self::LeaderChanged { leader: Some(address(body)?) }),
             (b'E', _) => Reason::from_bytes(body).map(Self::Error).ok_or(MalformedReply::UnknownReason),
-            _ => unreachable!("a decoder of replies gives no other op"),
+            _ => unreachable!("the decoder rejects other ops"),
         }
     }
 

@@ -109,7 +109,7 @@ impl<'a> Request<'a> {
                 token: u64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
                 key: frame.key()?,
             })),
-            _ => unreachable!("a decoder of requests gives headers of 10 or 8 bytes"),
+            _ => unreachable!("request headers have 10 or 8 bytes"),
         }
     }
 

@@ -74,7 +74,7 @@ impl<'a> Request<'a> {
                 let key = frame.key().map_err(|fault| refused(false, token, Some(fault)))?;
                 Ok(Self::Release(Release { token, key }))
             }
-            _ => unreachable!("a decoder of these requests gives headers of 12 or 8 bytes"),
+            _ => unreachable!("T2 request headers have 12 or 8 bytes"),
         }
     }
 }

@@ -20,7 +20,7 @@ pub(crate) enum Act {
     Data(usize, Vec<u8>),
     Eof(usize),
     Disconnect(usize),
-    Show(usize),
+    Poll(usize),
     /// Reports a write of this length, even if nothing was polled.
     Report(usize, usize),
     Timeout,
@@ -95,21 +95,21 @@ pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
             Act::Data(at, data) => server.handle_data(now, pick(at), &data),
             Act::Eof(at) => server.handle_eof(now, pick(at)),
             Act::Disconnect(at) => server.handle_disconnected(now, pick(at)),
-            Act::Show(at) => {
+            Act::Poll(at) => {
                 if server.wants_unacknowledged(now, pick(at)) {
                     server.handle_unacknowledged(now, pick(at), at);
                 }
-                let mut shown = Vec::new();
-                let any = server.poll_transmit(pick(at), &mut shown);
-                assert_eq!(any, !shown.is_empty());
-                assert!(shown.len() <= MAX_BATCH * (MAX_FRAME_LEN + 1));
-                offer = Some((pick(at), shown));
+                let mut polled = Vec::new();
+                let any = server.poll_transmit(pick(at), &mut polled);
+                assert_eq!(any, !polled.is_empty());
+                assert!(polled.len() <= MAX_BATCH * (MAX_FRAME_LEN + 1));
+                offer = Some((pick(at), polled));
             }
             Act::Report(at, len) => {
                 let inbox = inboxes.entry(pick(at)).or_default();
                 match offered.filter(|&(id, _)| id == pick(at)) {
-                    Some((_, shown)) if len == 0 || !shown.is_empty() => {
-                        inbox.read(&shown[..len.min(shown.len())], &mut tokens);
+                    Some((_, polled)) if len == 0 || !polled.is_empty() => {
+                        inbox.read(&polled[..len.min(polled.len())], &mut tokens);
                     }
                     _ => inbox.is_lost = true,
                 }

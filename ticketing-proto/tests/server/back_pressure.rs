@@ -14,11 +14,11 @@ fn releases(count: u64) -> (Vec<u8>, Vec<u8>) {
 }
 
 #[test]
-fn r01_a_peer_that_does_not_read_is_not_read_once_64_kib_are_owed_and_closed_after_10_s() {
+fn r01_non_reading_client_is_paused_at_64_kib_and_closed_after_10_s() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let (requests, _) = releases(20_000);
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.write(peer, &requests);
     let read = requests.len() - rig.unread(peer);
     // Requests and replies of this kind have the same length.
@@ -28,7 +28,7 @@ fn r01_a_peer_that_does_not_read_is_not_read_once_64_kib_are_owed_and_closed_aft
     rig.advance(millis(1));
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::WriteStalled));
     assert_eq!(requests.len() - rig.unread(peer), read);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -36,20 +36,20 @@ fn r01_a_peer_that_reads_late_gets_every_reply() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let (requests, replies) = releases(20_000);
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.write(peer, &requests);
     rig.advance(secs(5));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert_eq!(rig.unread(peer), 0);
     assert!(rig.take(peer) == replies, "each reply once, in order");
     rig.expect_quiet(peer);
 }
 
 #[test]
-fn r01_a_peer_that_asks_ends_and_never_reads_is_closed_after_10_s() {
+fn r01_half_closed_client_that_never_reads_is_closed_after_10_s() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     let begun = rig.now;
     rig.write(peer, &releases(20_000).0);
     rig.write_eof(peer);
@@ -58,50 +58,50 @@ fn r01_a_peer_that_asks_ends_and_never_reads_is_closed_after_10_s() {
 }
 
 #[test]
-fn ad_5_reading_stops_at_64_kib_and_goes_on_below_half_of_that() {
+fn ad_5_reading_pauses_at_64_kib_and_resumes_below_32_kib() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     // Each reply has 16 bytes.
     let request = release(0, "6bytes");
     rig.write(peer, &request.repeat(MAX_OWED / 16 - 1));
     assert!(rig.server.wants_read(peer));
     rig.write(peer, &request);
-    assert!(!rig.server.wants_read(peer), "exactly 64 KiB are owed");
-    rig.set_room(peer, MAX_OWED / 2);
-    assert!(!rig.server.wants_read(peer), "exactly half is owed");
-    rig.set_room(peer, 1);
+    assert!(!rig.server.wants_read(peer), "exactly 64 KiB are pending");
+    rig.set_capacity(peer, MAX_OWED / 2);
+    assert!(!rig.server.wants_read(peer), "exactly 32 KiB are pending");
+    rig.set_capacity(peer, 1);
     assert!(rig.server.wants_read(peer));
 }
 
 #[test]
-fn ad_6_every_byte_taken_gives_10_s_more() {
+fn ad_6_write_progress_resets_the_stall_timer() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &acquire(0, 250, 1, "k"));
     for _ in 0..3 {
         rig.advance(millis(9_999));
         assert!(rig.is_open(peer));
-        rig.set_room(peer, 1);
+        rig.set_capacity(peer, 1);
     }
     rig.advance(millis(9_999));
     assert!(rig.is_open(peer));
     rig.advance(millis(1));
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::WriteStalled));
-    assert_eq!(rig.server.hub().usage().keys.used, 0, "nobody keeps a key by not reading");
-    rig.expect_nothing_left();
+    assert_eq!(rig.server.hub().usage().keys.used, 0, "the undelivered grant is revoked");
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn ad_6_trying_to_send_gives_no_time() {
+fn ad_6_empty_write_does_not_reset_the_stall_timer() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &release(1, "k"));
     for _ in 0..9 {
         rig.advance(secs(1));
-        rig.set_room(peer, 0);
+        rig.set_capacity(peer, 0);
     }
     assert!(rig.is_open(peer));
     rig.advance(secs(1));
@@ -109,7 +109,7 @@ fn ad_6_trying_to_send_gives_no_time() {
 }
 
 #[test]
-fn ad_6_a_peer_that_is_owed_nothing_may_be_quiet_for_ever() {
+fn ad_6_idle_client_without_pending_output_never_times_out() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, &acquire(0, 1, 1, "k"));
@@ -119,10 +119,10 @@ fn ad_6_a_peer_that_is_owed_nothing_may_be_quiet_for_ever() {
 }
 
 #[test]
-fn ad_6_replies_that_come_later_do_not_extend_the_time_of_those_that_are_owed() {
+fn ad_6_new_replies_do_not_reset_the_stall_timer() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     for _ in 0..9 {
         rig.send(peer, &release(1, "k"));
         rig.advance(secs(1));
@@ -133,47 +133,47 @@ fn ad_6_replies_that_come_later_do_not_extend_the_time_of_those_that_are_owed() 
 }
 
 #[test]
-fn ad_6_a_waiters_place_is_free_again_when_its_connection_is_closed_for_not_reading() {
+fn ad_6_write_stall_removes_waiters_and_revokes_grants() {
     let mut rig = Rig::new();
     let [holder, peer, next] = [(); 3].map(|()| rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &[acquire(255, 250, 2, "k"), acquire(0, 250, 3, "l")].concat());
     rig.send(next, &[acquire(255, 250, 4, "k"), acquire(255, 250, 5, "l")].concat());
     rig.advance(secs(10));
     assert_eq!(rig.take(next), acquired(3, 5, "l"));
     rig.send(holder, &release(1, "k"));
     assert_eq!(rig.take(next), acquired(4, 4, "k"));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn fr_6_the_clock_of_a_frame_stands_while_the_server_does_not_read() {
+fn fr_6_frame_timer_pauses_with_reading() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let (requests, replies) = releases(10_000);
     let begun = acquire(0, 5, 1, "k");
     rig.send(peer, &begun[..4]);
     rig.advance(secs(3));
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     // Complete one frame and start another, so that reading pauses mid-frame.
     rig.send(peer, &[&begun[4..], &requests, &begun[..4]].concat());
     assert!(!rig.server.wants_read(peer));
     rig.advance(secs(9));
     assert!(rig.is_open(peer));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert_eq!(rig.take(peer), [acquired(1, 1, "k"), replies].concat());
     rig.advance(millis(4_999));
-    assert!(rig.is_open(peer), "it has its 5 s");
+    assert!(rig.is_open(peer), "the frame has its full 5 s");
     rig.advance(millis(1));
-    rig.expect_end(peer, &error(Reason::BadRequest));
+    rig.expect_close(peer, &error(Reason::BadRequest));
 }
 
 #[test]
-fn fr_6_the_clock_goes_on_where_it_stood() {
+fn fr_6_frame_timer_resumes_with_its_remaining_time() {
     let mut rig = Rig::new();
     let [holder, peer] = [(); 2].map(|()| rig.login());
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     let key = "k".repeat(128);
     rig.send(holder, &acquire(0, 3, 1, &key));
     // The timeouts of these waiters produce enough output to pause reading without further input.
@@ -183,14 +183,14 @@ fn fr_6_the_clock_goes_on_where_it_stood() {
     rig.advance(secs(1));
     rig.send(peer, b"A");
     rig.advance(secs(1));
-    assert!(!rig.server.wants_read(peer), "500 times T");
+    assert!(!rig.server.wants_read(peer), "500 timeouts pause reading");
     rig.advance(secs(9));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert_eq!(rig.take(peer).len(), 500 * timed_out(1, &key).len());
     rig.advance(millis(3_999));
     assert!(rig.is_open(peer), "1 s of 5 was used");
     rig.advance(millis(1));
-    rig.expect_end(peer, &error(Reason::BadRequest));
+    rig.expect_close(peer, &error(Reason::BadRequest));
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn one_batch_has_at_most_64_replies() {
 }
 
 #[test]
-fn r03_one_call_handles_a_bounded_number_of_timeouts_and_the_rest_is_due_at_once() {
+fn r03_connection_timeouts_are_handled_in_bounded_batches() {
     let limits = Limits { unauthenticated: 5000, ..Limits::default() };
     let mut rig = Rig::with_limits(limits);
     for _ in 0..5000 {
@@ -233,7 +233,7 @@ fn r03_one_call_handles_a_bounded_number_of_timeouts_and_the_rest_is_due_at_once
 }
 
 #[test]
-fn r03_one_call_ends_a_bounded_number_of_leases_and_the_rest_is_due_at_once() {
+fn r03_leases_expire_in_bounded_batches() {
     const LOCKS: u64 = 3000;
     let mut rig = Rig::new();
     let holder = rig.login();
@@ -253,11 +253,11 @@ fn r03_one_call_ends_a_bounded_number_of_leases_and_the_rest_is_due_at_once() {
         assert!((1..=1100).contains(&granted), "{granted} grants in one call");
         left -= granted;
     }
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn r03_floods_of_one_connection_delay_no_reply_of_another() {
+fn r03_flood_on_one_connection_does_not_delay_another() {
     let mut rig = Rig::new();
     let [keep_alives, requests, waiter] = [(); 3].map(|()| rig.login());
     rig.send(requests, &acquire(0, 3, 1, "k"));

@@ -111,7 +111,7 @@ fn an_empty_shared_secret_admits_no_client_once_there_are_credentials() {
         let mut rig = Rig::new();
         let anonymous = rig.login();
         reload(&mut rig, "", entries);
-        rig.expect_end(anonymous, &base::error(Reason::NotActive));
+        rig.expect_close(anonymous, &base::error(Reason::NotActive));
         rig.change(|hub| hub.set_secret(Secret::default()));
         for wire in Wire::ALL {
             let id = rig.try_connect_over(wire).unwrap();
@@ -135,9 +135,9 @@ fn a_reload_rescopes_open_connections_and_rejects_waiters_only_if_it_narrows() {
     reload(&mut rig, "root", &[("alice", "c/")]);
     assert_eq!(rig.replies(a), "error id=1 reason=no_leader");
     assert_eq!(rig.call(a, &resume(3, 9, "a/set")), "error id=3 reason=forbidden");
-    rig.expect_end(text, &base::error(Reason::NotActive));
+    rig.expect_close(text, &base::error(Reason::NotActive));
     assert_untouched(&rig);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn removing_a_secret_closes_its_connections_and_keeps_its_holds() {
     rig.call(a, &acquire(1, 9, "a/k"));
     reload(&mut rig, "root", &[("rotated", "a/")]);
     assert_eq!(rig.replies(a), "error id=0 reason=not_active");
-    rig.expect_end(v3, b"");
+    rig.expect_close(v3, b"");
     assert_eq!(rig.socket(v3).closed, Some(CloseReason::CredentialRemoved));
     let bytes = [rig.selection(in_handshake), cancel(1, 9)].concat();
     assert_eq!(rig.call(in_handshake, &bytes), "error id=0 reason=auth_failed");

@@ -7,7 +7,7 @@ use ticketing_proto::wire::Reason;
 use crate::rig::*;
 
 #[test]
-fn f20_a_half_close_right_behind_a_request_still_gets_its_reply() {
+fn f20_request_before_half_close_gets_its_reply() {
     let mut rig = Rig::new();
     let [first, second, third, next] = [(); 4].map(|()| rig.login());
     rig.send(first, &acquire(0, 1, 1, "free"));
@@ -24,35 +24,35 @@ fn f20_a_half_close_right_behind_a_request_still_gets_its_reply() {
     rig.send(third, &acquire(5, 60, 2, "k"));
     rig.send(next, &acquire(5, 60, 3, "k"));
     rig.eof(third);
-    assert_eq!(rig.server.hub().usage().waiters.used, 1, "out of the queue at once");
+    assert_eq!(rig.server.hub().usage().waiters.used, 1, "the waiter is removed immediately");
     rig.send(next, &release(3, "k"));
     assert_eq!(rig.take(next), [acquired(3, 1, "k"), released(3, "k"), acquired(4, 3, "k")].concat());
     assert_eq!(rig.take(third), b"");
     assert_eq!(rig.socket(third).closed, Some(CloseReason::Ended));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn f20_replies_that_the_transport_has_no_room_for_are_flushed_behind_the_end_of_the_stream() {
+fn f20_blocked_replies_are_flushed_after_eof() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &[acquire(0, 60, 1, "k"), release(1, "k"), acquire(0, 60, 2, "k")].concat());
     rig.eof(peer);
-    assert!(!rig.server.wants_read(peer), "there is nothing behind the end");
+    assert!(!rig.server.wants_read(peer), "reading stops at EOF");
     rig.advance(millis(4_999));
     assert_eq!(rig.socket(peer).closed, None);
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert_eq!(rig.take(peer), [acquired(1, 1, "k"), released(1, "k"), acquired(2, 2, "k")].concat());
     assert!(rig.socket(peer).is_write_shut && rig.socket(peer).closed.is_some());
-    assert_eq!(rig.server.hub().usage().keys.used, 1, "the grant of no waiter is delivered");
+    assert_eq!(rig.server.hub().usage().keys.used, 1, "an immediate grant is still delivered");
 }
 
 #[test]
-fn a_flush_that_runs_out_of_time_gives_the_locks_back() {
+fn flush_timeout_revokes_undelivered_grants() {
     let mut rig = Rig::new();
     let (peer, next) = (rig.login(), rig.login());
-    rig.set_room(peer, acquired(1, 1, "a").len());
+    rig.set_capacity(peer, acquired(1, 1, "a").len());
     rig.send(peer, &[acquire(0, 60, 1, "a"), acquire(0, 60, 2, "b")].concat());
     rig.send(next, &[acquire(60, 60, 1, "a"), acquire(60, 60, 2, "b")].concat());
     rig.eof(peer);
@@ -62,66 +62,66 @@ fn a_flush_that_runs_out_of_time_gives_the_locks_back() {
     assert!(rig.socket(peer).closed.is_some());
     assert_eq!(rig.take(next), acquired(3, 2, "b"), "the delivered grant of `a` outlives its connection");
     assert_eq!(rig.take(peer), acquired(1, 1, "a"));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 /// Grants a lock to a waiter whose transport accepts only `capacity` bytes of the reply.
-fn granted_with_room(room: usize) -> (Rig, Id, Id, Id) {
+fn granted_with_capacity(capacity: usize) -> (Rig, Id, Id, Id) {
     let mut rig = Rig::new();
     let [holder, waiter, next] = [(); 3].map(|()| rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
     rig.send(waiter, &acquire(60, 2, 2, "k"));
     rig.send(next, &acquire(60, 60, 3, "k"));
-    rig.set_room(waiter, room);
+    rig.set_capacity(waiter, capacity);
     rig.send(holder, &release(1, "k"));
     (rig, holder, waiter, next)
 }
 
 #[test]
-fn tr_10_a_queued_waiters_grant_is_withdrawn_by_the_end_of_the_stream_unless_a_byte_is_handed_over() {
+fn tr_10_eof_withdraws_waiter_grant_unless_partly_transmitted() {
     let len = acquired(2, 2, "k").len();
-    for room in 0..=len {
-        let (mut rig, _, waiter, next) = granted_with_room(room);
+    for capacity in 0..=len {
+        let (mut rig, _, waiter, next) = granted_with_capacity(capacity);
         rig.eof(waiter);
-        if room == 0 {
-            assert_eq!(rig.take(next), acquired(3, 3, "k"), "at once");
+        if capacity == 0 {
+            assert_eq!(rig.take(next), acquired(3, 3, "k"), "revoked immediately");
             assert!(rig.socket(waiter).closed.is_some());
         } else {
-            assert_eq!(rig.take(next), b"", "{room} bytes are handed over");
-            rig.set_room(waiter, len - room);
+            assert_eq!(rig.take(next), b"", "{capacity} bytes are transmitted");
+            rig.set_capacity(waiter, len - capacity);
             assert_eq!(rig.take(waiter), acquired(2, 2, "k"));
             rig.advance(millis(1_999));
             assert_eq!(rig.take(next), b"");
             rig.advance(millis(1));
             assert_eq!(rig.take(next), acquired(3, 3, "k"), "when the lease ends");
         }
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
 #[test]
-fn op_7_l09_a_reset_releases_a_grant_unless_its_last_byte_is_handed_over() {
+fn op_7_l09_reset_revokes_grant_unless_fully_transmitted() {
     let len = acquired(2, 2, "k").len();
-    for room in 0..=len {
-        let (mut rig, _, waiter, next) = granted_with_room(room);
+    for capacity in 0..=len {
+        let (mut rig, _, waiter, next) = granted_with_capacity(capacity);
         rig.reset(waiter);
-        if room < len {
-            assert_eq!(rig.take(next), acquired(3, 3, "k"), "{room} of {len} bytes");
+        if capacity < len {
+            assert_eq!(rig.take(next), acquired(3, 3, "k"), "{capacity} of {len} bytes");
         } else {
             rig.advance(millis(1_999));
-            assert_eq!(rig.take(next), b"", "it held");
+            assert_eq!(rig.take(next), b"", "the delivered grant is still held");
             rig.advance(millis(1));
             assert_eq!(rig.take(next), acquired(3, 3, "k"));
         }
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
 #[test]
-fn op_7_the_grant_of_a_free_key_is_released_by_a_reset_as_well() {
+fn op_7_reset_revokes_undelivered_immediate_grant() {
     let mut rig = Rig::new();
     let (peer, other) = (rig.login(), rig.login());
-    rig.set_room(peer, 5);
+    rig.set_capacity(peer, 5);
     rig.send(peer, &acquire(0, 250, 1, "k"));
     rig.reset(peer);
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::Disconnected));
@@ -130,7 +130,7 @@ fn op_7_the_grant_of_a_free_key_is_released_by_a_reset_as_well() {
 }
 
 #[test]
-fn l01_waiters_that_end_or_are_reset_leave_their_queues_at_once() {
+fn l01_eof_or_reset_removes_waiters_immediately() {
     let mut rig = Rig::new();
     let [holder, w1, w2, w3] = [(); 4].map(|()| rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
@@ -143,11 +143,11 @@ fn l01_waiters_that_end_or_are_reset_leave_their_queues_at_once() {
     rig.send(holder, &release(1, "k"));
     assert_eq!(rig.take(w3), acquired(2, 4, "k"));
     assert_eq!((rig.take(w1), rig.take(w2)), (vec![], vec![]));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn l01_an_acquire_with_the_end_of_the_stream_right_behind_it_waits_for_nobody() {
+fn l01_acquire_followed_by_eof_does_not_stay_queued() {
     let mut rig = Rig::new();
     let [holder, waiter, next] = [(); 3].map(|()| rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
@@ -157,11 +157,11 @@ fn l01_an_acquire_with_the_end_of_the_stream_right_behind_it_waits_for_nobody() 
     rig.send(next, &acquire(255, 5, 3, "k"));
     rig.send(holder, &release(1, "k"));
     assert_eq!(rig.take(next), acquired(2, 3, "k"));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn l09_a_first_waiter_that_closes_around_the_release_never_leaves_the_key_stuck() {
+fn l09_first_waiter_closing_during_release_does_not_block_the_key() {
     for closes_first in [true, false] {
         for by_reset in [true, false] {
             let mut rig = Rig::new();
@@ -171,7 +171,7 @@ fn l09_a_first_waiter_that_closes_around_the_release_never_leaves_the_key_stuck(
             for (owner, &waiter) in (2..).zip(&waiters) {
                 rig.send(waiter, &acquire(255, 2, owner, "k"));
             }
-            rig.set_room(waiters[0], 0);
+            rig.set_capacity(waiters[0], 0);
             let close = |rig: &mut Rig| {
                 if by_reset { rig.reset(waiters[0]) } else { rig.eof(waiters[0]) }
             };
@@ -186,13 +186,13 @@ fn l09_a_first_waiter_that_closes_around_the_release_never_leaves_the_key_stuck(
             assert_eq!(rig.take(waiters[1]), acquired(given, 3, "k"));
             rig.send(waiters[1], &release(given, "k"));
             assert_eq!(rig.take(waiters[2]), acquired(given + 1, 4, "k"));
-            rig.expect_nothing_left();
+            rig.expect_no_leaks();
         }
     }
 }
 
 #[test]
-fn l13_a_wait_that_ends_around_the_release_gets_a_grant_or_a_timeout_and_never_both() {
+fn l13_wait_expiring_during_release_gets_either_grant_or_timeout() {
     for (release_at, is_granted) in [(995, true), (999, true), (1000, false), (1001, false), (1005, false)] {
         for stopped in [false, true] {
             let mut rig = Rig::new();
@@ -212,13 +212,13 @@ fn l13_a_wait_that_ends_around_the_release_gets_a_grant_or_a_timeout_and_never_b
             rig.send(next, &acquire(0, 1, 3, "k"));
             let reply = if is_granted { timed_out(3, "k") } else { acquired(2, 3, "k") };
             assert_eq!(rig.take(next), reply);
-            rig.expect_nothing_left();
+            rig.expect_no_leaks();
         }
     }
 }
 
 #[test]
-fn l19_a_lease_ends_while_its_holder_is_connected() {
+fn l19_lease_expires_while_holder_is_connected() {
     let mut rig = Rig::new();
     let (holder, waiter) = (rig.login(), rig.login());
     rig.send(holder, &acquire(0, 5, 1, "k"));
@@ -228,13 +228,13 @@ fn l19_a_lease_ends_while_its_holder_is_connected() {
     assert_eq!(rig.take(waiter), b"");
     rig.advance(millis(1));
     assert_eq!(rig.take(waiter), acquired(2, 2, "k"));
-    assert_eq!(rig.take(holder), b"", "nobody tells the holder");
+    assert_eq!(rig.take(holder), b"", "the holder is not notified");
     rig.send(holder, &release(1, "k"));
     assert_eq!(rig.take(holder), not_held(1, "k"));
 }
 
 #[test]
-fn t10_after_a_stop_the_waiter_is_granted_and_the_old_token_is_over_whichever_call_comes_first() {
+fn t10_after_a_pause_the_lease_expires_in_any_call_order() {
     for release_first in [false, true] {
         let mut rig = Rig::new();
         let (holder, waiter) = (rig.login(), rig.login());
@@ -244,7 +244,7 @@ fn t10_after_a_stop_the_waiter_is_granted_and_the_old_token_is_over_whichever_ca
         if release_first {
             rig.now = rig.now + secs(8);
         } else {
-            rig.stop_for(secs(8));
+            rig.pause_for(secs(8));
             assert_eq!(rig.take(waiter), acquired(2, 2, "k"));
         }
         rig.send(holder, &release(1, "k"));
@@ -259,7 +259,7 @@ fn t10_after_a_stop_the_waiter_is_granted_and_the_old_token_is_over_whichever_ca
 }
 
 #[test]
-fn op_8_requests_of_one_connection_take_effect_in_their_order() {
+fn op_8_requests_on_one_connection_execute_in_order() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let bytes = [
@@ -278,18 +278,18 @@ fn op_8_requests_of_one_connection_take_effect_in_their_order() {
 }
 
 #[test]
-fn ad_1_an_acquire_is_in_flight_until_the_last_byte_of_its_reply_is_handed_over() {
+fn ad_1_acquire_is_in_flight_until_reply_is_fully_transmitted() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let len = acquired(1, 1, "k").len();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &acquire(0, 60, 1, "k"));
     assert_eq!(rig.server.hub().usage().acquires.used, 1);
-    rig.set_room(peer, len - 1);
+    rig.set_capacity(peer, len - 1);
     assert_eq!(rig.server.hub().usage().acquires.used, 1);
-    rig.set_room(peer, 1);
+    rig.set_capacity(peer, 1);
     assert_eq!(rig.server.hub().usage().acquires.used, 0);
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     rig.send(peer, &acquire(60, 60, 2, "k"));
     assert_eq!(rig.server.hub().usage().acquires.used, 1, "a waiter is in flight");
     rig.send(peer, &release(1, "k"));
@@ -297,22 +297,22 @@ fn ad_1_an_acquire_is_in_flight_until_the_last_byte_of_its_reply_is_handed_over(
 }
 
 #[test]
-fn ad_1_the_gate_of_all_acquires_opens_when_replies_are_read_without_another_request() {
+fn ad_1_admission_resumes_when_replies_are_read() {
     let mut rig = Rig::with_limits(Limits { acquires: 10, ..Limits::default() });
     let (peer, other) = (rig.login(), rig.login());
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     for number in 1..=9 {
         rig.send(peer, &acquire(0, 60, number, &format!("key-{number}")));
     }
     rig.send(other, &acquire(0, 5, 1, "k"));
     assert_eq!(rig.take(other), busy(1, "k"));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     rig.send(other, &acquire(0, 5, 2, "k"));
     assert_eq!(rig.take(other), acquired(10, 2, "k"));
 }
 
 #[test]
-fn ad_4_a_connection_has_so_many_acquires_in_flight_and_releases_beside_them() {
+fn ad_4_connection_limit_applies_to_acquires_but_not_releases() {
     let mut rig = Rig::with_limits(Limits { acquires_per_connection: 3, ..Limits::default() });
     let (peer, other) = (rig.login(), rig.login());
     rig.send(other, &acquire(0, 60, 1, "k"));
@@ -326,7 +326,7 @@ fn ad_4_a_connection_has_so_many_acquires_in_flight_and_releases_beside_them() {
     assert_eq!(rig.take(peer), acquired(2, 1, "k"));
     rig.send(peer, &acquire(0, 5, 5, "free"));
     assert_eq!(rig.take(peer), acquired(3, 5, "free"));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -339,22 +339,22 @@ fn waiters_of_one_connection_are_granted_by_its_own_releases() {
 }
 
 #[test]
-fn a_stream_that_ends_inside_a_frame_withdraws_the_waiters_grant_as_well() {
-    let (mut rig, _, waiter, next) = granted_with_room(0);
+fn eof_mid_frame_withdraws_waiter_grant() {
+    let (mut rig, _, waiter, next) = granted_with_capacity(0);
     rig.send(waiter, b"A");
     rig.eof(waiter);
     assert_eq!(rig.take(next), acquired(3, 3, "k"));
-    rig.set_room(waiter, usize::MAX);
+    rig.set_capacity(waiter, usize::MAX);
     assert_eq!(rig.take(waiter), error(Reason::BadRequest));
 }
 
 #[test]
-fn the_end_of_the_stream_behind_a_malformed_frame_withdraws_the_waiters_grant_as_well() {
-    let (mut rig, _, waiter, next) = granted_with_room(0);
+fn eof_after_malformed_frame_withdraws_waiter_grant() {
+    let (mut rig, _, waiter, next) = granted_with_capacity(0);
     rig.send(waiter, b"?");
-    assert_eq!(rig.take(next), b"", "it was decided, so it goes out");
+    assert_eq!(rig.take(next), b"", "the grant is still being flushed");
     rig.eof(waiter);
     assert_eq!(rig.take(next), acquired(3, 3, "k"));
-    rig.set_room(waiter, usize::MAX);
+    rig.set_capacity(waiter, usize::MAX);
     assert_eq!(rig.take(waiter), error(Reason::BadOp));
 }

@@ -21,24 +21,24 @@ fn release_with(body: &[u8]) -> Vec<u8> {
 #[track_caller]
 fn expect_fatal(bytes: &[u8], reason: Reason, cause: CloseReason) {
     let victim = acquire(0, 30, 1, "victim");
-    for behind in [&[][..], &victim, &[b"\n", &victim[..]].concat()] {
+    for tail in [&[][..], &victim, &[b"\n", &victim[..]].concat()] {
         let mut rig = Rig::new();
         let (peer, other) = (rig.login(), rig.login());
         let before = acquire(0, 1, 9, "before");
-        rig.send(peer, &[&before, bytes, behind].concat());
-        rig.expect_end(peer, &[acquired(1, 9, "before"), error(reason)].concat());
+        rig.send(peer, &[&before, bytes, tail].concat());
+        rig.expect_close(peer, &[acquired(1, 9, "before"), error(reason)].concat());
         assert_eq!(rig.socket(peer).closed, Some(cause));
         for (owner, key) in [(1, "victim"), (2, "k")] {
             rig.send(other, &acquire(0, 1, owner, key));
             assert_eq!(rig.take(other), acquired(owner + 1, owner, key));
         }
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
 /// Asserts that `bytes` get an `E` frame, acquire nothing and leave the connection open.
 #[track_caller]
-fn expect_harmless(bytes: &[u8], reason: Reason) {
+fn expect_recoverable(bytes: &[u8], reason: Reason) {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, bytes);
@@ -46,7 +46,7 @@ fn expect_harmless(bytes: &[u8], reason: Reason) {
     assert_eq!(rig.server.hub().usage().keys.used, 0);
     rig.expect_quiet(peer);
     assert!(rig.is_open(peer));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -56,25 +56,25 @@ fn er_1_a_wrong_response_gets_auth_failed() {
     let mut response = rig.response(peer);
     response[0] = if response[0] == b'A' { b'B' } else { b'A' };
     rig.send(peer, &response);
-    rig.expect_end(peer, b"Eauth_failed\n");
+    rig.expect_close(peer, b"Eauth_failed\n");
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::AuthFailed));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn er_2_f22_an_unknown_op_gets_bad_op_and_runs_nothing_behind_it() {
+fn er_2_f22_unknown_op_gets_bad_op_and_stops_execution() {
     for op in [0x00, 0x61, 0x42, 0x4d, 0x4e, 0x54, 0x16, 0xff] {
         expect_fatal(&[op], Reason::BadOp, CloseReason::Malformed(DecodeError::UnknownOp { op }));
     }
 }
 
 #[test]
-fn er_3_f22_owner_0_gets_bad_request_and_runs_nothing_behind_it() {
+fn er_3_f22_owner_0_gets_bad_request_and_stops_execution() {
     expect_fatal(b"A\0\x05\0\0\0\0\0\0\0\0k\n", Reason::BadRequest, CloseReason::ZeroOwner);
 }
 
 #[test]
-fn er_3_a_stream_that_ends_inside_a_frame_gets_bad_request_and_executes_nothing() {
+fn er_3_eof_mid_frame_gets_bad_request_and_executes_nothing() {
     let whole = acquire(0, 5, 1, "k");
     for cut in 1..whole.len() {
         let mut rig = Rig::new();
@@ -89,7 +89,7 @@ fn er_3_a_stream_that_ends_inside_a_frame_gets_bad_request_and_executes_nothing(
         );
         rig.send(other, &acquire(0, 1, 2, "k"));
         assert_eq!(rig.take(other), acquired(2, 2, "k"));
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
@@ -104,14 +104,14 @@ fn er_3_a_malformed_handshake_line_gets_bad_request() {
         let peer = rig.connect();
         let _challenge = rig.take(peer);
         rig.send(peer, &[line, b"\n", &acquire(0, 5, 1, "k")].concat());
-        rig.expect_end(peer, b"Ebad_request\n");
+        rig.expect_close(peer, b"Ebad_request\n");
         assert_eq!(rig.socket(peer).closed, Some(CloseReason::MalformedResponse));
         assert_eq!(rig.server.hub().usage().keys.used, 0);
     }
 }
 
 #[test]
-fn er_4_f09_byte_193_without_lf_gets_line_too_long_at_once() {
+fn er_4_f09_byte_193_without_lf_gets_line_too_long_immediately() {
     let frame = acquire_with(&[b'x'; 182]);
     assert_eq!(frame.len(), 194);
     expect_fatal(&frame[..193], Reason::LineTooLong, CloseReason::Malformed(DecodeError::LineTooLong));
@@ -123,7 +123,7 @@ fn er_4_f09_byte_193_without_lf_gets_line_too_long_at_once() {
     rig.advance(millis(4_999));
     assert_eq!(rig.take(peer), b"");
     rig.advance(millis(1));
-    rig.expect_end(peer, b"Ebad_request\n");
+    rig.expect_close(peer, b"Ebad_request\n");
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::FrameTimedOut));
 }
 
@@ -137,7 +137,7 @@ fn er_4_f09_a_flood_without_lf_gets_one_error_and_is_discarded() {
     }
     assert_eq!(rig.take(peer), b"Eline_too_long\n");
     rig.advance(secs(1));
-    assert!(rig.socket(peer).closed.is_some(), "it lingers for 1 s, however much comes");
+    assert!(rig.socket(peer).closed.is_some(), "lingering ends after 1 s despite more input");
 }
 
 #[test]
@@ -159,8 +159,8 @@ fn er_5_f13_keys_that_are_not_utf8_get_bad_key() {
         b"\xc1\xbf",
         b"\xe0\x9f\xbf",
     ] {
-        expect_harmless(&acquire_with(key), Reason::BadKey);
-        expect_harmless(&release_with(key), Reason::BadKey);
+        expect_recoverable(&acquire_with(key), Reason::BadKey);
+        expect_recoverable(&release_with(key), Reason::BadKey);
     }
     let mut rig = Rig::new();
     let peer = rig.login();
@@ -173,17 +173,17 @@ fn er_5_f13_keys_that_are_not_utf8_get_bad_key() {
 #[test]
 fn er_5_f19_spaces_and_empty_keys_get_bad_key_for_acquire_and_release_alike() {
     for key in [&b""[..], b" ", b"a b", b"k "] {
-        expect_harmless(&acquire_with(key), Reason::BadKey);
-        expect_harmless(&release_with(key), Reason::BadKey);
+        expect_recoverable(&acquire_with(key), Reason::BadKey);
+        expect_recoverable(&release_with(key), Reason::BadKey);
     }
 }
 
 #[test]
-fn er_5_f11_lengths_are_judged_exactly() {
+fn er_5_f11_length_limits_are_exact() {
     for (body_len, is_acquire) in [(129, true), (181, true), (129, false), (183, false)] {
         let body = vec![b'x'; body_len];
         let bytes = if is_acquire { acquire_with(&body) } else { release_with(&body) };
-        expect_harmless(&bytes, Reason::BadKey);
+        expect_recoverable(&bytes, Reason::BadKey);
     }
     let too_long = CloseReason::Malformed(DecodeError::LineTooLong);
     expect_fatal(&acquire_with(&[b'x'; 182]), Reason::LineTooLong, too_long);
@@ -209,7 +209,7 @@ fn er_5_f11_lengths_are_judged_exactly() {
 #[test]
 fn er_6_a_lease_of_0_or_above_250_gets_bad_lease() {
     for lease in [0, 251, 254, 255] {
-        expect_harmless(&frame(b'A', &[&[0, lease], OWNER_1].concat(), b"k"), Reason::BadLease);
+        expect_recoverable(&frame(b'A', &[&[0, lease], OWNER_1].concat(), b"k"), Reason::BadLease);
     }
     let mut rig = Rig::new();
     let peer = rig.login();
@@ -220,20 +220,20 @@ fn er_6_a_lease_of_0_or_above_250_gets_bad_lease() {
 }
 
 #[test]
-fn faults_in_one_frame_are_judged_in_the_order_owner_lease_key() {
+fn fields_are_validated_in_the_order_owner_lease_key() {
     expect_fatal(&frame(b'A', &[0; 10], b""), Reason::BadRequest, CloseReason::ZeroOwner);
-    expect_harmless(&frame(b'A', &[&[0, 0], OWNER_1].concat(), b""), Reason::BadLease);
-    expect_harmless(&acquire_with(b""), Reason::BadKey);
+    expect_recoverable(&frame(b'A', &[&[0, 0], OWNER_1].concat(), b""), Reason::BadLease);
+    expect_recoverable(&acquire_with(b""), Reason::BadKey);
 }
 
 #[test]
-fn er_7_a_server_that_shuts_down_says_not_active() {
+fn er_7_shutdown_sends_not_active() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.server.shut_down(rig.now);
     rig.advance(secs(0));
     rig.send(peer, &acquire(0, 5, 1, "k"));
-    rig.expect_end(peer, b"Enot_active\n");
+    rig.expect_close(peer, b"Enot_active\n");
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::NotActive));
 }
 

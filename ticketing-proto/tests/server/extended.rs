@@ -5,7 +5,7 @@ use ticketing_proto::lock::Locks;
 use ticketing_proto::server::{Hub, Wire};
 use ticketing_proto::wire::Reason;
 
-use crate::later::Node;
+use crate::deferred::Node;
 use crate::messages::*;
 use crate::rig::{self as base, Id, Rig, START, config, millis, secs};
 
@@ -59,7 +59,7 @@ fn the_offer_is_opt_in_and_only_made_on_the_text_port() {
     let mut rig = Rig::new();
     assert!(!offers(&mut rig, Wire::Text));
     let uninvited = rig.login_extended();
-    rig.expect_end(uninvited, &base::error(Reason::BadRequest));
+    rig.expect_close(uninvited, &base::error(Reason::BadRequest));
     let mut rig = rig.extended();
     assert!(offers(&mut rig, Wire::Text) && !offers(&mut rig, Wire::T2));
 }
@@ -111,7 +111,7 @@ fn base_and_extended_clients_share_one_queue() {
     rig.take(old);
     assert_eq!(rig.call(a, &release(2, 2, "j")), "released id=2");
     assert_eq!(rig.take(old), base::acquired(3, 2, "k"));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn copies_find_their_hold_or_waiter_until_they_are_cancelled() {
         [counts.granted_at_once, counts.resumed_holds, counts.resumed_waiters, counts.cancelled],
         [1, 1, 1, 2]
     );
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 /// `XA-5`
@@ -154,12 +154,12 @@ fn copies_find_their_hold_or_waiter_until_they_are_cancelled() {
 fn an_undelivered_grant_is_revoked_unless_it_was_found_or_renewed() {
     for (request, held) in [(ping(1), 0), (resume(1, 1, "k"), 1), (renew(1, 1, 1, "k"), 1)] {
         let (mut rig, a, b) = start();
-        rig.set_room(a, 22);
+        rig.set_capacity(a, 22);
         rig.send(a, &acquire(1, 1, "k"));
         rig.call(b, &request);
         rig.reset(a);
         assert_eq!(rig.server.hub().usage().keys.used, held);
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
@@ -168,11 +168,11 @@ fn an_undelivered_grant_is_revoked_unless_it_was_found_or_renewed() {
 fn an_undelivered_reply_that_found_a_hold_revokes_nothing() {
     let (mut rig, a, b) = start();
     rig.call(a, &acquire(1, 1, "k"));
-    rig.set_room(b, 0);
+    rig.set_capacity(b, 0);
     rig.send(b, &resume(1, 1, "k"));
     rig.reset(b);
     assert_eq!(rig.call(a, &release(2, 1, "k")), "released id=2");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 /// `XA-4`
@@ -204,7 +204,7 @@ fn the_connection_limit_rejects_new_acquires_but_not_copies() {
     assert_eq!(rig.call(a, &acquire(2, 2, "k")), "queued id=2");
     assert_eq!(rig.call(a, &acquire(3, 3, "free")), "busy id=3");
     assert_eq!(rig.call(a, &resume(4, 1, "k")), "acquired id=4 token=1 queued_ms=0");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn an_invalid_field_keeps_the_connection_and_a_malformed_frame_closes_it() {
             rig.call(a, &[&bad_key, &ping(2), bytes, &ping(3)].concat()),
             format!("error id=1 reason=bad_key; pong id=2; error id=0 reason={reason}")
         );
-        rig.expect_end(a, b"");
+        rig.expect_close(a, b"");
     }
 }
 
@@ -237,10 +237,10 @@ fn a_truncated_or_stalled_frame_is_a_bad_request() {
 #[test]
 fn reading_pauses_while_the_client_does_not_read() {
     let (mut rig, a, _) = start();
-    rig.set_room(a, 0);
+    rig.set_capacity(a, 0);
     rig.write(a, &ping(1).repeat(10_000));
     assert!(rig.unread(a) > 0 && rig.server.owed(a) < MAX_OWED + 2 * READ_BUFFER_LEN);
-    rig.set_room(a, usize::MAX);
+    rig.set_capacity(a, usize::MAX);
     assert_eq!(replies(&rig.take(a)).len(), 10_000);
 }
 
@@ -254,5 +254,5 @@ fn shutdown_rejects_waiters_and_acquires_but_executes_renewals() {
     rig.pump();
     assert_eq!(rig.replies(a), "renewed id=2; error id=3 reason=not_active; error id=0 reason=not_active");
     assert_eq!(rig.replies(b), "error id=1 reason=not_active; error id=0 reason=not_active");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }

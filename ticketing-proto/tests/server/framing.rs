@@ -50,7 +50,7 @@ fn f01_a_response_split_at_every_byte_is_accepted() {
 }
 
 #[test]
-fn f02_line_feeds_inside_the_header_end_nothing() {
+fn f02_line_feed_in_header_does_not_end_the_frame() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let all = frame(b'A', &[0x0a; 10], b"k");
@@ -69,7 +69,7 @@ fn f02_line_feeds_inside_the_header_end_nothing() {
 }
 
 #[test]
-fn f04_keep_alives_between_frames_eat_no_header_bytes() {
+fn f04_keep_alives_between_frames_are_skipped() {
     let bytes =
         [b"\n\n".as_slice(), b"A\n\n\0\0\0\0\0\0\0\x01k\n", b"\n", b"R\0\0\0\0\0\0\0\nk\n", b"\n\n\n"]
             .concat();
@@ -85,7 +85,7 @@ fn f04_keep_alives_between_frames_eat_no_header_bytes() {
 }
 
 #[test]
-fn f04_a_flood_of_keep_alives_starts_no_clock_and_gets_no_answer() {
+fn f04_keep_alive_flood_starts_no_timer_and_gets_no_reply() {
     let mut rig = Rig::new();
     let peer = rig.login();
     for _ in 0..1_000_000 / 4000 {
@@ -130,7 +130,7 @@ fn f05_bytes_that_trickle_in_do_not_extend_a_frames_time() {
 }
 
 #[test]
-fn f07_the_clock_of_a_finished_frame_closes_nothing() {
+fn f07_completed_frame_cancels_the_frame_timer() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let bytes = acquire(0, 1, 1, "k");
@@ -145,7 +145,7 @@ fn f07_the_clock_of_a_finished_frame_closes_nothing() {
 }
 
 #[test]
-fn f07_a_waiter_whose_frame_came_in_halves_waits_its_time_out() {
+fn f07_waiter_from_a_split_frame_waits_its_full_time() {
     let mut rig = Rig::new();
     let (holder, peer) = (rig.login(), rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
@@ -173,7 +173,7 @@ fn each_frame_has_its_own_5_s() {
     rig.advance(millis(4_999));
     assert!(rig.is_open(peer));
     rig.advance(millis(1));
-    rig.expect_end(peer, &error(Reason::BadRequest));
+    rig.expect_close(peer, &error(Reason::BadRequest));
 }
 
 #[test]
@@ -201,12 +201,12 @@ fn f08_many_frames_in_one_segment_are_all_answered() {
         rig.advance(millis(1));
         rig.send(other, &acquire(0, 1, 1, "key-500"));
         assert_eq!(rig.take(other), acquired(501, 1, "key-500"));
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
 #[test]
-fn f15_a_nul_ends_no_key() {
+fn f15_nul_is_a_valid_key_byte() {
     let mut rig = Rig::new();
     let (one, other) = (rig.login(), rig.login());
     rig.send(one, b"A\0\x05\0\0\0\0\0\0\0\x01a\0b\n");
@@ -244,7 +244,7 @@ fn f18_keys_are_compared_byte_for_byte() {
 }
 
 #[test]
-fn f25_a_half_read_frame_outlives_a_grant_and_a_timeout() {
+fn f25_partial_frame_survives_a_grant_and_a_timeout() {
     let half = acquire(0, 30, 3, "y");
     for cut in 1..half.len() {
         for by_timeout in [false, true] {
@@ -270,7 +270,7 @@ fn f25_a_half_read_frame_outlives_a_grant_and_a_timeout() {
 }
 
 #[test]
-fn a_malformed_frame_takes_the_connections_waiters_out_of_their_queues_unanswered() {
+fn malformed_frame_removes_waiters_without_a_reply() {
     let mut rig = Rig::new();
     let [holder, peer, next] = [(); 3].map(|()| rig.login());
     rig.send(holder, &acquire(0, 30, 1, "k"));
@@ -282,22 +282,22 @@ fn a_malformed_frame_takes_the_connections_waiters_out_of_their_queues_unanswere
     assert_eq!(rig.take(next), acquired(2, 3, "k"));
     rig.advance(secs(60));
     assert_eq!(rig.take(peer), error(Reason::BadOp));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn a_grant_that_a_frame_decided_goes_out_before_the_error_of_the_next_one() {
+fn grant_is_sent_before_the_error_of_a_later_frame() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, &[acquire(0, 30, 1, "k"), acquire(9, 30, 2, "k")].concat());
     assert_eq!(rig.take(peer), acquired(1, 1, "k"));
     rig.send(peer, &[&release(1, "k")[..], b"?"].concat());
-    rig.expect_end(peer, &[released(1, "k"), acquired(2, 2, "k"), error(Reason::BadOp)].concat());
+    rig.expect_close(peer, &[released(1, "k"), acquired(2, 2, "k"), error(Reason::BadOp)].concat());
     assert_eq!(rig.server.hub().usage().keys.used, 1, "it was delivered");
 }
 
 #[test]
-fn the_timeout_that_is_due_has_a_name() {
+fn timeout_reason_identifies_the_next_timer() {
     let mut rig = Rig::new();
     let peer = rig.connect();
     assert_eq!(rig.connection_timeout(), Some((peer, TimeoutReason::Handshake)));
@@ -306,12 +306,12 @@ fn the_timeout_that_is_due_has_a_name() {
     assert_eq!(rig.server.timeout_reason(), None);
     rig.send(peer, b"A");
     assert_eq!(rig.connection_timeout(), Some((peer, TimeoutReason::Frame)));
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, b"\n\n\n\n\n\n\n\n\n\n\n");
     assert_eq!(rig.connection_timeout(), Some((peer, TimeoutReason::WriteStall)));
     rig.send(peer, b"?");
     assert_eq!(rig.connection_timeout(), Some((peer, TimeoutReason::Flush)));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert_eq!(rig.connection_timeout(), Some((peer, TimeoutReason::Linger)));
     rig.eof(peer);
     assert_eq!(rig.server.timeout_reason(), None);

@@ -10,13 +10,13 @@ use crate::rig::*;
 
 const SECRET: &str = "a secret of some length";
 
-fn guarded() -> Rig {
+fn with_secret() -> Rig {
     Rig::with(config(SECRET, Limits::default()))
 }
 
 #[test]
-fn the_server_speaks_first_and_each_connection_has_a_challenge_of_its_own() {
-    let mut rig = guarded();
+fn each_connection_gets_a_unique_challenge() {
+    let mut rig = with_secret();
     let mut challenges = BTreeSet::new();
     for _ in 0..100 {
         let peer = rig.connect();
@@ -28,9 +28,9 @@ fn the_server_speaks_first_and_each_connection_has_a_challenge_of_its_own() {
 }
 
 #[test]
-fn a_challenge_is_the_text_of_its_nonce() {
-    let mut rig = guarded();
-    let id = rig.server.accept(rig.now, [0xff; 32]).expect("room");
+fn challenge_encodes_its_nonce() {
+    let mut rig = with_secret();
+    let id = rig.server.accept(rig.now, [0xff; 32]).expect("enough capacity");
     let mut out = Vec::new();
     assert!(rig.server.poll_transmit(id, &mut out));
     assert_eq!(out, b"sha256 __________________________________________8\n");
@@ -38,7 +38,7 @@ fn a_challenge_is_the_text_of_its_nonce() {
 
 #[test]
 fn a03_a_replayed_response_is_refused() {
-    let mut rig = guarded();
+    let mut rig = with_secret();
     let first = rig.connect();
     let response = rig.response(first);
     rig.send(first, &response);
@@ -46,7 +46,7 @@ fn a03_a_replayed_response_is_refused() {
     let second = rig.connect();
     let _challenge = rig.take(second);
     rig.send(second, &response);
-    rig.expect_end(second, b"Eauth_failed\n");
+    rig.expect_close(second, b"Eauth_failed\n");
 }
 
 #[test]
@@ -59,28 +59,28 @@ fn a02_without_a_secret_the_challenge_is_sent_and_any_well_formed_response_passe
     let other = rig.connect();
     let _challenge = rig.take(other);
     rig.send(other, &[&[b'_'; 42][..], b"\n"].concat());
-    rig.expect_end(other, b"Ebad_request\n");
+    rig.expect_close(other, b"Ebad_request\n");
 }
 
 #[test]
-fn a02_a_server_with_a_secret_never_accepts_everybody() {
-    let mut rig = guarded();
+fn a02_server_with_a_secret_rejects_anonymous_responses() {
+    let mut rig = with_secret();
     for response in [[b'_'; 43], auth::respond(&Default::default(), &[b'A'; 43])] {
         let peer = rig.connect();
         let _challenge = rig.take(peer);
         rig.send(peer, &[&response[..], b"\n"].concat());
-        rig.expect_end(peer, b"Eauth_failed\n");
+        rig.expect_close(peer, b"Eauth_failed\n");
     }
     let peer = rig.connect();
     let challenge = rig.take(peer);
     let nonce = auth::parse_challenge(challenge.trim_ascii_end()).expect("a challenge");
     rig.send(peer, &[&auth::respond(&Default::default(), nonce)[..], b"\n"].concat());
-    rig.expect_end(peer, b"Eauth_failed\n");
+    rig.expect_close(peer, b"Eauth_failed\n");
 }
 
 #[test]
-fn a06_frames_right_behind_the_response_are_executed() {
-    let mut rig = guarded();
+fn a06_frames_directly_after_the_response_are_executed() {
+    let mut rig = with_secret();
     let peer = rig.connect();
     let response = rig.response(peer);
     rig.send(peer, &[&response[..], b"\n\n", &acquire(0, 5, 1, "k"), b"A\0"].concat());
@@ -90,11 +90,11 @@ fn a06_frames_right_behind_the_response_are_executed() {
 }
 
 #[test]
-fn a06_frames_before_a_response_or_behind_a_wrong_one_are_not_executed() {
+fn a06_frames_before_a_response_or_after_a_wrong_one_are_not_executed() {
     let frame = acquire(0, 5, 1, "k");
     for is_frame_first in [true, false] {
         for size in [1, 1000] {
-            let mut rig = guarded();
+            let mut rig = with_secret();
             let peer = rig.connect();
             let response = rig.response(peer);
             let wrong = [&[b'x'; 43][..], b"\n"].concat();
@@ -106,7 +106,7 @@ fn a06_frames_before_a_response_or_behind_a_wrong_one_are_not_executed() {
             for piece in bytes.chunks(size) {
                 rig.send(peer, piece);
             }
-            rig.expect_end(peer, reply);
+            rig.expect_close(peer, reply);
             assert_eq!(rig.server.hub().usage().keys.used, 0);
         }
     }
@@ -114,8 +114,8 @@ fn a06_frames_before_a_response_or_behind_a_wrong_one_are_not_executed() {
 
 #[test]
 fn a06_a_frame_before_the_challenge_has_gone_out_is_not_executed() {
-    let mut rig = guarded();
-    let id = rig.server.accept(rig.now, [7; 32]).expect("room");
+    let mut rig = with_secret();
+    let id = rig.server.accept(rig.now, [7; 32]).expect("enough capacity");
     rig.server.handle_data(rig.now, id, &acquire(0, 5, 1, "k"));
     let mut out = Vec::new();
     assert!(rig.server.poll_transmit(id, &mut out));
@@ -124,8 +124,8 @@ fn a06_a_frame_before_the_challenge_has_gone_out_is_not_executed() {
 }
 
 #[test]
-fn a08_byte_193_of_the_first_line_ends_it_at_once() {
-    let mut rig = guarded();
+fn a08_oversized_response_is_rejected_at_byte_193() {
+    let mut rig = with_secret();
     let peer = rig.connect();
     let _challenge = rig.take(peer);
     for at in 1..=193 {
@@ -137,23 +137,23 @@ fn a08_byte_193_of_the_first_line_ends_it_at_once() {
     for _ in 0..25_000 {
         rig.send(peer, &[b'x'; 4096]);
     }
-    rig.expect_end(peer, b"");
+    rig.expect_close(peer, b"");
     assert_eq!(rig.socket(peer).closed, Some(CloseReason::ResponseTooLong));
 }
 
 #[test]
-fn a08_wrong_lines_without_reading_cost_one_error_each_connection() {
-    let mut rig = guarded();
+fn a08_flood_of_wrong_responses_gets_one_error() {
+    let mut rig = with_secret();
     let peer = rig.connect();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, &b"wrong\n".repeat(1_000_000));
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     let challenge_len = 51;
     assert_eq!(rig.take(peer)[challenge_len..], *b"Ebad_request\n");
 }
 
 #[test]
-fn a09_whoever_does_not_authenticate_in_10_s_is_closed_silently() {
+fn a09_unauthenticated_connection_is_closed_silently_after_10_s() {
     let limits = Limits { unauthenticated: 3, ..Limits::default() };
     let mut rig = Rig::with(config(SECRET, limits));
     let good = rig.login();
@@ -182,8 +182,8 @@ fn a09_whoever_does_not_authenticate_in_10_s_is_closed_silently() {
 }
 
 #[test]
-fn a_response_that_comes_10_s_late_is_no_response() {
-    let mut rig = guarded();
+fn response_after_10_s_is_ignored() {
+    let mut rig = with_secret();
     let peer = rig.connect();
     let response = rig.response(peer);
     rig.advance(secs(10));
@@ -193,21 +193,21 @@ fn a_response_that_comes_10_s_late_is_no_response() {
 }
 
 #[test]
-fn a_stream_that_ends_inside_the_handshake_is_closed_silently() {
+fn eof_during_handshake_closes_silently() {
     for bytes in [&b""[..], b"half a lin"] {
-        let mut rig = guarded();
+        let mut rig = with_secret();
         let peer = rig.connect();
         let _challenge = rig.take(peer);
         rig.send(peer, bytes);
         rig.eof(peer);
         assert_eq!(rig.take(peer), b"");
         assert_eq!(rig.socket(peer).closed, Some(CloseReason::HandshakeEnded));
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
 #[test]
-fn a_connection_beyond_the_limit_is_refused_until_one_has_gone() {
+fn connection_over_the_limit_is_rejected_until_one_closes() {
     let mut rig = Rig::with_limits(Limits { connections: 2, ..Limits::default() });
     let [first, _] = [(); 2].map(|()| rig.login());
     assert_eq!(rig.try_connect(), Err(Refused::Connections { limit: 2 }));
@@ -220,7 +220,7 @@ fn a_connection_beyond_the_limit_is_refused_until_one_has_gone() {
 
 #[test]
 fn unauthenticated_connections_are_counted_however_they_end() {
-    let mut rig = guarded();
+    let mut rig = with_secret();
     let peers = [(); 5].map(|()| rig.connect());
     assert_eq!(rig.server.hub().unauthenticated(), 5);
     let response = rig.response(peers[0]);
@@ -239,16 +239,16 @@ fn unauthenticated_connections_are_counted_however_they_end() {
 }
 
 #[test]
-fn n06_other_protocols_are_told_off_at_the_first_byte_that_breaks_the_rules() {
+fn n06_other_protocols_are_rejected_at_the_first_invalid_byte() {
     let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[0x55; 300]].concat();
     for (bytes, reply) in [
         (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), b"Ebad_request\n".as_slice()),
         (hello, b"Eline_too_long\n"),
     ] {
-        let mut rig = guarded();
+        let mut rig = with_secret();
         let peer = rig.connect();
         let _challenge = rig.take(peer);
         rig.send(peer, &bytes);
-        rig.expect_end(peer, reply);
+        rig.expect_close(peer, reply);
     }
 }

@@ -21,7 +21,7 @@ impl Tasks {
 
     fn login(&mut self) -> Connection {
         self.nonces += 1;
-        let mut peer = self.hub.accept(self.now, [self.nonces; 32]).expect("room");
+        let mut peer = self.hub.accept(self.now, [self.nonces; 32]).expect("enough capacity");
         self.hub.receive(self.now, &mut peer, &[&[b'x'; 43][..], b"\n"].concat());
         assert!(peer.is_authenticated());
         assert!(transmit(&mut peer, self.now).starts_with(b"sha256 "));
@@ -50,7 +50,7 @@ impl Tasks {
     }
 
     #[track_caller]
-    fn expect_nothing_left(mut self, peers: impl IntoIterator<Item = Connection>) {
+    fn expect_no_leaks(mut self, peers: impl IntoIterator<Item = Connection>) {
         for peer in peers {
             self.hub.disconnect(self.now, peer);
         }
@@ -73,7 +73,7 @@ fn transmit(peer: &mut Connection, now: Instant) -> Vec<u8> {
 }
 
 /// Returns the former holder of `k`, a waiter whose grant is still stored in the hub, and the next waiter.
-fn granted_while_away() -> (Tasks, Connection, Connection, Connection) {
+fn stored_grant() -> (Tasks, Connection, Connection, Connection) {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter, mut next] = [(); 3].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 250, 1, "k"));
@@ -86,23 +86,23 @@ fn granted_while_away() -> (Tasks, Connection, Connection, Connection) {
 }
 
 #[test]
-fn an_answer_wakes_its_connection_once_until_that_is_updated() {
-    let (mut tasks, holder, mut waiter, next) = granted_while_away();
+fn deferred_reply_wakes_its_connection_once() {
+    let (mut tasks, holder, mut waiter, next) = stored_grant();
     assert_eq!(tasks.hub.poll_wake(), Some(waiter.id()));
     assert_eq!(tasks.hub.poll_wake(), None);
     assert!(transmit(&mut waiter, tasks.now).is_empty());
     tasks.hub.update(tasks.now, &mut waiter);
     assert_eq!(transmit(&mut waiter, tasks.now), acquired(2, 2, "k"));
-    assert!(waiter.wants_update(), "an acquire has its answer");
+    assert!(waiter.wants_update(), "a reply was delivered");
     tasks.hub.update(tasks.now, &mut waiter);
     assert!(!waiter.wants_update());
     assert_eq!(tasks.hub.usage().acquires.used, 1);
-    tasks.expect_nothing_left([holder, waiter, next]);
+    tasks.expect_no_leaks([holder, waiter, next]);
 }
 
 /// TR-8: the process was paused between the shutdown and the update.
 #[test]
-fn a_connection_that_hears_late_of_the_shutdown_gets_the_last_word() {
+fn connection_updated_late_in_shutdown_gets_the_final_frame() {
     let mut tasks = Tasks::new();
     let mut peer = tasks.login();
     tasks.hub.shut_down(tasks.now);
@@ -110,28 +110,28 @@ fn a_connection_that_hears_late_of_the_shutdown_gets_the_last_word() {
     tasks.hub.update(tasks.now, &mut peer);
     assert_eq!(tasks.time_out(&mut peer), error(Reason::NotActive));
     while tasks.hub.poll_wake().is_some() {}
-    tasks.expect_nothing_left([peer]);
+    tasks.expect_no_leaks([peer]);
 }
 
 #[test]
-fn an_answer_comes_with_the_next_input_as_well_and_wakes_nobody_then() {
-    let (mut tasks, holder, mut waiter, next) = granted_while_away();
+fn input_delivers_deferred_replies_and_clears_the_wake() {
+    let (mut tasks, holder, mut waiter, next) = stored_grant();
     tasks.receive(&mut waiter, &release(0, "x"));
     assert_eq!(transmit(&mut waiter, tasks.now), [acquired(2, 2, "k"), not_held(0, "x")].concat());
     assert_eq!(tasks.hub.poll_wake(), None);
-    tasks.expect_nothing_left([holder, waiter, next]);
+    tasks.expect_no_leaks([holder, waiter, next]);
 }
 
 #[test]
-fn op_7_a_grant_that_waits_of_a_connection_that_ends_is_not_lost() {
-    let (mut tasks, holder, waiter, mut next) = granted_while_away();
+fn op_7_disconnect_revokes_a_stored_grant() {
+    let (mut tasks, holder, waiter, mut next) = stored_grant();
     tasks.hub.disconnect(tasks.now, waiter);
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
-    tasks.expect_nothing_left([holder, next]);
+    tasks.expect_no_leaks([holder, next]);
 }
 
 #[test]
-fn ad_1_a_timeout_that_waits_of_a_connection_that_ends_leaves_nothing_in_flight() {
+fn ad_1_disconnect_with_a_stored_timeout_leaves_nothing_in_flight() {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter] = [(); 2].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 250, 1, "k"));
@@ -142,49 +142,49 @@ fn ad_1_a_timeout_that_waits_of_a_connection_that_ends_leaves_nothing_in_flight(
     assert_eq!(tasks.hub.usage().acquires.used, 2);
     tasks.hub.disconnect(tasks.now, waiter);
     assert_eq!(tasks.hub.usage().acquires.used, 1);
-    tasks.expect_nothing_left([holder]);
+    tasks.expect_no_leaks([holder]);
 }
 
 #[test]
-fn op_7_a_grant_for_a_connection_that_the_hub_does_not_know_is_released() {
+fn op_7_grant_for_an_unknown_connection_is_revoked() {
     let mut tasks = Tasks::new();
     let [mut holder, mut next] = [(); 2].map(|()| tasks.login());
     // The adapter passes a connection of another hub. That bug must not affect other clients.
     let mut elsewhere = Tasks::new();
-    let [_, _, mut stranger] = [(); 3].map(|()| elsewhere.login());
+    let [_, _, mut foreign] = [(); 3].map(|()| elsewhere.login());
     tasks.receive(&mut holder, &acquire(0, 250, 1, "k"));
-    tasks.receive(&mut stranger, &acquire(60, 250, 2, "k"));
+    tasks.receive(&mut foreign, &acquire(60, 250, 2, "k"));
     tasks.receive(&mut next, &acquire(60, 250, 3, "k"));
     assert_eq!(tasks.hub.usage().waiters.used, 2);
     tasks.receive(&mut holder, &release(1, "k"));
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
-    tasks.expect_nothing_left([holder, next]);
+    tasks.expect_no_leaks([holder, next]);
 }
 
 #[test]
-fn tr_10_a_grant_that_waits_is_withdrawn_by_the_end_of_the_stream() {
-    let (mut tasks, holder, mut waiter, mut next) = granted_while_away();
+fn tr_10_eof_withdraws_a_stored_grant() {
+    let (mut tasks, holder, mut waiter, mut next) = stored_grant();
     tasks.hub.receive_eof(tasks.now, &mut waiter);
     assert_eq!(transmit(&mut waiter, tasks.now), b"");
     assert!(waiter.is_closed() && waiter.poll_shutdown_write());
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
-    tasks.expect_nothing_left([holder, waiter, next]);
+    tasks.expect_no_leaks([holder, waiter, next]);
 }
 
 #[test]
-fn fr_9_a_grant_that_waits_was_decided_before_the_malformed_frame() {
-    let (mut tasks, holder, mut waiter, next) = granted_while_away();
+fn fr_9_stored_grant_is_sent_before_a_framing_error() {
+    let (mut tasks, holder, mut waiter, next) = stored_grant();
     tasks.receive(&mut waiter, b"?");
     assert_eq!(transmit(&mut waiter, tasks.now), [acquired(2, 2, "k"), error(Reason::BadOp)].concat());
     assert_eq!(tasks.hub.usage().keys.used, 1);
-    tasks.expect_nothing_left([holder, waiter, next]);
+    tasks.expect_no_leaks([holder, waiter, next]);
 }
 
 #[test]
-fn what_was_polled_and_not_reported_is_on_its_way_until_it_is_reported() {
+fn outstanding_write_is_not_withdrawn_on_eof() {
     let len = acquired(2, 2, "k").len();
     for reported in [None, Some(0), Some(1), Some(len)] {
-        let (mut tasks, holder, mut waiter, mut next) = granted_while_away();
+        let (mut tasks, holder, mut waiter, mut next) = stored_grant();
         assert_eq!(tasks.hub.poll_wake(), Some(waiter.id()));
         tasks.hub.update(tasks.now, &mut waiter);
         let mut batch = Vec::new();
@@ -202,13 +202,13 @@ fn what_was_polled_and_not_reported_is_on_its_way_until_it_is_reported() {
             assert_eq!(rest, acquired(2, 2, "k")[reported.unwrap_or(0)..]);
             assert_eq!(tasks.hub.usage().keys.used, 1);
         }
-        tasks.expect_nothing_left([holder, waiter, next]);
+        tasks.expect_no_leaks([holder, waiter, next]);
     }
 }
 
 #[test]
-fn what_was_polled_and_not_reported_was_not_taken_when_the_connection_ends() {
-    let (mut tasks, holder, mut waiter, mut next) = granted_while_away();
+fn unreported_write_is_undelivered_on_disconnect() {
+    let (mut tasks, holder, mut waiter, mut next) = stored_grant();
     assert_eq!(tasks.hub.poll_wake(), Some(waiter.id()));
     tasks.hub.update(tasks.now, &mut waiter);
     let mut batch = Vec::new();
@@ -222,12 +222,12 @@ fn what_was_polled_and_not_reported_was_not_taken_when_the_connection_ends() {
     // The grant is revoked only on disconnect.
     tasks.hub.disconnect(tasks.now, waiter);
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
-    tasks.expect_nothing_left([holder, next]);
+    tasks.expect_no_leaks([holder, next]);
 }
 
 #[test]
-fn a_report_after_the_close_says_what_was_taken_of_what_was_on_its_way() {
-    let (mut tasks, holder, mut waiter, mut next) = granted_while_away();
+fn write_reported_after_close_determines_delivery() {
+    let (mut tasks, holder, mut waiter, mut next) = stored_grant();
     assert_eq!(tasks.hub.poll_wake(), Some(waiter.id()));
     tasks.hub.update(tasks.now, &mut waiter);
     let mut batch = Vec::new();
@@ -236,11 +236,11 @@ fn a_report_after_the_close_says_what_was_taken_of_what_was_on_its_way() {
     waiter.handle_transmitted(tasks.now, batch.len() - 1);
     tasks.hub.update(tasks.now, &mut waiter);
     assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"), "a byte is missing");
-    tasks.expect_nothing_left([holder, waiter, next]);
+    tasks.expect_no_leaks([holder, waiter, next]);
 }
 
 #[test]
-fn a_timeout_that_is_due_comes_behind_the_answers_and_with_no_other_call() {
+fn timeout_error_follows_deferred_replies_and_needs_its_own_call() {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter] = [(); 2].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 250, 1, "k"));
@@ -249,11 +249,11 @@ fn a_timeout_that_is_due_comes_behind_the_answers_and_with_no_other_call() {
     tasks.now = tasks.now + secs(5);
     tasks.hub.update(tasks.now, &mut waiter);
     assert_eq!(tasks.time_out(&mut waiter), [acquired(2, 2, "k"), error(Reason::BadRequest)].concat());
-    tasks.expect_nothing_left([holder, waiter]);
+    tasks.expect_no_leaks([holder, waiter]);
 }
 
 #[test]
-fn op_6_due_deadlines_come_before_new_input_without_a_timer() {
+fn op_6_due_deadlines_are_handled_before_new_input() {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter] = [(); 2].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 5, 1, "k"));
@@ -262,11 +262,11 @@ fn op_6_due_deadlines_come_before_new_input_without_a_timer() {
     tasks.now = tasks.now + secs(5);
     tasks.receive(&mut waiter, &acquire(0, 5, 3, "k"));
     assert_eq!(transmit(&mut waiter, tasks.now), [acquired(2, 2, "k"), timed_out(3, "k")].concat());
-    tasks.expect_nothing_left([holder, waiter]);
+    tasks.expect_no_leaks([holder, waiter]);
 }
 
 #[test]
-fn the_hubs_timeout_wakes_whom_it_grants() {
+fn hub_timeout_wakes_granted_waiters() {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter] = [(); 2].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 5, 1, "k"));
@@ -274,13 +274,13 @@ fn the_hubs_timeout_wakes_whom_it_grants() {
     tasks.now = tasks.now + secs(5);
     tasks.hub.handle_timeout(tasks.now);
     assert_eq!(tasks.woken(&mut waiter), [acquired(2, 2, "k"), timed_out(3, "k")].concat());
-    tasks.expect_nothing_left([holder, waiter]);
+    tasks.expect_no_leaks([holder, waiter]);
 }
 
 #[test]
-fn tr_8_a_shutdown_wakes_every_connection_and_ends_it_when_what_has_come_is_read() {
-    let (mut tasks, mut holder, mut waiter, mut next) = granted_while_away();
-    let mut silent = tasks.hub.accept(tasks.now, [0; 32]).expect("room");
+fn tr_8_shutdown_wakes_and_closes_every_connection() {
+    let (mut tasks, mut holder, mut waiter, mut next) = stored_grant();
+    let mut silent = tasks.hub.accept(tasks.now, [0; 32]).expect("enough capacity");
     tasks.hub.shut_down(tasks.now);
     assert!(tasks.hub.is_shutting_down());
     assert_eq!(tasks.hub.accept(tasks.now, [1; 32]).err(), Some(Refused::ShuttingDown));
@@ -294,11 +294,11 @@ fn tr_8_a_shutdown_wakes_every_connection_and_ends_it_when_what_has_come_is_read
     }
     assert_eq!(tasks.woken(&mut silent), b"");
     assert!(silent.is_closed() && !silent.poll_shutdown_write());
-    tasks.expect_nothing_left([holder, waiter, next, silent]);
+    tasks.expect_no_leaks([holder, waiter, next, silent]);
 }
 
 #[test]
-fn tr_8_releases_that_were_read_before_the_shutdown_are_executed_and_acquires_are_not() {
+fn tr_8_shutdown_executes_releases_but_not_acquires() {
     let mut tasks = Tasks::new();
     let mut peer = tasks.login();
     tasks.receive(&mut peer, &acquire(0, 250, 1, "k"));
@@ -314,11 +314,11 @@ fn tr_8_releases_that_were_read_before_the_shutdown_are_executed_and_acquires_ar
     assert_eq!(tasks.hub.usage().acquires.used, 0);
     tasks.receive(&mut peer, &release(1, "k"));
     assert_eq!(transmit(&mut peer, tasks.now), b"");
-    tasks.expect_nothing_left([peer]);
+    tasks.expect_no_leaks([peer]);
 }
 
 #[test]
-fn a_clock_that_goes_back_is_clamped() {
+fn backward_time_is_clamped() {
     let mut tasks = Tasks::new();
     let [mut holder, mut waiter] = [(); 2].map(|()| tasks.login());
     tasks.receive(&mut holder, &acquire(0, 5, 1, "k"));
@@ -343,7 +343,7 @@ fn connections_are_small_while_idle() {
 
 /// TR-8, TR-10: the unanswered waiter does not delay the close.
 #[test]
-fn a_peer_that_ends_its_stream_during_a_shutdown_is_done_with_at_once() {
+fn eof_during_shutdown_closes_immediately() {
     let mut tasks = Tasks::new();
     let (mut holder, mut waiter) = (tasks.login(), tasks.login());
     tasks.receive(&mut holder, &acquire(0, 30, 1, "k"));

@@ -4,6 +4,7 @@ mod acts;
 mod back_pressure;
 mod compat;
 mod credentials;
+mod deferred;
 mod delivery;
 mod errors;
 mod extended;
@@ -12,7 +13,6 @@ mod forwarding;
 mod framing;
 mod handshake;
 mod hub;
-mod later;
 #[path = "../support/extended.rs"]
 mod messages;
 mod pauses;

@@ -8,59 +8,59 @@ use ticketing_proto::wire::Reason;
 use crate::rig::*;
 
 #[test]
-fn fr_6_a_frame_that_was_complete_before_its_clock_is_judged_is_in_time() {
+fn fr_6_frame_completed_during_a_pause_is_executed() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let bytes = acquire(0, 5, 1, "k");
     rig.send(peer, &bytes[..5]);
     rig.arrive(peer, &bytes[5..]);
-    rig.stop_for(secs(11));
+    rig.pause_for(secs(11));
     assert_eq!(rig.take(peer), acquired(1, 1, "k"));
     rig.expect_quiet(peer);
 }
 
 #[test]
-fn fr_6_a_frame_that_is_not_complete_then_is_late_whatever_has_come_of_it() {
+fn fr_6_frame_still_partial_after_a_pause_times_out() {
     for more in [&b""[..], b"\x05", b"\x05\0\0\0"] {
         let mut rig = Rig::new();
         let peer = rig.login();
         rig.send(peer, b"A\0");
         rig.arrive(peer, more);
-        rig.stop_for(secs(11));
-        rig.expect_end(peer, &error(Reason::BadRequest));
+        rig.pause_for(secs(11));
+        rig.expect_close(peer, &error(Reason::BadRequest));
     }
 }
 
 #[test]
-fn fr_6_a_frame_that_begins_in_what_is_read_then_has_its_own_5_s() {
+fn fr_6_frame_started_during_a_pause_gets_5_s() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let bytes = release(1, "k");
     rig.send(peer, &bytes[..3]);
     rig.arrive(peer, &[&bytes[3..], &bytes[..3]].concat());
-    rig.stop_for(secs(11));
+    rig.pause_for(secs(11));
     assert_eq!(rig.take(peer), not_held(1, "k"));
     rig.advance(millis(4_999));
     assert!(rig.is_open(peer));
     rig.advance(millis(1));
-    rig.expect_end(peer, &error(Reason::BadRequest));
+    rig.expect_close(peer, &error(Reason::BadRequest));
 }
 
 #[test]
-fn tr_7_a_response_that_was_complete_before_its_clock_is_judged_is_in_time() {
+fn tr_7_response_completed_during_a_pause_is_accepted() {
     let mut rig = Rig::new();
     let (good, late) = (rig.connect(), rig.connect());
     let response = rig.response(good);
     rig.arrive(good, &response);
     rig.arrive(late, &response[..43]);
-    rig.stop_for(secs(11));
+    rig.pause_for(secs(11));
     rig.expect_quiet(good);
     assert_eq!(rig.socket(late).closed, Some(CloseReason::HandshakeTimedOut));
 }
 
 /// After a pause, input on one connection must not time out the others.
 #[test]
-fn fr_6_what_another_connection_brings_judges_nobody() {
+fn fr_6_input_on_one_connection_does_not_time_out_another() {
     let mut rig = Rig::new();
     let (holder, waiter) = (rig.login(), rig.login());
     let request = release(9, "x");
@@ -71,13 +71,13 @@ fn fr_6_what_another_connection_brings_judges_nobody() {
     rig.now = rig.now + secs(11);
     rig.send(holder, &release(1, "k"));
     assert_eq!(rig.take(waiter), acquired(2, 2, "k"));
-    rig.stop_for(secs(0));
+    rig.pause_for(secs(0));
     assert_eq!(rig.take(waiter), not_held(9, "x"));
 }
 
 /// The process may also pause between the final read and `handle_overdue`.
 #[test]
-fn fr_6_what_became_due_behind_the_look_is_not_judged_by_it() {
+fn fr_6_timeout_due_after_the_final_read_is_not_applied() {
     let mut rig = Rig::new();
     let peer = rig.login();
     let bytes = release(1, "k");
@@ -91,22 +91,22 @@ fn fr_6_what_became_due_behind_the_look_is_not_judged_by_it() {
     rig.pump();
     assert!(rig.is_open(peer));
     rig.arrive(peer, &bytes[3..]);
-    rig.stop_for(secs(0));
+    rig.pause_for(secs(0));
     assert_eq!(rig.take(peer), not_held(1, "k").repeat(2));
 }
 
 #[test]
-fn tr_9_a_peer_that_has_ended_its_stream_during_a_pause_is_not_cut() {
+fn tr_9_input_received_during_a_pause_is_drained_before_close() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, b"?");
     rig.arrive(peer, &[b'x'; 10_000]);
-    rig.stop_for(secs(2));
+    rig.pause_for(secs(2));
     assert_eq!(rig.unread(peer), 0, "the close is not a reset");
 }
 
 #[test]
-fn tr_8_releases_that_had_come_before_the_shutdown_are_executed_and_acquires_are_not() {
+fn tr_8_unread_releases_are_executed_on_shutdown_but_acquires_are_not() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, &[acquire(0, 250, 1, "k"), acquire(0, 250, 2, "l")].concat());
@@ -119,46 +119,46 @@ fn tr_8_releases_that_had_come_before_the_shutdown_are_executed_and_acquires_are
     rig.pump();
     let replies =
         [released(1, "k"), not_held(9, "x").repeat(1000), released(2, "l"), error(Reason::NotActive)];
-    rig.expect_end(peer, &replies.concat());
+    rig.expect_close(peer, &replies.concat());
     assert_eq!(rig.server.hub().usage().keys.used, 0);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 /// Input from many clients can keep the server busy. A connection that it reaches after the 5 s gets one more
 /// read.
 #[test]
-fn tr_8_a_shutdown_lasts_no_longer_than_6_s_however_much_has_come() {
+fn tr_8_shutdown_takes_at_most_6_s_despite_unread_input() {
     let mut rig = Rig::new();
-    let (late, deaf) = (rig.login(), rig.login());
+    let (late, silent_client) = (rig.login(), rig.login());
     let request = release(9, "x");
     rig.arrive(late, &request.repeat(3000));
-    rig.set_room(deaf, 0);
+    rig.set_capacity(silent_client, 0);
     rig.server.shut_down(rig.now);
     // The server is busy with other connections.
     rig.now = rig.now + secs(5);
     rig.pump();
-    rig.stop_for(secs(0));
+    rig.pause_for(secs(0));
     let replies = not_held(9, "x").repeat(READ_BUFFER_LEN / request.len());
     assert_eq!(rig.take(late), [replies, error(Reason::NotActive)].concat());
-    assert_eq!(rig.socket(deaf).closed, Some(CloseReason::NotActive));
+    assert_eq!(rig.socket(silent_client).closed, Some(CloseReason::NotActive));
     rig.advance(secs(1));
     assert!(rig.server.is_drained());
 }
 
 /// Creates a client that waits for 40 keys and has stopped acknowledging data.
-fn deaf_waiter() -> (Rig, Id, Id) {
+fn silent_waiter() -> (Rig, Id, Id) {
     let mut rig = Rig::new();
-    let (holder, deaf) = (rig.login(), rig.login());
+    let (holder, silent_client) = (rig.login(), rig.login());
     for number in 1..=40 {
         rig.send(holder, &acquire(0, 250, number, &format!("key-{number}")));
-        rig.send(deaf, &acquire(250, 250, 100 + number, &format!("key-{number}")));
+        rig.send(silent_client, &acquire(250, 250, 100 + number, &format!("key-{number}")));
     }
     rig.take(holder);
     // Acknowledge everything sent so far, and nothing later.
-    rig.acknowledge(deaf, rig.socket(deaf).taken);
-    rig.send(deaf, &release(9, "x"));
-    rig.take(deaf);
-    (rig, holder, deaf)
+    rig.acknowledge(silent_client, rig.socket(silent_client).taken);
+    rig.send(silent_client, &release(9, "x"));
+    rig.take(silent_client);
+    (rig, holder, silent_client)
 }
 
 fn release_all(rig: &mut Rig, holder: Id) {
@@ -168,23 +168,23 @@ fn release_all(rig: &mut Rig, holder: Id) {
 }
 
 #[test]
-fn ad_6_what_is_granted_to_a_peer_that_is_silent_for_2_s_is_withdrawn_when_it_is_closed() {
-    let (mut rig, holder, deaf) = deaf_waiter();
+fn ad_6_grants_to_a_silent_client_are_revoked_on_close() {
+    let (mut rig, holder, silent_client) = silent_waiter();
     rig.advance(secs(2));
     let begun = rig.now;
     release_all(&mut rig, holder);
-    assert_eq!(rig.take(deaf), b"", "the transport would take it");
+    assert_eq!(rig.take(silent_client), b"", "output is paused despite free capacity");
     assert_eq!(rig.server.hub().usage().keys.used, 40);
     rig.advance(secs(60));
-    assert_eq!(rig.socket(deaf).closed, Some(CloseReason::WriteStalled));
-    assert_eq!(rig.socket(deaf).closed_at, Some(begun + secs(10)));
+    assert_eq!(rig.socket(silent_client).closed, Some(CloseReason::WriteStalled));
+    assert_eq!(rig.socket(silent_client).closed_at, Some(begun + secs(10)));
     assert_eq!(rig.server.hub().usage().keys.used, 0);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 /// The silence must be measured correctly at any interval between replies.
 #[test]
-fn ad_6_nothing_is_handed_over_to_a_peer_that_is_silent_for_2_s() {
+fn ad_6_output_pauses_after_2_s_of_silence() {
     for pause in [10, 100, 400, 700, 1300, 1900, 5000] {
         for acknowledged_at in [0, 50, 450, 900] {
             let mut rig = Rig::new();
@@ -209,30 +209,30 @@ fn ad_6_nothing_is_handed_over_to_a_peer_that_is_silent_for_2_s() {
 }
 
 #[test]
-fn ad_6_a_peer_that_is_heard_again_gets_all_of_it() {
-    let (mut rig, holder, deaf) = deaf_waiter();
+fn ad_6_output_resumes_on_acknowledgement() {
+    let (mut rig, holder, silent_client) = silent_waiter();
     rig.advance(secs(3));
     release_all(&mut rig, holder);
     rig.advance(secs(9));
-    rig.acknowledge(deaf, rig.socket(deaf).taken);
+    rig.acknowledge(silent_client, rig.socket(silent_client).taken);
     rig.advance(millis(250));
     assert_eq!(
-        rig.take(deaf).len(),
+        rig.take(silent_client).len(),
         (1..=40).map(|number| acquired(1, 1, &format!("key-{number}")).len()).sum()
     );
     // Acknowledge all further data.
-    rig.acknowledge(deaf, usize::MAX);
+    rig.acknowledge(silent_client, usize::MAX);
     rig.advance(secs(60));
-    rig.expect_quiet(deaf);
+    rig.expect_quiet(silent_client);
     assert_eq!(rig.server.hub().usage().keys.used, 40);
 }
 
 /// The server also checks acknowledgements on its timer, without new output.
 #[test]
-fn ad_6_a_peer_that_acknowledges_little_by_little_is_not_silent() {
-    let (mut rig, holder, slow) = deaf_waiter();
+fn ad_6_slowly_acknowledging_client_is_not_silent() {
+    let (mut rig, holder, slow) = silent_waiter();
     let before = rig.socket(slow).taken;
-    rig.set_room(slow, 400);
+    rig.set_capacity(slow, 400);
     release_all(&mut rig, holder);
     for acknowledged in 1..=20 {
         rig.acknowledge(slow, before + acknowledged);
@@ -245,14 +245,14 @@ fn ad_6_a_peer_that_acknowledges_little_by_little_is_not_silent() {
 /// After a pause, the server cannot tell when the acknowledgement arrived, so it must not close the
 /// connection.
 #[test]
-fn ad_6_a_peer_that_has_acknowledged_something_during_a_pause_is_not_closed_for_it() {
-    let (mut rig, holder, deaf) = deaf_waiter();
+fn ad_6_acknowledgement_during_a_pause_prevents_close() {
+    let (mut rig, holder, silent_client) = silent_waiter();
     rig.advance(secs(3));
     release_all(&mut rig, holder);
-    rig.acknowledge(deaf, rig.socket(deaf).taken - 1);
-    rig.stop_for(secs(11));
-    assert!(rig.is_open(deaf));
-    rig.acknowledge(deaf, usize::MAX);
+    rig.acknowledge(silent_client, rig.socket(silent_client).taken - 1);
+    rig.pause_for(secs(11));
+    assert!(rig.is_open(silent_client));
+    rig.acknowledge(silent_client, usize::MAX);
     rig.advance(secs(1));
-    assert_ne!(rig.take(deaf), b"");
+    assert_ne!(rig.take(silent_client), b"");
 }

@@ -34,20 +34,20 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Sends a stream followed by EOF, and returns all replies and the close reason.
-fn replies(stream: &[u8], cuts: &[usize], lets_go: impl Fn(usize) -> usize) -> (Vec<u8>, String) {
+fn replies(stream: &[u8], cuts: &[usize], capacity_at: impl Fn(usize) -> usize) -> (Vec<u8>, String) {
     let mut rig = Rig::new();
     let peer = rig.login();
     let mut from = 0;
     for (round, &cut) in cuts.iter().chain([&stream.len()]).enumerate() {
-        rig.set_room(peer, lets_go(round));
+        rig.set_capacity(peer, capacity_at(round));
         rig.send(peer, &stream[from..cut]);
         from = cut;
     }
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     rig.eof(peer);
     let reason = format!("{:?}", rig.socket(peer).closed);
     let all = rig.take(peer);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
     (all, reason)
 }
 
@@ -57,13 +57,13 @@ proptest! {
     fn any_split_of_any_stream_gives_the_same_replies(
         stream in stream(),
         cuts in vec(any::<Index>(), 0..20),
-        rooms in vec(0..60_usize, 21),
+        capacities in vec(0..60_usize, 21),
     ) {
         let mut cuts: Vec<_> = cuts.iter().map(|cut| cut.index(stream.len() + 1)).collect();
         cuts.sort_unstable();
         let whole = replies(&stream, &[], |_| usize::MAX);
         prop_assert_eq!(&replies(&stream, &cuts, |_| usize::MAX), &whole);
-        prop_assert_eq!(&replies(&stream, &cuts, |round| rooms[round]), &whole);
+        prop_assert_eq!(&replies(&stream, &cuts, |round| capacities[round]), &whole);
         let bytes: Vec<_> = (0..stream.len()).collect();
         prop_assert_eq!(&replies(&stream, &bytes, |_| usize::MAX), &whole);
     }
@@ -78,7 +78,7 @@ fn act() -> impl Strategy<Value = Act> {
         4 => (at(), vec(any::<u8>(), 0..300)).prop_map(|(at, data)| Act::Data(at, data)),
         2 => at().prop_map(Act::Eof),
         2 => at().prop_map(Act::Disconnect),
-        8 => at().prop_map(Act::Show),
+        8 => at().prop_map(Act::Poll),
         8 => (at(), 0..200_usize).prop_map(|(at, len)| Act::Report(at, len)),
         8 => Just(Act::Timeout),
         8 => (0..4_000_u64).prop_map(|span| Act::Time(millis(span))),
@@ -90,7 +90,7 @@ fn act() -> impl Strategy<Value = Act> {
 
 proptest! {
     #[test]
-    fn nothing_panics_and_nothing_is_left(acts in vec(act(), 0..150)) {
+    fn arbitrary_actions_neither_panic_nor_leak(acts in vec(act(), 0..150)) {
         let limits = Limits { acquires_per_connection: 20, keys: 4, waiters: 30, ..Limits::default() };
         acts::run(limits, acts);
     }
@@ -101,7 +101,7 @@ proptest! {
 enum Step {
     Acquire { peer: usize, wait: u8, key: usize },
     ReleaseNewest { peer: usize },
-    Room { peer: usize, bytes: usize },
+    Capacity { peer: usize, bytes: usize },
     Eof { peer: usize },
     Reset { peer: usize },
     Time(u16),
@@ -116,7 +116,7 @@ fn step() -> impl Strategy<Value = Step> {
         12 => (peer(), select(vec![0, 1, 3, 200]), 0..KEYS.len())
             .prop_map(|(peer, wait, key)| Step::Acquire { peer, wait, key }),
         8 => peer().prop_map(|peer| Step::ReleaseNewest { peer }),
-        6 => (peer(), 0..60_usize).prop_map(|(peer, bytes)| Step::Room { peer, bytes }),
+        6 => (peer(), 0..60_usize).prop_map(|(peer, bytes)| Step::Capacity { peer, bytes }),
         1 => peer().prop_map(|peer| Step::Eof { peer }),
         1 => peer().prop_map(|peer| Step::Reset { peer }),
         6 => (0..3_000_u16).prop_map(Step::Time),
@@ -125,7 +125,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// The requests and replies of one client.
 #[derive(Default)]
-struct Account {
+struct ClientLog {
     decoder: Decoder<FromServer>,
     answered: BTreeSet<u64>,
     asked: BTreeSet<u64>,
@@ -133,7 +133,7 @@ struct Account {
     held: BTreeMap<u64, String>,
 }
 
-impl Account {
+impl ClientLog {
     fn read(&mut self, bytes: &[u8]) -> Result<(), TestCaseError> {
         let mut input = bytes;
         while let Some(frame) =
@@ -162,29 +162,29 @@ proptest! {
     /// Every acquire on a live connection gets exactly one reply. A key is held only by the client that
     /// received the complete grant, regardless of partial writes.
     #[test]
-    fn a_key_is_held_by_the_peer_that_got_the_whole_grant_and_by_nobody_else(steps in vec(step(), 0..120)) {
+    fn key_is_held_only_by_the_client_that_received_the_full_grant(steps in vec(step(), 0..120)) {
         let mut rig = Rig::new();
         let peers = [(); PEERS].map(|()| rig.login());
-        let mut accounts: [Account; PEERS] = std::array::from_fn(|_| Account::default());
+        let mut logs: [ClientLog; PEERS] = std::array::from_fn(|_| ClientLog::default());
         let mut ended = [false; PEERS];
         let mut owner = 0;
         for step in steps {
             match step {
                 Step::Acquire { peer, wait, key } if !ended[peer] => {
                     owner += 1;
-                    accounts[peer].asked.insert(owner);
+                    logs[peer].asked.insert(owner);
                     rig.write(peers[peer], &acquire(wait, 250, owner, KEYS[key]));
                 }
                 Step::ReleaseNewest { peer } if !ended[peer] => {
                     // The hold is tracked until its `R` arrives. Let that through, because a second release
                     // would get an `N`.
-                    let rooms = rig.socket(peers[peer]).room;
-                    if let Some((token, key)) = accounts[peer].held.clone().pop_last() && rooms > 20 {
+                    let capacities = rig.socket(peers[peer]).capacity;
+                    if let Some((token, key)) = logs[peer].held.clone().pop_last() && capacities > 20 {
                         rig.write(peers[peer], &release(token, &key));
-                        rig.set_room(peers[peer], usize::MAX);
+                        rig.set_capacity(peers[peer], usize::MAX);
                     }
                 }
-                Step::Room { peer, bytes } => rig.set_room(peers[peer], bytes),
+                Step::Capacity { peer, bytes } => rig.set_capacity(peers[peer], bytes),
                 Step::Eof { peer } if !ended[peer] => {
                     ended[peer] = true;
                     rig.write_eof(peers[peer]);
@@ -196,30 +196,30 @@ proptest! {
                 Step::Time(span) => rig.advance(millis(u64::from(span))),
                 _ => {}
             }
-            for (account, &peer) in accounts.iter_mut().zip(&peers) {
-                account.read(&rig.take(peer))?;
+            for (log, &peer) in logs.iter_mut().zip(&peers) {
+                log.read(&rig.take(peer))?;
             }
             let mut holders = BTreeMap::new();
-            for (token, key) in accounts.iter().flat_map(|account| &account.held) {
+            for (token, key) in logs.iter().flat_map(|log| &log.held) {
                 prop_assert_eq!(holders.insert(key, token), None, "two holders of {}", key);
             }
         }
-        for (peer, account) in accounts.iter_mut().enumerate() {
-            rig.set_room(peers[peer], usize::MAX);
-            account.read(&rig.take(peers[peer]))?;
+        for (peer, log) in logs.iter_mut().enumerate() {
+            rig.set_capacity(peers[peer], usize::MAX);
+            log.read(&rig.take(peers[peer]))?;
         }
         rig.advance(secs(5));
-        for (peer, account) in accounts.iter_mut().enumerate() {
-            account.read(&rig.take(peers[peer]))?;
+        for (peer, log) in logs.iter_mut().enumerate() {
+            log.read(&rig.take(peers[peer]))?;
             if rig.is_open(peers[peer]) {
-                let waiting = account.asked.len() - account.answered.len();
+                let waiting = log.asked.len() - log.answered.len();
                 prop_assert!(rig.server.hub().usage().waiters.used >= waiting as u64);
             }
         }
         // Exactly the fully received grants are held.
-        let held: BTreeSet<_> = accounts.iter().flat_map(|account| account.held.values()).collect();
+        let held: BTreeSet<_> = logs.iter().flat_map(|log| log.held.values()).collect();
         prop_assert_eq!(rig.server.hub().usage().keys.used, held.len() as u64);
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
@@ -230,7 +230,7 @@ fn run_shuffled(script: &[Step], noise: &[u8]) -> Vec<Vec<u8>> {
     let mut inboxes = vec![Vec::new(); PEERS];
     let ids: Vec<Id> = (0..PEERS)
         .map(|number| {
-            let id = server.accept(now, [number as u8; 32]).expect("room");
+            let id = server.accept(now, [number as u8; 32]).expect("enough capacity");
             server.handle_data(now, id, &[&[b'x'; 43][..], b"\n"].concat());
             id
         })

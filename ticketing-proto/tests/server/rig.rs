@@ -126,7 +126,7 @@ pub(crate) struct Socket {
     /// The total number of bytes acknowledged, or `None` if the transport does not report it.
     acknowledged: Option<usize>,
     /// The number of bytes that the transport can still accept.
-    pub(crate) room: usize,
+    pub(crate) capacity: usize,
     /// Whether the server has shut down its write half.
     pub(crate) is_write_shut: bool,
     /// The close reason, once the server has closed the connection.
@@ -187,7 +187,7 @@ impl<L: Locks> Rig<L> {
             taken: 0,
             acknowledged: None,
             is_ended: false,
-            room: usize::MAX,
+            capacity: usize::MAX,
             is_write_shut: false,
             closed: None,
             closed_at: None,
@@ -200,7 +200,7 @@ impl<L: Locks> Rig<L> {
     }
 
     pub(crate) fn connect(&mut self) -> ConnectionId {
-        self.try_connect().expect("room for a connection")
+        self.try_connect().expect("below the connection limit")
     }
 
     /// Takes the challenge from the inbox and returns the correct response, with its LF.
@@ -224,7 +224,7 @@ impl<L: Locks> Rig<L> {
 
     /// Like `login`, for any protocol variant.
     pub(crate) fn login_over(&mut self, wire: Wire) -> ConnectionId {
-        let id = self.try_connect_over(wire).expect("room for a connection");
+        let id = self.try_connect_over(wire).expect("below the connection limit");
         if wire == Wire::V3 {
             let proof = self.proof(id);
             self.send(id, &proof);
@@ -317,7 +317,7 @@ impl<L: Locks> Rig<L> {
     }
 
     /// Simulates a process pause: advances time first, then handles all overdue timeouts.
-    pub(crate) fn stop_for(&mut self, span: Duration) {
+    pub(crate) fn pause_for(&mut self, span: Duration) {
         self.now = self.now + span;
         self.handle_due_timeouts();
     }
@@ -328,13 +328,13 @@ impl<L: Locks> Rig<L> {
             self.server.handle_timeout(self.now);
             self.pump();
             rounds += 1;
-            assert!(rounds < 1000, "a timeout that is not handled: {:?}", self.server.timeout_reason());
+            assert!(rounds < 1000, "timeout stays due: {:?}", self.server.timeout_reason());
         }
     }
 
     /// Lets the transport accept `capacity` more bytes, and transmits pending output.
-    pub(crate) fn set_room(&mut self, id: ConnectionId, room: usize) {
-        self.socket_mut(id).room = room;
+    pub(crate) fn set_capacity(&mut self, id: ConnectionId, capacity: usize) {
+        self.socket_mut(id).capacity = capacity;
         self.transmit(id);
         self.pump();
     }
@@ -367,7 +367,7 @@ impl<L: Locks> Rig<L> {
 
     /// Asserts that the client receives `bytes` and then EOF, and closes the client's side.
     #[track_caller]
-    pub(crate) fn expect_end(&mut self, id: ConnectionId, bytes: &[u8]) {
+    pub(crate) fn expect_close(&mut self, id: ConnectionId, bytes: &[u8]) {
         assert_eq!(self.take(id), bytes);
         assert!(self.socket(id).is_write_shut, "the last replies are followed by the end of the stream");
         self.eof(id);
@@ -376,7 +376,7 @@ impl<L: Locks> Rig<L> {
 
     /// Asserts that the server ignores all calls for a closed connection.
     #[track_caller]
-    pub(crate) fn expect_end_is_final(&mut self, id: ConnectionId) {
+    pub(crate) fn expect_calls_ignored(&mut self, id: ConnectionId) {
         assert!(self.socket(id).closed.is_some());
         let inbox = self.take(id);
         let reason = self.socket(id).closed;
@@ -400,7 +400,7 @@ impl<L: Locks> Rig<L> {
 
     /// Closes all connections, expires all leases and asserts that nothing leaked.
     #[track_caller]
-    pub(crate) fn expect_nothing_left(&mut self) {
+    pub(crate) fn expect_no_leaks(&mut self) {
         let ids: Vec<_> = self.sockets.keys().copied().collect();
         for id in ids {
             self.reset(id);
@@ -430,8 +430,8 @@ impl<L: Locks> Rig<L> {
                     self.server.handle_overdue(self.now, id);
                 }
                 ServerEvent::LongLease { connection, lease } => {
-                    let told = self.socket_mut(connection).long_lease.replace(lease.secs());
-                    assert_eq!(told, None, "it is told once");
+                    let previous = self.socket_mut(connection).long_lease.replace(lease.secs());
+                    assert_eq!(previous, None, "reported once per connection");
                 }
                 ServerEvent::FastKeepalive { connection, is_enabled } => {
                     self.socket_mut(connection).has_fast_keepalive = is_enabled;
@@ -457,9 +457,9 @@ impl<L: Locks> Rig<L> {
         let mut batch = Vec::new();
         while self.server.poll_transmit(id, &mut batch) {
             let socket = self.sockets.get_mut(&id).expect("a connection of this rig");
-            assert!(!socket.is_write_shut && socket.closed.is_none(), "bytes behind the end");
-            let taken = batch.len().min(socket.room);
-            socket.room -= taken;
+            assert!(!socket.is_write_shut && socket.closed.is_none(), "output after shutdown");
+            let taken = batch.len().min(socket.capacity);
+            socket.capacity -= taken;
             socket.taken += taken;
             socket.inbox.extend_from_slice(&batch[..taken]);
             self.server.handle_transmitted(self.now, id, taken);

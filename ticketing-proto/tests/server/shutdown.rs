@@ -12,7 +12,7 @@ fn shut_down(rig: &mut Rig) {
 }
 
 #[test]
-fn n12_shutdown_waits_for_nobody() {
+fn n12_shutdown_does_not_wait_for_clients() {
     let mut rig = Rig::new();
     let quiet: Vec<_> = (0..100).map(|_| rig.login()).collect();
     let waiters: Vec<_> = (0..10).map(|_| rig.login()).collect();
@@ -26,7 +26,7 @@ fn n12_shutdown_waits_for_nobody() {
         rig.send(waiter, &acquire(255, 250, owner, "k"));
     }
     rig.send(half_framed, b"A\0");
-    rig.set_room(unread, 0);
+    rig.set_capacity(unread, 0);
     let begun = rig.now;
     shut_down(&mut rig);
     assert_eq!(rig.try_connect(), Err(Refused::ShuttingDown));
@@ -36,51 +36,51 @@ fn n12_shutdown_waits_for_nobody() {
         assert!(rig.socket(peer).is_write_shut);
     }
     assert_eq!(rig.take(silent), b"");
-    assert_eq!(rig.socket(silent).closed_at, Some(begun), "silently, at once");
+    assert_eq!(rig.socket(silent).closed_at, Some(begun), "closed silently and immediately");
     rig.eof(quiet[0]);
     assert!(rig.socket(quiet[0]).closed.is_some());
     rig.advance(secs(1));
     assert!(rig.socket(waiters[0]).closed.is_some(), "1 s of lingering");
     assert!(!rig.server.is_drained());
     rig.advance(secs(4));
-    assert!(rig.server.is_drained(), "5 s of flushing, for those who do not read");
+    assert!(rig.server.is_drained(), "the flush timeout is 5 s");
     assert_eq!(rig.take(unread), b"");
     assert_eq!(rig.socket(unread).closed, Some(CloseReason::NotActive));
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn tr_8_replies_decided_before_the_shutdown_go_out_before_the_last_word() {
+fn tr_8_pending_replies_precede_the_final_frame() {
     let mut rig = Rig::new();
     let (holder, waiter) = (rig.login(), rig.login());
     rig.send(holder, &acquire(0, 250, 1, "k"));
     rig.send(waiter, &[acquire(9, 250, 2, "k"), acquire(9, 250, 3, "k")].concat());
-    rig.set_room(waiter, 0);
+    rig.set_capacity(waiter, 0);
     rig.send(holder, &release(1, "k"));
     shut_down(&mut rig);
-    rig.set_room(waiter, usize::MAX);
-    rig.expect_end(waiter, &[acquired(2, 2, "k"), error(Reason::NotActive)].concat());
+    rig.set_capacity(waiter, usize::MAX);
+    rig.expect_close(waiter, &[acquired(2, 2, "k"), error(Reason::NotActive)].concat());
     assert_eq!(rig.server.hub().usage().keys.used, 1);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn tr_8_releases_that_a_peer_has_sent_before_it_reads_its_replies_are_executed() {
+fn tr_8_releases_blocked_by_back_pressure_are_executed() {
     for reads_in_time in [true, false] {
         let mut rig = Rig::new();
         let peer = rig.login();
         rig.send(peer, &acquire(0, 250, 1, "k"));
         assert_eq!(rig.take(peer), acquired(1, 1, "k"));
-        rig.set_room(peer, 0);
+        rig.set_capacity(peer, 0);
         let count = 2 * MAX_OWED / release(9, "x").len();
         rig.write(peer, &[release(9, "x").repeat(count), release(1, "k")].concat());
         shut_down(&mut rig);
         if reads_in_time {
             rig.advance(millis(4999));
-            rig.set_room(peer, usize::MAX);
+            rig.set_capacity(peer, usize::MAX);
             rig.advance(millis(0));
             let replies = [not_held(9, "x").repeat(count), released(1, "k"), error(Reason::NotActive)];
-            rig.expect_end(peer, &replies.concat());
+            rig.expect_close(peer, &replies.concat());
             assert_eq!(rig.server.hub().usage().keys.used, 0);
         }
         rig.advance(secs(5));
@@ -89,53 +89,53 @@ fn tr_8_releases_that_a_peer_has_sent_before_it_reads_its_replies_are_executed()
 }
 
 #[test]
-fn rd_1_nothing_is_executed_behind_the_last_word() {
+fn rd_1_nothing_is_executed_after_the_final_frame() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, &acquire(0, 250, 1, "k"));
     assert_eq!(rig.take(peer), acquired(1, 1, "k"));
     shut_down(&mut rig);
     rig.send(peer, &[release(1, "k"), acquire(0, 5, 2, "l")].concat());
-    rig.expect_end(peer, b"Enot_active\n");
+    rig.expect_close(peer, b"Enot_active\n");
     assert_eq!(rig.server.hub().usage().keys.used, 1, "neither released nor acquired");
 }
 
 #[test]
-fn tr_8_nobody_is_granted_by_the_end_of_those_who_held() {
+fn tr_8_grant_revoked_during_shutdown_goes_to_no_waiter() {
     let mut rig = Rig::new();
     let (holder, waiter) = (rig.login(), rig.login());
-    rig.set_room(holder, 0);
+    rig.set_capacity(holder, 0);
     rig.send(holder, &acquire(0, 250, 1, "k"));
     rig.send(waiter, &acquire(9, 250, 2, "k"));
     rig.server.shut_down(rig.now);
     rig.reset(holder);
     rig.pump();
-    rig.expect_end(waiter, b"Enot_active\n");
+    rig.expect_close(waiter, b"Enot_active\n");
     assert_eq!(rig.server.hub().usage().keys.used, 0);
 }
 
 #[test]
-fn a_shutdown_leaves_connections_alone_that_are_ending() {
+fn shutdown_does_not_affect_closing_connections() {
     let mut rig = Rig::new();
     let (ended, malformed) = (rig.login(), rig.login());
-    rig.set_room(ended, 0);
+    rig.set_capacity(ended, 0);
     rig.send(ended, &release(1, "k"));
     rig.eof(ended);
-    rig.set_room(malformed, 0);
+    rig.set_capacity(malformed, 0);
     rig.send(malformed, b"?");
     shut_down(&mut rig);
-    rig.set_room(ended, usize::MAX);
-    rig.set_room(malformed, usize::MAX);
+    rig.set_capacity(ended, usize::MAX);
+    rig.set_capacity(malformed, usize::MAX);
     assert_eq!(rig.take(ended), not_held(1, "k"));
     assert_eq!(rig.socket(ended).closed, Some(CloseReason::Ended));
-    rig.expect_end(malformed, &error(Reason::BadOp));
+    rig.expect_close(malformed, &error(Reason::BadOp));
 }
 
 #[test]
-fn n16_unread_input_destroys_no_reply() {
+fn n16_unread_input_does_not_cause_lost_replies() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     let mut requests = Vec::new();
     let mut replies = Vec::new();
     for number in 1..=1000 {
@@ -150,7 +150,7 @@ fn n16_unread_input_destroys_no_reply() {
     assert_eq!(rig.unread(peer), 0, "read and discarded, so that the transport's close is not a reset");
     // The peer reads slowly.
     while !rig.socket(peer).is_write_shut {
-        rig.set_room(peer, 100);
+        rig.set_capacity(peer, 100);
         rig.advance(millis(1));
     }
     assert_eq!(rig.take(peer), replies);
@@ -162,7 +162,7 @@ fn n16_unread_input_destroys_no_reply() {
 }
 
 #[test]
-fn tr_9_lingering_ends_after_1_s_however_much_still_comes() {
+fn tr_9_lingering_ends_after_1_s_despite_more_input() {
     let mut rig = Rig::new();
     let peer = rig.login();
     rig.send(peer, b"?");
@@ -172,30 +172,30 @@ fn tr_9_lingering_ends_after_1_s_however_much_still_comes() {
         rig.advance(millis(100));
     }
     assert_eq!(rig.socket(peer).closed_at, Some(begun + secs(1)));
-    rig.expect_end_is_final(peer);
+    rig.expect_calls_ignored(peer);
 }
 
 #[test]
-fn tr_9_a_close_is_not_a_shutdown_of_writing_before_all_is_flushed() {
+fn tr_9_write_half_is_shut_down_only_after_the_flush() {
     let mut rig = Rig::new();
     let peer = rig.login();
-    rig.set_room(peer, 0);
+    rig.set_capacity(peer, 0);
     rig.send(peer, b"?");
     rig.advance(secs(4));
     assert!(!rig.socket(peer).is_write_shut);
-    rig.set_room(peer, usize::MAX);
+    rig.set_capacity(peer, usize::MAX);
     assert!(rig.socket(peer).is_write_shut);
     rig.advance(millis(999));
-    assert_eq!(rig.socket(peer).closed, None, "1 s from the flush on");
+    assert_eq!(rig.socket(peer).closed, None, "lingering lasts 1 s after the flush");
     rig.advance(millis(1));
     assert_eq!(rig.socket(peer).closed.map(|reason| reason.to_string()).as_deref(), Some("unknown op 0x3f"));
 }
 
 #[test]
-fn what_is_said_of_a_connection_that_is_gone_is_ignored() {
+fn calls_for_a_closed_connection_are_ignored() {
     let mut rig = Rig::new();
     let (peer, other) = (rig.login(), rig.login());
     rig.reset(peer);
-    rig.expect_end_is_final(peer);
+    rig.expect_calls_ignored(peer);
     rig.expect_quiet(other);
 }

@@ -37,7 +37,7 @@ fn silent_waiters_on_any_number_of_connections_block_nothing_after_10_s() {
         assert!(matches!(rig.take(live)[..], [b'A', ..]), "{keys}");
         assert!(dead.into_iter().all(|id| rig.is_open(id)), "TR-5");
         assert!(rig.server.hub().statistics().silent_waiters >= 5);
-        rig.expect_nothing_left();
+        rig.expect_no_leaks();
     }
 }
 
@@ -59,7 +59,7 @@ fn a_client_that_returns_resumes_in_its_old_place() {
     assert_eq!(rig.call(paused, &copy), "queued id=2");
     rig.send(holder, &base::release(1, "k"));
     assert_eq!(rig.replies(paused), "acquired id=2 token=2 queued_ms=0");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_pause_of_the_server_does_not_count_as_silence() {
     let live = rig.login_extended();
     rig.call(live, &waiter(1, "k", 600, 30));
     rig.advance(secs(2));
-    rig.stop_for(secs(100));
+    rig.pause_for(secs(100));
     rig.advance(secs(7));
     assert_eq!(rig.replies(live), "");
     rig.advance(secs(1));

@@ -50,7 +50,7 @@ fn withdrawn(peer: &mut Connection) -> Vec<(Key, Token)> {
 }
 
 #[test]
-fn requests_come_out_in_order_and_replies_go_in_at_once_or_later() {
+fn requests_are_ordered_and_replies_may_be_deferred() {
     let mut peer = open();
     let bytes = [acquire(0, 5, 1, "k"), release(7, "k"), acquire(9, 5, 2, "k")].concat();
     let mut seen = Vec::new();
@@ -72,7 +72,7 @@ fn requests_come_out_in_order_and_replies_go_in_at_once_or_later() {
 }
 
 #[test]
-fn tr_10_a_reply_that_is_decided_later_is_waited_for_behind_the_end_of_the_stream() {
+fn tr_10_deferred_replies_are_sent_after_eof() {
     let mut peer = open();
     assert_eq!(receive(&mut peer, &[acquire(0, 5, 1, "k"), release(7, "k")].concat()), 2);
     peer.handle_eof(START);
@@ -87,7 +87,7 @@ fn tr_10_a_reply_that_is_decided_later_is_waited_for_behind_the_end_of_the_strea
 }
 
 #[test]
-fn tr_10_the_flush_behind_the_end_of_the_stream_waits_5_s_for_later_replies() {
+fn tr_10_flush_after_eof_waits_5_s_for_deferred_replies() {
     let mut peer = open();
     assert_eq!(receive(&mut peer, &acquire(0, 5, 1, "k")), 1);
     peer.handle_eof(START);
@@ -100,7 +100,7 @@ fn tr_10_the_flush_behind_the_end_of_the_stream_waits_5_s_for_later_replies() {
 }
 
 #[test]
-fn tr_10_waiters_that_left_are_not_waited_for_and_their_late_grants_come_back() {
+fn tr_10_eof_removes_waiters_and_withdraws_their_late_grants() {
     let mut peer = open();
     assert_eq!(receive(&mut peer, &[acquire(9, 5, 1, "k"), acquire(9, 5, 2, "k")].concat()), 2);
     peer.handle_eof(START);
@@ -115,7 +115,7 @@ fn tr_10_waiters_that_left_are_not_waited_for_and_their_late_grants_come_back() 
 }
 
 #[test]
-fn a_grant_for_a_connection_that_has_failed_comes_back() {
+fn grant_for_a_failed_connection_is_withdrawn() {
     for waited in [false, true] {
         let mut peer = open();
         assert_eq!(receive(&mut peer, &acquire(9, 5, 1, "k")), 1);
@@ -155,7 +155,7 @@ fn rd_1_each_farewell_is_the_last_frame_and_ends_the_connection() {
         assert!(peer.poll_shutdown_write());
         assert!(!peer.poll_shutdown_write(), "once");
         assert_eq!(peer.timeout_reason(), Some(TimeoutReason::Linger));
-        assert!(peer.wants_read(), "to discard it");
+        assert!(peer.wants_read(), "input is discarded while lingering");
         peer.handle_eof(START);
         assert!(peer.is_closed() && !peer.wants_read());
         assert_eq!((peer.close_reason(), peer.poll_timeout()), (Some(reason), None));
@@ -188,7 +188,7 @@ fn rd_3_a_change_of_leader_is_pushed_and_closes_nothing() {
 }
 
 #[test]
-fn rd_3_only_the_newest_leader_is_owed() {
+fn rd_3_only_the_latest_leader_notification_is_buffered() {
     let mut peer = open();
     peer.announce_leader(START, Some("a:1"));
     peer.reply(START, Reply::NotHeld { token: 1, key: k() });
@@ -203,7 +203,7 @@ fn rd_3_only_the_newest_leader_is_owed() {
 }
 
 #[test]
-fn fr_6_the_end_of_a_frame_that_comes_after_its_time_is_not_executed() {
+fn fr_6_frame_completed_too_late_is_not_executed() {
     let mut peer = open();
     let bytes = acquire(0, 5, 1, "k");
     assert_eq!(receive(&mut peer, &bytes[..12]), 0);
@@ -212,7 +212,7 @@ fn fr_6_the_end_of_a_frame_that_comes_after_its_time_is_not_executed() {
 }
 
 #[test]
-fn op_7_waiters_must_leave_and_grants_come_back_however_an_open_connection_ends() {
+fn op_7_any_close_removes_waiters_and_withdraws_grants() {
     let ends: [fn(&mut Connection); 2] =
         [|peer| peer.handle_timeout(START + secs(10)), |peer| peer.handle_disconnected(START)];
     for end in ends {
@@ -228,7 +228,7 @@ fn op_7_waiters_must_leave_and_grants_come_back_however_an_open_connection_ends(
 }
 
 #[test]
-fn writing_to_a_transport_that_is_gone_is_not_shut_down() {
+fn write_half_is_not_shut_down_after_disconnect() {
     let mut peer = open();
     assert_eq!(receive(&mut peer, b"?"), 0);
     assert_eq!(transmit(&mut peer), error(Reason::BadOp));
@@ -237,7 +237,7 @@ fn writing_to_a_transport_that_is_gone_is_not_shut_down() {
 }
 
 #[test]
-fn a_clock_that_goes_back_is_clamped() {
+fn backward_time_is_clamped() {
     let mut peer = open();
     peer.handle_timeout(START + secs(100));
     assert_eq!(receive(&mut peer, b"A"), 0);
@@ -245,7 +245,7 @@ fn a_clock_that_goes_back_is_clamped() {
 }
 
 #[test]
-fn the_first_cause_of_the_end_is_kept() {
+fn first_close_reason_is_kept() {
     let mut peer = open();
     peer.handle_eof(START);
     peer.handle_disconnected(START);

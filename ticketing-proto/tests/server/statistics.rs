@@ -15,7 +15,7 @@ const SECRET: &str = "sixteen bytes or more";
 /// Returns the upper bound in seconds and the count of each non-empty bucket.
 fn filled(histogram: &Histogram) -> Vec<(f64, u64)> {
     let filled = histogram.buckets().filter(|&(_, count)| count > 0);
-    filled.map(|(end, count)| (end.expect("nothing lasts that long"), count)).collect()
+    filled.map(|(end, count)| (end.expect("no sample is in the overflow bucket"), count)).collect()
 }
 
 /// A rig that counts the bytes that clients send.
@@ -41,7 +41,7 @@ impl Counted {
 }
 
 #[test]
-fn a_run_is_counted_to_the_last_frame() {
+fn statistics_match_a_scripted_run() {
     let limits = Limits { connections: 4, waiters_per_key: 1, ..Limits::default() };
     let mut run = Counted { rig: Rig::with(config(SECRET, limits)), bytes_in: 0 };
     let (first, second) = (run.login(), run.login());
@@ -63,11 +63,11 @@ fn a_run_is_counted_to_the_last_frame() {
     run.rig.advance(secs(20));
 
     // An undelivered grant is revoked.
-    let deaf = run.login();
-    run.rig.set_room(deaf, 0);
-    run.send(deaf, &acquire(0, 200, 1, "unheard"), b"");
+    let silent_client = run.login();
+    run.rig.set_capacity(silent_client, 0);
+    run.send(silent_client, &acquire(0, 200, 1, "unheard"), b"");
     run.rig.advance(millis(250));
-    run.rig.reset(deaf);
+    run.rig.reset(silent_client);
     // A disconnect removes the connection's waiter.
     let waiting = run.login();
     run.send(waiting, &acquire(200, 200, 1, "held"), b"");
@@ -101,7 +101,7 @@ fn a_run_is_counted_to_the_last_frame() {
     assert_eq!(filled(&seen.waits), [(2.0, 1)]);
     assert_eq!(filled(&seen.holds), [(0.25, 1), (1.0, 1), (2.0, 1), (64.0, 1)]);
     assert_eq!((seen.waits.sum(), seen.holds.sum()), (2.0, 0.25 + 1.0 + 2.0 + 33.25));
-    let ids = [first, second, deaf, waiting, wrong, silent, gone];
+    let ids = [first, second, silent_client, waiting, wrong, silent, gone];
     let mut expected = Statistics::default();
     (expected.waits, expected.holds) = (seen.waits.clone(), seen.holds.clone());
     expected.granted_at_once = 3;
@@ -129,7 +129,7 @@ fn a_run_is_counted_to_the_last_frame() {
 }
 
 #[test]
-fn a_server_is_ready_while_it_has_tokens_and_room() {
+fn readiness_requires_tokens_and_capacity() {
     let mut limited = config("", Limits { keys: 10, ..Limits::default() });
     limited.tokens.last = crate::rig::token(12);
     let mut rig = Rig::with(limited);

@@ -12,7 +12,7 @@ fn acquire(wait: u16, lease: u16, owner: u64, key: &str) -> Vec<u8> {
 }
 
 #[test]
-fn w2_2_a_wait_of_0_never_ends_and_is_one_waiter_under_each_limit() {
+fn w2_2_wait_of_0_is_unlimited_and_counts_as_a_waiter() {
     let mut rig = Rig::with_limits(Limits { waiters_per_key: 2, ..Limits::default() });
     let id = rig.login_over(Wire::T2);
     rig.send(id, &[acquire(0, 250, 1, "k"), acquire(0, 9, 2, "k"), acquire(250, 250, 3, "l")].concat());
@@ -22,11 +22,11 @@ fn w2_2_a_wait_of_0_never_ends_and_is_one_waiter_under_each_limit() {
     assert_eq!(rig.take(id), []);
     rig.advance(secs(1));
     assert_eq!(rig.take(id), acquired(3, 2, "k"), "with the end of the lease");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn w2_3_a_longer_lease_than_allowed_times_out_at_once_and_is_told_once() {
+fn w2_3_excessive_lease_times_out_immediately_and_is_reported_once() {
     let mut rig = Rig::new();
     let id = rig.login_over(Wire::T2);
     rig.send(id, &[acquire(9, 250, 1, "k"), acquire(9, 251, 2, "l"), acquire(0, 999, 3, "l")].concat());
@@ -44,7 +44,7 @@ fn w2_3_a_longer_lease_than_allowed_times_out_at_once_and_is_told_once() {
 }
 
 #[test]
-fn w2_4_the_same_owner_again_has_what_it_had_once_the_earlier_connection_is_gone() {
+fn w2_4_retry_takes_over_the_hold_after_the_old_connection_closes() {
     let mut rig = Rig::new();
     let [lost, next, other] = [(); 3].map(|()| rig.login_over(Wire::T2));
     rig.send(lost, &acquire(9, 30, 1, "k"));
@@ -53,13 +53,17 @@ fn w2_4_the_same_owner_again_has_what_it_had_once_the_earlier_connection_is_gone
     assert_eq!((rig.take(lost), rig.take(next)), (acquired(1, 1, "k"), busy(1, "k")));
     rig.reset(lost);
     rig.send(next, &acquire(9, 30, 1, "k"));
-    assert_eq!((rig.take(next), rig.take(other)), (acquired(2, 1, "k"), vec![]), "ahead of who waits");
-    rig.expect_nothing_left();
+    assert_eq!(
+        (rig.take(next), rig.take(other)),
+        (acquired(2, 1, "k"), vec![]),
+        "the retry precedes other waiters"
+    );
+    rig.expect_no_leaks();
 }
 
 /// Processes forked after importing the Python package all generate the same owner IDs.
 #[test]
-fn w2_4_who_has_lost_its_place_to_the_same_owner_is_told_and_may_ask_again() {
+fn w2_4_superseded_waiter_gets_busy_and_may_retry() {
     let mut rig = Rig::new();
     let [holder, first, second] = [(); 3].map(|()| rig.login_over(Wire::T2));
     rig.send(holder, &acquire(0, 30, 7, "k"));
@@ -71,11 +75,11 @@ fn w2_4_who_has_lost_its_place_to_the_same_owner_is_told_and_may_ask_again() {
     rig.send(holder, &release(1, "k"));
     rig.send(second, &acquire(0, 30, 1, "k"));
     assert_eq!((rig.take(first), rig.take(second)), (acquired(2, 1, "k"), busy(1, "k")), "one at a time");
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }
 
 #[test]
-fn w2_5_what_cannot_be_served_is_answered() {
+fn w2_5_invalid_requests_get_a_reply() {
     let mut rig = Rig::new();
     let id = rig.login_over(Wire::T2);
     rig.send(
@@ -91,17 +95,17 @@ fn w2_5_what_cannot_be_served_is_answered() {
     let answers = [timed_out(1, "k"), echoed(b'T', 2, b"a b"), echoed(b'N', 3, b"c d e")].concat();
     assert_eq!(rig.take(id), answers);
     rig.send(id, b"?");
-    rig.expect_end(id, &error(Reason::BadOp));
+    rig.expect_close(id, &error(Reason::BadOp));
 }
 
 /// The server omits errors that would make T2 clients reconnect immediately.
 #[test]
-fn w2_6_of_the_last_words_clients_hear_only_who_leads() {
+fn w2_6_auth_and_role_errors_are_silent_except_redirects() {
     let mut rig = Rig::with(config("correct horse battery staple", Limits::default()));
     let wrong = rig.try_connect_over(Wire::T2).unwrap();
     rig.take(wrong);
     rig.send(wrong, &[&[b'x'; 43][..], b"\n"].concat());
-    rig.expect_end(wrong, &[]);
+    rig.expect_close(wrong, &[]);
     assert_eq!(rig.socket(wrong).closed, Some(CloseReason::AuthFailed));
 
     let name = |at: u8| NodeNames {
@@ -111,7 +115,9 @@ fn w2_6_of_the_last_words_clients_hear_only_who_leads() {
     let nodes = Some(Nodes { fingerprint: [0; 32], nodes: (1..=3).map(name).collect() });
     rig.server.change(rig.now, |hub| hub.set_wires(Wires { nodes, ..Wires::default() }));
     let moved = Role::Moved { leader: "node-3:5225".into() };
-    for (role, word) in [(Role::NotActive, &b""[..]), (Role::NoLeader, b""), (moved, b"Mnode-3:5227\n")] {
+    for (role, final_frame) in
+        [(Role::NotActive, &b""[..]), (Role::NoLeader, b""), (moved, b"Mnode-3:5227\n")]
+    {
         let ids = [Wire::T2, Wire::T2].map(|wire| rig.login_over(wire));
         let [waiting, asking] = ids;
         rig.send(asking, &acquire(9, 30, 1, "k"));
@@ -119,18 +125,18 @@ fn w2_6_of_the_last_words_clients_hear_only_who_leads() {
         rig.take(asking);
         rig.server.change(rig.now, |hub| hub.set_role(rig.now, role));
         rig.pump();
-        rig.expect_end(waiting, word);
+        rig.expect_close(waiting, final_frame);
         let announced = rig.take(asking);
         assert!(matches!(announced.first(), None | Some(b'L')));
         rig.send(asking, &release(1, "k"));
-        rig.expect_end(asking, word);
+        rig.expect_close(asking, final_frame);
         rig.server.change(rig.now, |hub| hub.set_role(rig.now, Role::Active));
         rig.advance(secs(30));
     }
 }
 
 #[test]
-fn a_token_is_good_over_each_wire_and_all_wait_in_one_queue() {
+fn all_protocols_share_tokens_and_queues() {
     let mut rig = Rig::new();
     let [text, t2, v3] = [Wire::Text, Wire::T2, Wire::V3].map(|wire| rig.login_over(wire));
     rig.send(t2, &acquire(0, 30, 1, "k"));
@@ -147,5 +153,5 @@ fn a_token_is_good_over_each_wire_and_all_wait_in_one_queue() {
     rig.send(text, &[release(3, "k"), release(3, "k")].concat());
     assert_eq!(rig.take(text), [released(3, "k"), not_held(3, "k")].concat());
     assert_eq!(rig.server.hub().statistics().over(Wire::T2).frames_in, 3);
-    rig.expect_nothing_left();
+    rig.expect_no_leaks();
 }

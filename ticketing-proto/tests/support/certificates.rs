@@ -79,12 +79,12 @@ impl Authority {
     }
 
     /// Issues a server certificate after applying `edit` to its parameters.
-    pub(crate) fn sign(&self, names: &[&str], but: impl FnOnce(&mut CertificateParams)) -> Identity {
+    pub(crate) fn sign(&self, names: &[&str], edit: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
         let mut params = CertificateParams::new(names).expect("good names");
         params.distinguished_name.push(DnType::CommonName, "a server of a test");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        but(&mut params);
+        edit(&mut params);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.0).expect("a certificate");
         Identity { certificate: certificate.pem(), key: key.serialize_pem() }

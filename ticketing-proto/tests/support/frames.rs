@@ -34,7 +34,7 @@ pub(crate) trait Side {
     type Frames: Direction;
 
     /// Parses a frame and returns its description and encoding.
-    fn understand(frame: Frame<'_, Self::Frames>) -> Result<(String, Vec<u8>), Refusal>;
+    fn parse(frame: Frame<'_, Self::Frames>) -> Result<(String, Vec<u8>), Refusal>;
 
     fn reason(error: DecodeError) -> &'static str;
 }
@@ -45,7 +45,7 @@ pub(crate) enum Replies {}
 impl Side for Requests {
     type Frames = FromClient;
 
-    fn understand(frame: Frame<'_, FromClient>) -> Result<(String, Vec<u8>), Refusal> {
+    fn parse(frame: Frame<'_, FromClient>) -> Result<(String, Vec<u8>), Refusal> {
         let request = Request::parse(frame)
             .map_err(|error| Refusal { reason: error.reason().as_str(), is_fatal: error.is_fatal() })?;
         let mut encoded = Vec::new();
@@ -72,7 +72,7 @@ impl Side for Requests {
 impl Side for Replies {
     type Frames = FromServer;
 
-    fn understand(frame: Frame<'_, FromServer>) -> Result<(String, Vec<u8>), Refusal> {
+    fn parse(frame: Frame<'_, FromServer>) -> Result<(String, Vec<u8>), Refusal> {
         let reply = Reply::parse(frame).map_err(|error| Refusal {
             is_fatal: true,
             reason: match error {
@@ -126,7 +126,7 @@ pub(crate) fn decode<'a, S: Side>(pieces: impl IntoIterator<Item = &'a [u8]>) ->
                 Err(error) => return (frames, End::Fatal(S::reason(error).to_owned())),
             };
             let raw = [&[frame.op], frame.header, frame.body, b"\n"].concat();
-            match S::understand(frame) {
+            match S::parse(frame) {
                 Ok((text, encoded)) => frames.push(Decoded { text, raw, encoded: Some(encoded) }),
                 Err(Refusal { reason, is_fatal: true }) => return (frames, End::Fatal(reason.to_owned())),
                 Err(Refusal { reason, is_fatal: false }) => {

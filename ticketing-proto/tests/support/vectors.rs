@@ -53,7 +53,7 @@ pub(crate) fn cases(file: &str, fields: &[&str]) -> Vec<Case> {
     for line in text.lines() {
         let content = line.split('#').next().unwrap_or_default().trim();
         if let Some((field, value)) = content.split_once(':') {
-            let case = cases.last_mut().expect("there is one from the start");
+            let case = cases.last_mut().expect("the list starts with one case");
             case.fields.push((field.trim().to_owned(), value.trim().to_owned()));
         } else if line.is_empty() {
             cases.push(Case { fields: Vec::new() });

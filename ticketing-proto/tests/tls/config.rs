@@ -18,7 +18,7 @@ fn identity() -> Identity {
 }
 
 #[test]
-fn a_chain_and_a_key_make_a_server_whatever_else_the_files_hold() {
+fn chain_and_key_load_despite_other_file_content() {
     let authority = Authority::new("authority");
     let Identity { certificate, key } = authority.identity(&["server"]);
     let chain = format!("Some text.\n{certificate}{key}# more\r\n{}", authority.pem());
@@ -28,7 +28,7 @@ fn a_chain_and_a_key_make_a_server_whatever_else_the_files_hold() {
 }
 
 #[test]
-fn what_is_missing_or_malformed_is_named() {
+fn errors_identify_missing_or_malformed_input() {
     let Identity { certificate, key } = identity();
     let (chain, key_input) = (PemInput::CertificateChain, PemInput::Key);
     let cut = |text: &str| text[..text.len() - 12].to_owned();
@@ -78,7 +78,7 @@ fn what_is_missing_or_malformed_is_named() {
 }
 
 #[test]
-fn a_file_of_authorities_must_be_usable_and_the_systems_may_hold_useless_ones() {
+fn ca_file_must_be_valid_but_system_roots_may_be_skipped() {
     let authority = Authority::new("authority");
     let input = PemInput::Roots;
     assert_eq!(roots(Roots::Pem(authority.pem().as_bytes())), Ok(()));
@@ -92,7 +92,7 @@ fn a_file_of_authorities_must_be_usable_and_the_systems_may_hold_useless_ones() 
 }
 
 #[test]
-fn a_configuration_made_elsewhere_is_tried_at_once() {
+fn custom_configuration_is_validated_on_construction() {
     let world = World::new();
     let mut config = (*world.server_config()).clone();
     config.max_fragment_size = Some(1);
@@ -101,7 +101,7 @@ fn a_configuration_made_elsewhere_is_tried_at_once() {
 }
 
 #[test]
-fn an_address_without_a_name_for_a_certificate_is_refused_unless_a_name_is_given() {
+fn address_needs_a_valid_server_name_or_an_override() {
     let tls = World::new().client_tls();
     let check = |address: &str, tls: &ClientTls| {
         let config = BrokerConfig { tls: Some(tls.clone()), ..BrokerConfig::new([address], 0) };
@@ -123,7 +123,7 @@ fn an_address_without_a_name_for_a_certificate_is_refused_unless_a_name_is_given
 }
 
 #[test]
-fn neither_keys_nor_certificates_show() {
+fn debug_output_omits_keys_and_certificates() {
     let world = World::new();
     assert_eq!(format!("{:?}", world.server_tls()), "ServerTls(..)");
     let client = format!("{:?}", world.client_tls());

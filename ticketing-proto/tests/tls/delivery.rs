@@ -28,7 +28,7 @@ fn with_grant(world: &World) -> (Server, ConnectionId, Peer, Vec<u8>) {
 
 /// OP-7: the client cannot decrypt a partial record, so the grant is revoked immediately.
 #[test]
-fn a_grant_whose_record_was_partly_taken_is_released_at_the_disconnect() {
+fn partly_transmitted_grant_is_revoked_on_disconnect() {
     let world = World::new();
     let (.., record) = with_grant(&world);
     for taken in 0..=record.len() {
@@ -44,7 +44,7 @@ fn a_grant_whose_record_was_partly_taken_is_released_at_the_disconnect() {
 
 /// Here the server closes the connection, because output stalls for 10 s (AD-6).
 #[test]
-fn a_grant_whose_record_was_partly_taken_is_released_when_the_connection_stalls() {
+fn partly_transmitted_grant_is_revoked_on_write_stall() {
     let world = World::new();
     let (mut server, id, _, record) = with_grant(&world);
     server.handle_transmitted(START, id, record.len() - 1);
@@ -54,7 +54,7 @@ fn a_grant_whose_record_was_partly_taken_is_released_when_the_connection_stalls(
 }
 
 #[test]
-fn polling_again_gives_the_same_ciphertext_and_new_replies_wait_until_it_is_taken() {
+fn poll_repeats_ciphertext_until_it_is_transmitted() {
     let world = World::new();
     let (mut server, id, mut peer, record) = with_grant(&world);
     assert_eq!(polled(&mut server, id), record);
@@ -66,13 +66,13 @@ fn polling_again_gives_the_same_ciphertext_and_new_replies_wait_until_it_is_take
     let next = polled(&mut server, id);
     server.handle_transmitted(START, id, next.len());
     assert_eq!(server.hub().usage().acquires.used, 0);
-    let plain = peer.input(&[record, next].concat()).expect("good TLS");
+    let plain = peer.input(&[record, next].concat()).expect("valid TLS");
     assert_eq!(replies(&plain), [(b'A', Some(1)), (b'R', None)]);
 }
 
 /// TR-10: a grant can be withdrawn only until it is encrypted.
 #[test]
-fn at_the_end_of_stream_a_waiters_grant_is_withdrawn_unless_it_is_inside_tls() {
+fn eof_withdraws_waiter_grant_unless_encrypted() {
     let world = World::new();
     for is_sealed in [false, true] {
         let mut server = server(Some(world.server_tls()));
@@ -96,7 +96,7 @@ fn at_the_end_of_stream_a_waiters_grant_is_withdrawn_unless_it_is_inside_tls() {
         let rest = polled(&mut server, waiter);
         assert!(rest.starts_with(&record));
         server.handle_transmitted(START, waiter, rest.len());
-        let plain = waiters_peer.input(&rest).expect("good TLS");
+        let plain = waiters_peer.input(&rest).expect("valid TLS");
         let expected: &[_] = if is_sealed { &[(b'A', Some(2))] } else { &[] };
         assert_eq!(replies(&plain), expected);
     }
@@ -104,7 +104,7 @@ fn at_the_end_of_stream_a_waiters_grant_is_withdrawn_unless_it_is_inside_tls() {
 
 /// A custom configuration may use small records. A grant is delivered by the record with its last byte.
 #[test]
-fn with_small_records_each_grant_is_delivered_with_its_own() {
+fn small_records_deliver_grants_individually() {
     let world = World::new();
     let mut config = world.server_config_with(default_provider());
     config.max_fragment_size = Some(40);
@@ -119,12 +119,12 @@ fn with_small_records_each_grant_is_delivered_with_its_own() {
         let records = polled(&mut server, id);
         server.handle_transmitted(START, id, taken);
         server.handle_disconnected(START, id);
-        let plain = peer.input(&records[..taken]).expect("good TLS");
+        let plain = peer.input(&records[..taken]).expect("valid TLS");
         let arrived = plain.iter().filter(|&&byte| byte == b'\n').count() as u64;
         assert_eq!(keys_held(&server), arrived, "{taken} of {all} bytes");
         counts.insert(arrived);
     }
-    assert!(counts.into_iter().eq([0, 1, 3]), "the second one lies in two records");
+    assert!(counts.into_iter().eq([0, 1, 3]), "the second grant spans two records");
 }
 
 fn with_three_grants(tls: &ServerTls, world: &World) -> (Server, ConnectionId, Peer) {
@@ -137,7 +137,7 @@ fn with_three_grants(tls: &ServerTls, world: &World) -> (Server, ConnectionId, P
 
 /// TR-12: the client's `close_notify` is optional, and the server always sends its own.
 #[test]
-fn the_end_of_a_stream_is_one_with_and_without_close_notify() {
+fn eof_is_the_same_with_and_without_close_notify() {
     let world = World::new();
     for is_notified in [false, true] {
         let (mut server, id, mut peer, record) = with_grant(&world);
@@ -152,9 +152,9 @@ fn the_end_of_a_stream_is_one_with_and_without_close_notify() {
         assert!(!server.wants_read(id));
         let rest = polled(&mut server, id);
         server.handle_transmitted(START, id, rest.len());
-        peer.input(&record).expect("good TLS");
-        peer.input(&rest).expect("good TLS");
-        assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
+        peer.input(&record).expect("valid TLS");
+        peer.input(&rest).expect("valid TLS");
+        assert!(peer.0.process_new_packets().expect("valid TLS").peer_has_closed());
         assert_eq!(close_reason(&mut server, id), Some(CloseReason::Ended));
         assert_eq!(keys_held(&server), 1, "a delivered grant outlives its connection");
     }
@@ -162,7 +162,7 @@ fn the_end_of_a_stream_is_one_with_and_without_close_notify() {
 
 /// TR-9: the write half is shut down only after `close_notify` is transmitted.
 #[test]
-fn writing_is_shut_down_when_close_notify_is_taken() {
+fn write_half_is_shut_down_after_close_notify() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
     let (id, mut peer) = connect(&mut server, START, &world.client_config());
@@ -170,7 +170,7 @@ fn writing_is_shut_down_when_close_notify_is_taken() {
     assert_eq!(close_reason(&mut server, id), None);
     let last_batch = polled(&mut server, id);
     server.handle_transmitted(START, id, last_batch.len());
-    assert_eq!(peer.input(&last_batch).expect("good TLS"), b"Enot_active\n");
+    assert_eq!(peer.input(&last_batch).expect("valid TLS"), b"Enot_active\n");
     let is_shut = |server: &mut Server| {
         std::iter::from_fn(|| server.poll_event()).any(|event| event == ServerEvent::ShutdownWrite(id))
     };
@@ -183,14 +183,14 @@ fn writing_is_shut_down_when_close_notify_is_taken() {
     assert_eq!(polled(&mut server, id).len(), 1);
     server.handle_transmitted(START, id, 1);
     assert!(is_shut(&mut server));
-    peer.input(&notify).expect("good TLS");
-    assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
+    peer.input(&notify).expect("valid TLS");
+    assert!(peer.0.process_new_packets().expect("valid TLS").peer_has_closed());
 }
 
 /// Requests before the corrupt record are executed. Encrypted replies are still sent, and other grants are
 /// revoked.
 #[test]
-fn a_damaged_record_ends_the_connection_with_an_alert() {
+fn corrupt_record_closes_the_connection_with_an_alert() {
     let world = World::new();
     let (mut server, id, mut peer, record) = with_grant(&world);
     server.handle_transmitted(START, id, 1);
@@ -198,11 +198,11 @@ fn a_damaged_record_ends_the_connection_with_an_alert() {
     let mut bad = peer.seal(&acquire(3, 0, "bad"));
     *bad.last_mut().expect("bytes") ^= 1;
     server.handle_data(START, id, &[good, bad].concat());
-    assert_eq!(keys_held(&server), 1, "a reply that can't go out any more is a grant released");
+    assert_eq!(keys_held(&server), 1, "the undeliverable grant is revoked");
     let rest = polled(&mut server, id);
     server.handle_transmitted(START, id, rest.len());
     let all = [&record[..1], &rest].concat();
-    assert_eq!(replies(&peer.input(&all[..record.len()]).expect("good TLS")), [(b'A', Some(1))]);
+    assert_eq!(replies(&peer.input(&all[..record.len()]).expect("valid TLS")), [(b'A', Some(1))]);
     peer.input(&all[record.len()..]).expect_err("an alert");
     server.handle_eof(START + millis(1), id);
     assert_eq!(close_reason(&mut server, id), Some(CloseReason::Tls(TlsError::BadRecord)));

@@ -30,7 +30,7 @@ fn short_lived() -> CryptoProvider {
     let (SupportedCipherSuite::Tls12(old), SupportedCipherSuite::Tls13(new)) =
         (cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, cipher_suite::TLS13_AES_128_GCM_SHA256)
     else {
-        panic!("their versions are in their names");
+        panic!("expected a TLS 1.2 and a TLS 1.3 suite");
     };
     let tls12 = Tls12CipherSuite {
         common: common(&old.common),
@@ -71,7 +71,7 @@ fn with_tls_1_3_a_connection_outlives_its_keys() {
 
 /// Replies that rustls drops count as undelivered.
 #[test]
-fn with_tls_1_2_a_connection_ends_with_its_keys_and_undelivered_grants_are_released() {
+fn tls_1_2_key_exhaustion_closes_and_revokes_undelivered_grants() {
     let world = World::new();
     let mut server = server(Some(short_lived_server(&world)));
     let (id, mut peer) =
@@ -82,14 +82,14 @@ fn with_tls_1_2_a_connection_ends_with_its_keys_and_undelivered_grants_are_relea
         server.handle_data(START, id, &request);
         let records = polled(&mut server, id);
         server.handle_transmitted(START, id, records.len());
-        let came = replies(&peer.input(&records).expect("good TLS")).len() as u64;
+        let came = replies(&peer.input(&records).expect("valid TLS")).len() as u64;
         if came == 0 {
             break;
         }
         delivered += came;
         assert!(delivered < 100);
     }
-    assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
+    assert!(peer.0.process_new_packets().expect("valid TLS").peer_has_closed());
     server.handle_eof(START, id);
     let reason = close_reason(&mut server, id);
     assert_eq!(reason, Some(CloseReason::Tls(TlsError::KeysUsedUp)));
@@ -97,7 +97,7 @@ fn with_tls_1_2_a_connection_ends_with_its_keys_and_undelivered_grants_are_relea
 }
 
 #[test]
-fn an_acquire_that_tls_1_2_swallowed_is_unsent() {
+fn acquire_dropped_on_tls_1_2_key_exhaustion_is_unsent() {
     let world = World::new();
     let config = world.client_config_with(short_lived(), &[&TLS12]);
     let mut client = broker(Some(ClientTls::new(config)));
@@ -109,10 +109,10 @@ fn an_acquire_that_tls_1_2_swallowed_is_unsent() {
     client.handle_data(START, id, &challenge);
     let mut asked = Vec::new();
     let last = loop {
-        let acquire = client.acquire(START, "k", options(5)).expect("nothing wrong with the call");
+        let acquire = client.acquire(START, "k", options(5)).expect("valid arguments");
         let records = offered(&mut client, START, id);
         client.handle_transmitted(START, id, records.len());
-        peer.input(&records).expect("good TLS");
+        peer.input(&records).expect("valid TLS");
         if let Some(failure) = failure(&mut client, id) {
             assert_eq!(failure, Failure::Tls(TlsError::KeysUsedUp));
             break acquire;
@@ -120,7 +120,7 @@ fn an_acquire_that_tls_1_2_swallowed_is_unsent() {
         asked.push(acquire);
         assert!(asked.len() < 100);
     };
-    assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
+    assert!(peer.0.process_new_packets().expect("valid TLS").peer_has_closed());
     for acquire in asked {
         assert_eq!(client.claim(START, acquire), Some(Err(AcquireError::Indeterminate)));
     }

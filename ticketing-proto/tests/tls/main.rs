@@ -5,12 +5,12 @@
 mod certificates;
 mod config;
 mod delivery;
-mod honesty;
+mod fragmentation;
 mod keys;
 mod noise;
-mod pieces;
-mod reasons;
-mod renewal;
+mod partial_writes;
 mod rig;
+mod rotation;
 mod unsent;
+mod verification;
 mod wrong_protocol;

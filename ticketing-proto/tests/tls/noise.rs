@@ -62,10 +62,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_server_outlives_any_bytes(bytes in vec(any::<u8>(), 0..600), begins_well in any::<bool>()) {
+    fn server_survives_arbitrary_bytes(bytes in vec(any::<u8>(), 0..600), begins_well in any::<bool>()) {
         let world = World::new();
         let mut server = server(Some(world.server_tls()));
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         if begins_well {
             server.handle_data(START, id, &[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3]);
         }
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn a_server_outlives_a_handshake_and_requests_that_are_damaged(
+    fn server_survives_corrupt_handshakes_and_requests(
         damage in damage(),
         in_handshake in any::<bool>(),
         is_new in any::<bool>(),
@@ -83,7 +83,7 @@ proptest! {
         let config = world.client_config_with(default_provider(), &[if is_new { &TLS13 } else { &TLS12 }]);
         let mut server = server(Some(world.server_tls()));
         let id = if in_handshake {
-            let id = server.accept(START, [7; 32]).expect("room");
+            let id = server.accept(START, [7; 32]).expect("enough capacity");
             let mut peer = Peer::client(&config);
             server.handle_data(START, id, &damaged(peer.output(), damage));
             let flight = polled(&mut server, id);
@@ -101,17 +101,17 @@ proptest! {
     }
 
     #[test]
-    fn a_client_outlives_a_server_that_is_damaged(damage in damage(), step in 0..3_usize, is_overdue in any::<bool>()) {
+    fn client_survives_corrupt_server_output(damage in damage(), step in 0..3_usize, is_overdue in any::<bool>()) {
         let world = World::new();
         let mut client = broker(Some(world.client_tls()));
         let id = wanted(&mut client)[0];
-        let asked = client.acquire(START, "k", options(1)).expect("nothing wrong with the call");
+        let asked = client.acquire(START, "k", options(1)).expect("valid arguments");
         let mut peer = Peer::server(&world.server_config());
         client.handle_connected(START, id);
         if step > 0 {
             carry(&mut client, START, id, &mut peer);
         } else {
-            peer.input(&offered(&mut client, START, id)).expect("good TLS");
+            peer.input(&offered(&mut client, START, id)).expect("valid TLS");
         }
         let mut bytes = peer.output();
         if step > 0 {

@@ -52,7 +52,7 @@ impl Peer {
     pub(crate) fn output(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         while self.0.wants_write() {
-            self.0.write_tls(&mut out).expect("room");
+            self.0.write_tls(&mut out).expect("enough capacity");
         }
         out
     }
@@ -61,11 +61,11 @@ impl Peer {
     pub(crate) fn input(&mut self, mut bytes: &[u8]) -> Result<Vec<u8>, rustls::Error> {
         let mut plain = Vec::new();
         while !bytes.is_empty() {
-            self.0.read_tls(&mut bytes).expect("room");
+            self.0.read_tls(&mut bytes).expect("enough capacity");
             let state = self.0.process_new_packets()?;
             let start = plain.len();
             plain.resize(start + state.plaintext_bytes_to_read(), 0);
-            self.0.reader().read_exact(&mut plain[start..]).expect("so much is there");
+            self.0.reader().read_exact(&mut plain[start..]).expect("rustls reported this length");
             if state.peer_has_closed() {
                 break;
             }
@@ -75,7 +75,7 @@ impl Peer {
 
     /// Encrypts `plain` as one record.
     pub(crate) fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
-        self.0.writer().write_all(plain).expect("room");
+        self.0.writer().write_all(plain).expect("enough capacity");
         self.output()
     }
 }
@@ -227,7 +227,7 @@ pub(crate) fn exchange(server: &mut Server, now: Instant, id: ConnectionId, peer
         let down = polled(server, id);
         if !down.is_empty() {
             server.handle_transmitted(now, id, down.len());
-            plain.extend(peer.input(&down).expect("good TLS"));
+            plain.extend(peer.input(&down).expect("valid TLS"));
         }
         if up.is_empty() && down.is_empty() {
             return plain;
@@ -246,7 +246,7 @@ pub(crate) fn response_to(challenge: &[u8]) -> Vec<u8> {
 
 /// Opens a connection and completes the TLS and authentication handshakes.
 pub(crate) fn connect(server: &mut Server, now: Instant, config: &Arc<ClientConfig>) -> (ConnectionId, Peer) {
-    let id = server.accept(now, [7; 32]).expect("room");
+    let id = server.accept(now, [7; 32]).expect("enough capacity");
     let mut peer = Peer::client(config);
     let challenge = exchange(server, now, id, &mut peer);
     let response = peer.seal(&response_to(&challenge));
@@ -294,7 +294,7 @@ pub(crate) fn carry(client: &mut Broker, now: Instant, id: ConnectionId, peer: &
         let up = offered(client, now, id);
         if !up.is_empty() {
             client.handle_transmitted(now, id, up.len());
-            plain.extend(peer.input(&up).expect("good TLS"));
+            plain.extend(peer.input(&up).expect("valid TLS"));
         }
         let down = peer.output();
         if !down.is_empty() {

@@ -30,11 +30,11 @@ fn acquires(mut bytes: &[u8]) -> Vec<(u8, u64)> {
 }
 
 #[test]
-fn frames_enter_tls_only_after_the_challenge_was_answered() {
+fn requests_are_encrypted_only_after_the_challenge() {
     let world = World::new();
     let mut client = broker(Some(world.client_tls()));
     let id = wanted(&mut client)[0];
-    let asked = client.acquire(START, "k", options(10)).expect("nothing wrong with the call");
+    let asked = client.acquire(START, "k", options(10)).expect("valid arguments");
     let mut peer = Peer::server(&world.server_config());
     client.handle_connected(START, id);
     assert_eq!(carry(&mut client, START, id, &mut peer), b"", "no plaintext before the challenge");
@@ -48,11 +48,11 @@ fn frames_enter_tls_only_after_the_challenge_was_answered() {
 
 /// Encryption counts as sending, however much of the record is transmitted.
 #[test]
-fn an_acquire_that_entered_tls_is_possibly_sent() {
+fn encrypted_acquire_is_possibly_sent() {
     let world = World::new();
     for taken in [0, 1, 20] {
         let (mut client, id, _, _) = client(&world);
-        let asked = client.acquire(START, "k", options(10)).expect("nothing wrong with the call");
+        let asked = client.acquire(START, "k", options(10)).expect("valid arguments");
         let record = offered(&mut client, START, id);
         assert!(record.len() > taken);
         client.handle_transmitted(START, id, taken);
@@ -63,14 +63,14 @@ fn an_acquire_that_entered_tls_is_possibly_sent() {
 }
 
 #[test]
-fn an_acquire_outside_of_tls_is_unsent_while_earlier_ciphertext_is_stuck() {
+fn acquire_stays_unsent_while_earlier_ciphertext_is_blocked() {
     let world = World::new();
     let (mut client, id, mut peer, other) = client(&world);
-    let first = client.acquire(START, "k", options(60)).expect("nothing wrong with the call");
+    let first = client.acquire(START, "k", options(60)).expect("valid arguments");
     let record = offered(&mut client, START, id);
     client.handle_transmitted(START, id, record.len() - 1);
-    let short = client.acquire(START, "k", options(2)).expect("nothing wrong with the call");
-    let long = client.acquire(START, "k", options(30)).expect("nothing wrong with the call");
+    let short = client.acquire(START, "k", options(2)).expect("valid arguments");
+    let long = client.acquire(START, "k", options(30)).expect("valid arguments");
     assert_eq!(offered(&mut client, START, id), record[record.len() - 1..]);
     client.handle_transmitted(START, id, 0);
     client.handle_timeout(START + secs(2));
@@ -80,7 +80,7 @@ fn an_acquire_outside_of_tls_is_unsent_while_earlier_ciphertext_is_stuck() {
         "certain"
     );
     client.handle_transmitted(START + secs(2), id, 1);
-    assert_eq!(offered(&mut client, START + secs(3), id).len(), 1, "what was not polled is not taken");
+    assert_eq!(offered(&mut client, START + secs(3), id).len(), 1, "only polled bytes count as transmitted");
     client.handle_disconnected(START + secs(3), id);
     assert_eq!(client.claim(START + secs(3), first), Some(Err(AcquireError::Indeterminate)));
     let mut peer_of_other = Peer::server(&world.server_config());
@@ -91,18 +91,18 @@ fn an_acquire_outside_of_tls_is_unsent_while_earlier_ciphertext_is_stuck() {
     let plain = carry(&mut client, START + secs(3), other, &mut peer_of_other);
     let frames = plain.strip_prefix(&*response_to(CHALLENGE)).expect("the response comes first");
     assert_eq!(acquires(frames), [(27, long.owner().value())], "with the same owner, and what remains");
-    assert_eq!(acquires(&peer.input(&record).expect("good TLS")), [(60, first.owner().value())]);
+    assert_eq!(acquires(&peer.input(&record).expect("valid TLS")), [(60, first.owner().value())]);
 }
 
 #[test]
-fn the_stamp_is_taken_when_the_frame_enters_tls() {
+fn lease_counts_from_encryption() {
     let world = World::new();
     let (mut client, id, mut peer, _) = client(&world);
-    let first = client.acquire(START, "k", options(60)).expect("nothing wrong with the call");
+    let first = client.acquire(START, "k", options(60)).expect("valid arguments");
     let record = offered(&mut client, START, id);
-    let second = client.acquire(START, "k", options(60)).expect("nothing wrong with the call");
+    let second = client.acquire(START, "k", options(60)).expect("valid arguments");
     client.handle_transmitted(START + secs(5), id, record.len());
-    assert_eq!(acquires(&peer.input(&record).expect("good TLS")), [(60, first.owner().value())]);
+    assert_eq!(acquires(&peer.input(&record).expect("valid TLS")), [(60, first.owner().value())]);
     let plain = carry(&mut client, START + secs(5), id, &mut peer);
     assert_eq!(acquires(&plain), [(55, second.owner().value())]);
     let mut grant = b"A\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0".to_vec();
@@ -110,16 +110,20 @@ fn the_stamp_is_taken_when_the_frame_enters_tls() {
     let grant = peer.seal(&grant);
     client.handle_data(START + secs(6), id, &grant);
     let grant = client.claim(START + secs(6), second).expect("an answer").expect("a grant");
-    assert_eq!(grant.valid_until, START + secs(5) + millis(29_970), "from when it entered (CD-3)");
+    assert_eq!(
+        grant.valid_until,
+        START + secs(5) + millis(29_970),
+        "the lease counts from encryption (CD-3)"
+    );
 }
 
 /// CA-5: the client shuts down its write half immediately, but still reads in-flight replies.
 #[test]
-fn a_connection_with_an_overdue_request_is_read_on() {
+fn connection_with_an_overdue_request_keeps_reading() {
     let world = World::new();
     let (mut client, id, mut peer, _) = client(&world);
-    let held = client.acquire(START, "held", options(60)).expect("nothing wrong with the call");
-    let overdue = client.acquire(START, "k", options(1)).expect("nothing wrong with the call");
+    let held = client.acquire(START, "held", options(60)).expect("valid arguments");
+    let overdue = client.acquire(START, "k", options(1)).expect("valid arguments");
     carry(&mut client, START, id, &mut peer);
     while client.poll_event().is_some() {}
     let now = START + secs(1);
@@ -141,7 +145,7 @@ fn a_connection_with_an_overdue_request_is_read_on() {
 fn close_notify_is_an_end_of_stream() {
     let world = World::new();
     let (mut client, id, mut peer, _) = client(&world);
-    let asked = client.acquire(START, "k", options(60)).expect("nothing wrong with the call");
+    let asked = client.acquire(START, "k", options(60)).expect("valid arguments");
     carry(&mut client, START, id, &mut peer);
     peer.0.send_close_notify();
     let notify = peer.output();
@@ -152,7 +156,7 @@ fn close_notify_is_an_end_of_stream() {
 
 /// CC-6: the client finishes closing once its `close_notify` is transmitted.
 #[test]
-fn a_closed_client_says_close_notify() {
+fn closing_client_sends_close_notify() {
     let world = World::new();
     let (mut client, id, mut peer, other) = client(&world);
     while client.poll_event().is_some() {}
@@ -165,7 +169,7 @@ fn a_closed_client_says_close_notify() {
             .any(|event| matches!(event, Event::Disconnect { connection, .. } if *connection == other))
     );
     carry(&mut client, START, id, &mut peer);
-    assert!(peer.0.process_new_packets().expect("good TLS").peer_has_closed());
+    assert!(peer.0.process_new_packets().expect("valid TLS").peer_has_closed());
     let events: Vec<_> = std::iter::from_fn(|| client.poll_event()).collect();
     assert_eq!(events.first(), Some(&Event::ShutdownWrite { connection: id }));
     assert_eq!(events.last(), Some(&Event::Closed));
@@ -173,7 +177,7 @@ fn a_closed_client_says_close_notify() {
 }
 
 #[test]
-fn a_closed_client_does_not_wait_long_for_its_close_notify_to_be_taken() {
+fn closing_client_waits_1_s_to_send_close_notify() {
     let world = World::new();
     let (mut client, _, _, _) = client(&world);
     client.close(START);
@@ -186,12 +190,12 @@ fn a_closed_client_does_not_wait_long_for_its_close_notify_to_be_taken() {
 
 /// CA-9: replies may still be readable after a write fails.
 #[test]
-fn after_a_failed_write_inside_tls_the_answers_are_read() {
+fn replies_are_read_after_a_failed_write() {
     let world = World::new();
     let (mut client, id, mut peer, _) = client(&world);
-    let asked = client.acquire(START, "k", options(60)).expect("nothing wrong with the call");
+    let asked = client.acquire(START, "k", options(60)).expect("valid arguments");
     carry(&mut client, START, id, &mut peer);
-    let later = client.acquire(START, "l", options(60)).expect("nothing wrong with the call");
+    let later = client.acquire(START, "l", options(60)).expect("valid arguments");
     assert!(!offered(&mut client, START, id).is_empty());
     client.handle_transmitted(START, id, 0);
     client.handle_write_failed(START, id);

@@ -13,16 +13,16 @@ use crate::rig::{
 const HTTP: &[u8] = b"GET / HTTP/1.1\r\nHost: server\r\n\r\n";
 
 #[test]
-fn plain_text_to_a_tls_port_ends_at_once_with_an_alert() {
+fn plaintext_on_a_tls_port_gets_an_immediate_alert() {
     let world = World::new();
     for text in [HTTP, &[b'x'; 44], b"\n\n\n\n\n", b"R\0\0\0\0\0\0\0\x01k\n"] {
         let mut server = server(Some(world.server_tls()));
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         assert_eq!(polled(&mut server, id), b"", "no challenge in plain text");
         server.handle_data(START, id, text);
         let alert = polled(&mut server, id);
         assert_eq!(alert[0], 21, "a TLS alert");
-        assert!(!alert.contains(&b' '), "no word in plain text");
+        assert!(!alert.contains(&b' '), "no plaintext error");
         server.handle_transmitted(START, id, alert.len());
         server.handle_eof(START, id);
         assert_eq!(close_reason(&mut server, id), Some(CloseReason::Tls(TlsError::NotTls)));
@@ -32,14 +32,14 @@ fn plain_text_to_a_tls_port_ends_at_once_with_an_alert() {
 
 /// TR-7: neither silence nor lingering lets an unauthenticated peer keep its slot longer.
 #[test]
-fn a_place_is_kept_for_10_s_whatever_the_peer_does() {
+fn unauthenticated_peer_keeps_its_slot_for_at_most_10_s() {
     let world = World::new();
     for (at, bytes) in
         [(0, &b""[..]), (0, HTTP), (9900, HTTP), (9900, &[22, 3, 1]), (9900, &[22, 3, 1, 0, 1, 9])]
     {
         for is_taken in [false, true] {
             let mut server = server(Some(world.server_tls()));
-            let id = server.accept(START, [7; 32]).expect("room");
+            let id = server.accept(START, [7; 32]).expect("enough capacity");
             server.handle_timeout(START + millis(at));
             server.handle_data(START + millis(at), id, bytes);
             if is_taken {
@@ -57,10 +57,10 @@ fn a_place_is_kept_for_10_s_whatever_the_peer_does() {
 }
 
 #[test]
-fn silence_on_a_tls_port_ends_at_10_s_and_silently() {
+fn silent_peer_on_a_tls_port_is_closed_after_10_s() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
-    let id = server.accept(START, [7; 32]).expect("room");
+    let id = server.accept(START, [7; 32]).expect("enough capacity");
     let reason = Some(ServerTimeoutReason::Connection { connection: id, reason: TimeoutReason::Handshake });
     assert_eq!((server.poll_timeout(), server.timeout_reason()), (Some(START + secs(10)), reason));
     server.handle_timeout(START + secs(10));
@@ -68,10 +68,10 @@ fn silence_on_a_tls_port_ends_at_10_s_and_silently() {
 }
 
 #[test]
-fn a_stream_that_ends_inside_the_tls_handshake_ends_the_connection() {
+fn eof_during_the_tls_handshake_closes_the_connection() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
-    let id = server.accept(START, [7; 32]).expect("room");
+    let id = server.accept(START, [7; 32]).expect("enough capacity");
     let hello = Peer::client(&world.client_config()).output();
     server.handle_data(START, id, &hello[..hello.len() / 2]);
     server.handle_eof(START, id);
@@ -80,11 +80,11 @@ fn a_stream_that_ends_inside_the_tls_handshake_ends_the_connection() {
 }
 
 #[test]
-fn tls_to_a_plain_port_is_refused_in_plain_text_and_named() {
+fn tls_on_a_plaintext_port_is_rejected_and_identified() {
     let hello = Peer::client(&World::new().client_config()).output();
     for piece in [hello.len(), 1, 100] {
         let mut server = server(None);
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         for piece in hello.chunks(piece) {
             server.handle_data(START, id, piece);
         }
@@ -99,17 +99,17 @@ fn tls_to_a_plain_port_is_refused_in_plain_text_and_named() {
 }
 
 #[test]
-fn our_client_with_tls_knows_a_plain_server_by_its_challenge() {
+fn tls_client_detects_a_plaintext_server() {
     let world = World::new();
     let mut server = server(None);
     let mut client = broker(Some(world.client_tls()));
     let here = wanted(&mut client)[0];
-    let asked = client.acquire(START, "k", options(3)).expect("nothing wrong with the call");
-    let there = server.accept(START, [7; 32]).expect("room");
+    let asked = client.acquire(START, "k", options(3)).expect("valid arguments");
+    let there = server.accept(START, [7; 32]).expect("enough capacity");
     client.handle_connected(START, here);
     let challenge = polled(&mut server, there);
     client.handle_data(START, here, &challenge);
-    assert_eq!(failure(&mut client, here), None, "its alert goes out first");
+    assert_eq!(failure(&mut client, here), None, "the alert is sent first");
     let alert = offered(&mut client, START, here);
     client.handle_transmitted(START, here, alert.len());
     assert_eq!(failure(&mut client, here), Some(Failure::Tls(TlsError::NotTls)));
@@ -119,7 +119,7 @@ fn our_client_with_tls_knows_a_plain_server_by_its_challenge() {
 }
 
 #[test]
-fn an_alert_that_is_not_taken_holds_nothing_up() {
+fn blocked_alert_does_not_delay_the_failure() {
     let world = World::new();
     let mut client = broker(Some(world.client_tls()));
     let here = wanted(&mut client)[0];
@@ -135,14 +135,15 @@ fn an_alert_that_is_not_taken_holds_nothing_up() {
 fn our_client_without_tls_gives_a_silent_server_10_s() {
     let mut client = broker(None);
     let here = wanted(&mut client)[0];
-    let asked = client.acquire(START, "k", options(20)).expect("nothing wrong with the call");
+    let asked = client.acquire(START, "k", options(20)).expect("valid arguments");
     client.handle_connected(START, here);
     assert_eq!(offered(&mut client, START, here), b"", "it waits for the challenge");
     client.handle_timeout(START + secs(10));
     assert_eq!(failure(&mut client, here), Some(Failure::HandshakeTimeout));
     assert_eq!(client.last_failure(), Some(Failure::HandshakeTimeout));
     client.handle_timeout(START + secs(20));
-    let error = client.claim(START + secs(20), asked).expect("an outcome").expect_err("nobody serves");
+    let error =
+        client.claim(START + secs(20), asked).expect("an outcome").expect_err("no server is available");
     assert_eq!(error.unreached().and_then(|it| it.failure), Some(Failure::HandshakeTimeout));
 }
 
@@ -163,7 +164,7 @@ fn our_client_with_tls_gives_a_silent_server_10_s() {
 fn fifty_silent_peers_do_not_keep_a_good_one_waiting() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
-    let silent: Vec<_> = (0..50).map(|_| server.accept(START, [7; 32]).expect("room")).collect();
+    let silent: Vec<_> = (0..50).map(|_| server.accept(START, [7; 32]).expect("enough capacity")).collect();
     let (id, mut peer) = connect(&mut server, START + millis(1), &world.client_config());
     let request = peer.seal(&acquire(1, 0, "k"));
     server.handle_data(START + millis(1), id, &request);

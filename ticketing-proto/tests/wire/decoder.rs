@@ -24,7 +24,7 @@ fn acquire_of(len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn an_error_stays_and_nothing_behind_it_is_decoded() {
+fn errors_are_permanent() {
     let oversized = acquire_of(MAX_FRAME_LEN + 1);
     let bad: [(&[u8], DecodeError); 3] = [
         (b"\x16", DecodeError::UnknownOp { op: 0x16 }),
@@ -46,7 +46,7 @@ fn an_error_stays_and_nothing_behind_it_is_decoded() {
 }
 
 #[test]
-fn the_end_of_the_stream_completes_no_frame_and_opens_no_new_one() {
+fn eof_never_completes_a_frame() {
     for cut in 1..ACQUIRE.len() {
         let mut decoder = Decoder::<FromClient>::new();
         assert_eq!(feed(&mut decoder, &ACQUIRE[..cut]), Ok(0));
@@ -59,25 +59,25 @@ fn the_end_of_the_stream_completes_no_frame_and_opens_no_new_one() {
 }
 
 #[test]
-fn a_frame_is_open_from_its_first_byte_to_its_line_feed_and_keep_alives_open_none() {
+fn mid_frame_lasts_from_first_byte_to_line_feed_and_excludes_keep_alives() {
     let mut decoder = Decoder::<FromClient>::new();
     for _ in 0..3 {
         assert_eq!(feed(&mut decoder, b"\n\n"), Ok(0));
-        assert!(!decoder.is_mid_frame(), "a keep-alive starts no clock");
+        assert!(!decoder.is_mid_frame(), "a keep-alive starts no frame");
         for &byte in &ACQUIRE[..ACQUIRE.len() - 1] {
             assert_eq!(feed(&mut decoder, &[byte]), Ok(0));
             assert!(decoder.is_mid_frame());
         }
         let mut line_feed: &[u8] = b"\n";
         assert!(decoder.next(&mut line_feed).expect("a good frame").is_some());
-        assert!(!decoder.is_mid_frame(), "at once, not only with the next call");
+        assert!(!decoder.is_mid_frame(), "the frame ends before the next call");
     }
     assert_eq!(feed(&mut decoder, &[ACQUIRE, &RELEASE[..1]].concat()), Ok(1));
     assert!(decoder.is_mid_frame(), "the next frame has begun");
 }
 
 #[test]
-fn a_million_keep_alives_are_skipped_in_one_call_and_leave_nothing_behind() {
+fn a_million_keep_alives_are_skipped_in_one_call() {
     let flood = vec![b'\n'; 1_000_000];
     let mut decoder = Decoder::<FromClient>::new();
     let mut input = flood.as_slice();
@@ -112,7 +112,7 @@ fn the_limit_is_192_bytes_before_the_line_feed_in_both_directions() {
 }
 
 #[test]
-fn a_late_line_feed_decides_nothing_before_it_comes() {
+fn maximum_length_frame_waits_for_its_line_feed() {
     let frame = acquire_of(MAX_FRAME_LEN);
     let mut decoder = Decoder::<FromClient>::new();
     assert_eq!(feed(&mut decoder, &frame), Ok(0));
@@ -121,7 +121,7 @@ fn a_late_line_feed_decides_nothing_before_it_comes() {
 }
 
 #[test]
-fn only_the_ops_of_the_table_are_known() {
+fn only_specified_ops_are_accepted() {
     for op in 0..=u8::MAX {
         let client = matches!(op, b'A' | b'R');
         let server = b"ATBRNMLE".contains(&op);
@@ -129,17 +129,13 @@ fn only_the_ops_of_the_table_are_known() {
         assert_eq!(FromServer::header_len(op).is_some(), server, "{op:#04x} from a server");
         if !client && op != b'\n' {
             let error = feed(&mut Decoder::<FromClient>::new(), &[op]);
-            assert_eq!(
-                error,
-                Err(DecodeError::UnknownOp { op }),
-                "judged at its byte, before anything follows"
-            );
+            assert_eq!(error, Err(DecodeError::UnknownOp { op }), "rejected without waiting for more input");
         }
     }
 }
 
 #[test]
-fn a_frame_that_came_whole_is_not_copied() {
+fn complete_frame_is_not_copied() {
     let stream = [b"\n", ACQUIRE, RELEASE].concat();
     let mut decoder = Decoder::<FromClient>::new();
     let mut input = stream.as_slice();
@@ -148,13 +144,13 @@ fn a_frame_that_came_whole_is_not_copied() {
 }
 
 #[test]
-fn a_decoder_holds_one_frame_and_not_more() {
+fn decoder_size_is_bounded_by_one_frame() {
     let size = size_of::<Decoder<FromClient>>();
     assert!(size <= MAX_FRAME_LEN + 32, "{size} bytes, whatever the peer sends");
 }
 
 #[test]
-fn what_was_left_of_one_frame_never_shows_in_the_next() {
+fn buffered_bytes_do_not_leak_into_the_next_frame() {
     let long = [&acquire_of(60)[..], b"\n"].concat();
     for cut in 1..long.len() {
         let mut decoder = Decoder::<FromClient>::new();

@@ -10,7 +10,7 @@ fn feed(decoder: &mut LineDecoder, mut piece: &[u8]) -> Result<Option<Vec<u8>>, 
 }
 
 #[test]
-fn a_line_has_at_most_192_bytes_and_its_end_is_not_awaited_beyond() {
+fn line_is_rejected_at_byte_193_without_waiting_for_lf() {
     for (len, fits) in [(0, true), (191, true), (192, true), (193, false)] {
         let text = vec![b'A'; len];
         let line = [&text[..], b"\n"].concat();
@@ -36,7 +36,7 @@ fn a_line_that_was_too_long_is_never_completed() {
 }
 
 #[test]
-fn what_stands_behind_the_line_is_left_to_the_next_reader() {
+fn input_after_the_line_is_not_consumed() {
     let mut input: &[u8] = b"response\nA\x05\x0a";
     let mut decoder = LineDecoder::new();
     assert_eq!(decoder.next(&mut input), Ok(Some(&b"response"[..])));
@@ -44,14 +44,14 @@ fn what_stands_behind_the_line_is_left_to_the_next_reader() {
 }
 
 #[test]
-fn a_second_line_does_not_begin_with_the_first() {
+fn second_line_starts_with_an_empty_buffer() {
     let mut decoder = LineDecoder::new();
     assert_eq!(feed(&mut decoder, b"first\n"), Ok(Some(b"first".to_vec())));
     assert_eq!(feed(&mut decoder, b"second\n"), Ok(Some(b"second".to_vec())));
 }
 
 #[test]
-fn a_challenge_is_43_characters_behind_the_name_and_its_own_response_is_accepted() {
+fn challenge_round_trips_and_its_response_is_accepted() {
     let mut seen = std::collections::BTreeSet::new();
     for first in 0..=u8::MAX {
         let mut nonce = [0xff; NONCE_LEN];
@@ -62,21 +62,21 @@ fn a_challenge_is_43_characters_behind_the_name_and_its_own_response_is_accepted
         encode_challenge(&text, &mut line);
         assert_eq!(line.len(), "sha256 ".len() + 43 + 1);
         assert_eq!(line.pop(), Some(b'\n'));
-        assert_eq!(parse_challenge(&line), Ok(&text[..]), "the nonce as it came");
+        assert_eq!(parse_challenge(&line), Ok(&text[..]), "the nonce is unchanged");
         let secret = Secret::new(*b"secret");
         assert_eq!(judge(&secret, &text, &respond(&secret, &text)), Verdict::Accepted);
     }
 }
 
 #[test]
-fn a_response_serves_its_own_nonce_only() {
+fn response_is_valid_only_for_its_nonce() {
     let secret = Secret::new(*b"secret");
     let (one, other) = (nonce_text(&[1; NONCE_LEN]), nonce_text(&[2; NONCE_LEN]));
     assert_eq!(judge(&secret, &other, &respond(&secret, &one)), Verdict::Wrong);
 }
 
 #[test]
-fn each_character_of_a_response_counts() {
+fn every_character_of_a_response_is_checked() {
     let secret = Secret::new(*b"secret");
     let nonce = nonce_text(&[7; NONCE_LEN]);
     let right = respond(&secret, &nonce);
@@ -108,7 +108,7 @@ fn a_response_has_43_base64url_characters_with_a_secret_and_without() {
 }
 
 #[test]
-fn a_challenge_with_another_algorithm_is_told_from_one_with_a_bad_nonce() {
+fn wrong_algorithm_and_bad_nonce_are_distinguished() {
     let cases: [(&[u8], BadChallenge); 8] = [
         (b"none aB3dEf_g", BadChallenge::Algorithm),
         (b"sha256", BadChallenge::Algorithm),
@@ -125,7 +125,7 @@ fn a_challenge_with_another_algorithm_is_told_from_one_with_a_bad_nonce() {
 }
 
 #[test]
-fn secrets_differ_by_each_byte_and_a_line_end_is_a_byte() {
+fn secrets_are_compared_exactly_including_line_endings() {
     let nonce = b"aB3dEf_g";
     let response = respond(&Secret::new(*b"secret"), nonce);
     for other in [&b"secret\n"[..], b"secret\r\n", b"secre", b"Secret", b"secret\0", b""] {

@@ -8,9 +8,9 @@ mod handshake;
 #[expect(dead_code, reason = "shared with other test binaries")]
 #[path = "../support/extended.rs"]
 mod messages;
-mod others;
 mod properties;
 mod replies;
 #[path = "../support/vectors.rs"]
 mod text;
+mod variants;
 mod vectors;

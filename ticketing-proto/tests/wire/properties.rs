@@ -167,21 +167,21 @@ fn check_any_split<S: Side>(stream: &[u8], cuts: &[Index]) -> Result<(), TestCas
 
 proptest! {
     #[test]
-    fn a_stream_of_requests_means_the_same_however_it_is_split(
+    fn requests_decode_identically_however_they_are_split(
         stream in stream(request_bytes()), cuts in vec(any::<Index>(), 0..12),
     ) {
         check_any_split::<Requests>(&stream, &cuts)?;
     }
 
     #[test]
-    fn a_stream_of_replies_means_the_same_however_it_is_split(
+    fn replies_decode_identically_however_they_are_split(
         stream in stream(reply_bytes()), cuts in vec(any::<Index>(), 0..12),
     ) {
         check_any_split::<Replies>(&stream, &cuts)?;
     }
 
     #[test]
-    fn undamaged_frames_are_all_understood(requests in vec(request_bytes(), 0..8), replies in vec(reply_bytes(), 0..8)) {
+    fn valid_frames_all_decode(requests in vec(request_bytes(), 0..8), replies in vec(reply_bytes(), 0..8)) {
         let (frames, end) = decode::<Requests>([requests.concat().as_slice()]);
         prop_assert_eq!((frames.len(), end), (requests.len(), End::Between));
         let (frames, end) = decode::<Replies>([replies.concat().as_slice()]);
@@ -189,7 +189,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics_and_means_the_same_however_it_is_split(
+    fn noise_decodes_identically_however_it_is_split(
         noise in noise(), cuts in vec(any::<Index>(), 0..12),
     ) {
         check_any_split::<Requests>(&noise, &cuts)?;
@@ -197,7 +197,7 @@ proptest! {
     }
 
     #[test]
-    fn handshake_lines_never_panic_and_mean_the_same_however_they_are_split(
+    fn handshake_lines_decode_identically_however_they_are_split(
         noise in prop_oneof![
             noise(),
             "(sha256 )?[A-Za-z0-9_=-]{0,200}\n?.{0,20}".prop_map(String::into_bytes),

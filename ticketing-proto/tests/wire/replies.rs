@@ -23,7 +23,7 @@ fn addresses_are_host_and_port() {
 }
 
 #[test]
-fn other_texts_are_no_addresses() {
+fn invalid_addresses_are_rejected() {
     let too_long = format!("{}:5225", "a".repeat(187));
     for bad in [
         "",
@@ -68,7 +68,7 @@ fn other_texts_are_no_addresses() {
 }
 
 #[test]
-fn a_reason_is_one_of_eight_words_and_no_other_bytes() {
+fn reasons_must_match_exactly() {
     for reason in Reason::ALL {
         let text = reason.as_str().as_bytes();
         assert_eq!(Reason::from_bytes(text), Some(reason));

@@ -22,7 +22,7 @@ fn expected_frames(case: &Case) -> Vec<String> {
 }
 
 fn expected_end(case: &Case) -> End {
-    match case.field("end").expect("each case ends somehow") {
+    match case.field("end").expect("each case has an `end` field") {
         "between" => End::Between,
         "inside" => End::Inside,
         end => End::Fatal(end.strip_prefix("fatal ").expect("between, inside or fatal").to_owned()),
@@ -61,19 +61,23 @@ fn check_frames<S: Side>(file: &str) {
         let at = case.field("at").map(|at| at.parse::<usize>().expect("a number of bytes"));
         assert_eq!(at.is_some(), matches!(expected.1, End::Fatal(_)), "{name}: `at` belongs to `fatal`");
         if let Some(at) = at {
-            assert_eq!(decode::<S>([&stream[..at]]).1, expected.1, "{name}, known with byte {at}");
-            assert_ne!(decode::<S>([&stream[..at - 1]]).1, expected.1, "{name}, not known before byte {at}");
+            assert_eq!(decode::<S>([&stream[..at]]).1, expected.1, "{name}, detected at byte {at}");
+            assert_ne!(
+                decode::<S>([&stream[..at - 1]]).1,
+                expected.1,
+                "{name}, not detected before byte {at}"
+            );
         }
     }
 }
 
 #[test]
-fn requests_are_what_the_vectors_say() {
+fn requests_match_the_vectors() {
     check_frames::<Requests>("requests.txt");
 }
 
 #[test]
-fn replies_are_what_the_vectors_say() {
+fn replies_match_the_vectors() {
     check_frames::<Replies>("replies.txt");
 }
 
@@ -113,7 +117,7 @@ fn server_verdict(secret: &Secret, nonce: &str, line: Result<Option<Vec<u8>>, ()
 }
 
 #[test]
-fn handshakes_are_what_the_vectors_say() {
+fn handshakes_match_the_vectors() {
     for case in cases("handshake.txt", LINE_FIELDS) {
         let name = case.name();
         let stream = case.stream();
@@ -136,15 +140,15 @@ fn handshakes_are_what_the_vectors_say() {
 }
 
 #[test]
-fn each_case_has_a_name_of_its_own_and_clauses_that_the_protocol_has() {
+fn cases_have_unique_names_and_cite_existing_clauses() {
     let spec = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/SPEC.md");
-    let spec = std::fs::read_to_string(spec).expect("the protocol stands beside its vectors");
+    let spec = std::fs::read_to_string(spec).expect("the specification is readable");
     let mut names = BTreeSet::new();
     for (file, fields) in
         [("requests.txt", FRAME_FIELDS), ("replies.txt", FRAME_FIELDS), ("handshake.txt", LINE_FIELDS)]
     {
         for case in cases(file, fields) {
-            assert!(names.insert(case.name().to_owned()), "{} stands there twice", case.name());
+            assert!(names.insert(case.name().to_owned()), "duplicate case {}", case.name());
             for clause in case.field("clauses").expect("each case has clauses").split(' ') {
                 let is_defined =
                     spec.contains(&format!("**{clause}** ")) || spec.contains(&format!("\n| {clause} |"));

@@ -5,7 +5,7 @@ use super::phase::Phase;
 use crate::server::close::CloseReason;
 use crate::server::codec::Protocol;
 use crate::server::credentials::{Credential, Keyring};
-use crate::server::exchange::Standing;
+use crate::server::exchange::WireRole;
 use crate::time::Instant;
 
 /// Whether the client has sent a request outside its credential's prefixes.
@@ -67,12 +67,12 @@ impl Connection {
     /// Closes an open connection with `not_active`, after the replies to its executed requests.
     pub(in crate::server) fn dismiss(&mut self, now: Instant, cause: CloseReason) {
         let now = self.advance_clock(now);
-        self.leave(now, cause, Standing::NotActive);
+        self.close_with_role(now, cause, WireRole::NotActive);
         self.refresh(now);
     }
 
-    pub(in crate::server) const fn refuses_singly(&self) -> bool {
-        self.protocol.refuses_singly()
+    pub(in crate::server) const fn rejects_per_request(&self) -> bool {
+        self.protocol.rejects_per_request()
     }
 
     pub(in crate::server) const fn has_unanswered(&self) -> bool {

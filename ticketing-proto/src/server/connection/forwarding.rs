@@ -60,7 +60,7 @@ impl Connection {
     /// transmitted, so the leader notices a client that does not read (`AD-6`).
     #[must_use]
     pub fn wants_leader_data(&self) -> bool {
-        self.is_forwarded() && self.is_open() && self.delivery.owed() == 0
+        self.is_forwarded() && self.is_open() && self.delivery.pending_bytes() == 0
     }
 
     /// Queues the leader's output for the client. Does nothing unless the connection is forwarded and open.
@@ -70,7 +70,7 @@ impl Connection {
         forwarding.has_leader_output |= !data.is_empty();
         // The outbox stores lengths in one byte.
         for chunk in data.chunks(u8::MAX.into()) {
-            self.delivery.say(|out| out.extend_from_slice(chunk));
+            self.delivery.push_frame(|out| out.extend_from_slice(chunk));
         }
         self.refresh(now);
     }
@@ -85,7 +85,7 @@ impl Connection {
         let cause = if forwarding.has_leader_output {
             CloseReason::ForwardingEnded
         } else {
-            self.delivery.say(|out| Reply::Error(Reason::NoLeader).encode(out));
+            self.delivery.push_frame(|out| Reply::Error(Reason::NoLeader).encode(out));
             CloseReason::ForwardingFailed
         };
         self.flush(now, cause, false);

@@ -24,7 +24,7 @@ pub(super) enum Phase {
         deadline: Instant,
         answering: bool,
         /// The frame to send after all replies.
-        last_word: Option<LastWord>,
+        final_frame: Option<FinalFrame>,
     },
     /// All output is written. Input is discarded, so that closing does not cause a reset that loses the last
     /// replies (`TR-9`).
@@ -34,7 +34,7 @@ pub(super) enum Phase {
     Closed,
 }
 
-pub(super) enum LastWord {
+pub(super) enum FinalFrame {
     /// The node's role (`RD-1`).
     Role(Box<Role>),
     /// A fatal error (`FR-9`).
@@ -44,7 +44,7 @@ pub(super) enum LastWord {
 pub(super) struct Open {
     pub(super) requests: Requests,
     pub(super) credential: Credential,
-    pub(super) clock: FrameClock,
+    pub(super) frame_timer: FrameTimer,
     /// When the shutdown began. The connection reads the input already received, then closes with
     /// `Enot_active` (`TR-8`).
     pub(super) shut_down_at: Option<Instant>,
@@ -52,7 +52,7 @@ pub(super) struct Open {
 
 /// The timer for completing a partial frame (`FR-6`).
 #[derive(Clone, Copy)]
-pub(super) enum FrameClock {
+pub(super) enum FrameTimer {
     /// There is no partial frame.
     Off,
     Running {
@@ -64,7 +64,7 @@ pub(super) enum FrameClock {
     },
 }
 
-impl FrameClock {
+impl FrameTimer {
     pub(super) fn pause(&mut self, now: Instant) {
         if let Self::Running { deadline } = *self {
             *self = Self::Paused { left: deadline.saturating_since(now) };
@@ -85,9 +85,9 @@ impl Open {
             let deadline = if is_paused { since + FLUSH_TIMEOUT } else { Instant::ORIGIN };
             return Some((deadline, TimeoutReason::Shutdown));
         }
-        match self.clock {
-            FrameClock::Running { deadline } => Some((deadline, TimeoutReason::Frame)),
-            FrameClock::Off | FrameClock::Paused { .. } => None,
+        match self.frame_timer {
+            FrameTimer::Running { deadline } => Some((deadline, TimeoutReason::Frame)),
+            FrameTimer::Off | FrameTimer::Paused { .. } => None,
         }
     }
 
@@ -105,7 +105,7 @@ impl Open {
         service: &mut impl Service,
         refusals: &mut Refusals,
     ) -> Result<(), CloseReason> {
-        let was_inside_request = self.requests.is_inside_request();
+        let was_mid_frame = self.requests.is_mid_frame();
         let scope = self.credential.scope();
         let is_any_read = match &mut self.requests {
             Requests::Text(requests) => serve(requests, input, delivery, scope, service, refusals),
@@ -113,10 +113,10 @@ impl Open {
             Requests::V3(requests) => serve(requests, input, delivery, scope, service, refusals),
             Requests::Extended(session) => service.serve_extended(session, input, delivery, scope),
         }?;
-        if !self.requests.is_inside_request() {
-            self.clock = FrameClock::Off;
-        } else if is_any_read || !was_inside_request {
-            self.clock = FrameClock::Running { deadline: now + FRAME_PROGRESS_TIMEOUT };
+        if !self.requests.is_mid_frame() {
+            self.frame_timer = FrameTimer::Off;
+        } else if is_any_read || !was_mid_frame {
+            self.frame_timer = FrameTimer::Running { deadline: now + FRAME_PROGRESS_TIMEOUT };
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ fn serve<C: Codec>(
         is_any = true;
         if let Request::Refused(refused) = request {
             refusals.count(refused.why);
-            delivery.say(|out| C::refuse(&refused, out));
+            delivery.push_frame(|out| C::refuse(&refused, out));
         } else {
             service.serve(request, &mut Answers::<C>::new(delivery, scope));
         }

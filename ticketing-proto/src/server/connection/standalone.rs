@@ -5,7 +5,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 
-use super::phase::{LastWord, Phase};
+use super::phase::{FinalFrame, Phase};
 use super::{Connection, Opened};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
@@ -181,11 +181,11 @@ impl Connection {
         self.receive(now, opened, &Wires::default(), &mut Callback { serve, keys: &mut extras.grant_keys });
         self.extras = Some(extras);
         // This API reports a protocol error immediately, without waiting for pending replies.
-        if let Phase::Flushing { answering, last_word, .. } = &mut self.phase
-            && let Some(LastWord::Error(reason)) = *last_word
+        if let Phase::Flushing { answering, final_frame, .. } = &mut self.phase
+            && let Some(FinalFrame::Error(reason)) = *final_frame
         {
-            (*answering, *last_word) = (false, None);
-            self.say_last(Notice::Error(reason));
+            (*answering, *final_frame) = (false, None);
+            self.send_final_frame(Notice::Error(reason));
             self.refresh(self.now);
         }
     }
@@ -236,11 +236,11 @@ impl Connection {
         };
         if self.is_open() {
             if let Some(notice) = notice {
-                self.say_last(notice);
+                self.send_final_frame(notice);
             }
             self.flush(self.now, cause, false);
         } else {
-            self.end_without_words(cause);
+            self.close_silently(cause);
         }
         self.refresh(self.now);
     }

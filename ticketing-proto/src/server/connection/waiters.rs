@@ -44,7 +44,7 @@ impl Connection {
         if let Phase::Open(Open { requests: Requests::Extended(session), .. }) = &self.phase {
             let stamp = session.stamp.latest();
             for &id in ids {
-                self.delivery.say(|out| Reply::Stale { id, stamp }.encode(out));
+                self.delivery.push_frame(|out| Reply::Stale { id, stamp }.encode(out));
             }
         }
         self.waiters_left(now, ids.len());

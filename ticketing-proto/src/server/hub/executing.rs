@@ -2,15 +2,15 @@
 
 use core::time::Duration;
 
-use super::keep;
 use super::serving::Serving;
+use super::store_reply;
 use crate::id::Token;
 use crate::key::KeyRef;
 use crate::lock::{Asked, Caller, Locks, Operation, Resumable, Status};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::Delivery;
-use crate::server::exchange::Standing;
+use crate::server::exchange::WireRole;
 use crate::server::extended::{self, Session};
 use crate::server::peers::Deferred;
 use crate::wire::extended::{Acquire, Reason, Refused, Reply, Request};
@@ -38,10 +38,10 @@ pub(super) fn serve<L: Locks>(
         let id = request.id();
         let operation = match request {
             Request::Ping { .. } => {
-                delivery.say(|out| Reply::Pong { id }.encode(out));
+                delivery.push_frame(|out| Reply::Pong { id }.encode(out));
                 continue;
             }
-            _ if !serving.accepts(&request) => Err(extended::redirect(id, serving.standing)),
+            _ if !serving.accepts(&request) => Err(extended::redirect(id, serving.wire_role)),
             _ if scope.is_some_and(|scope| !covers(scope, &request)) => {
                 Err(Reply::Error { id, reason: Reason::Forbidden })
             }
@@ -91,7 +91,7 @@ impl<L: Locks> Serving<'_, L> {
     /// A server that is shutting down still executes everything but acquires (`TR-8`).
     #[inline]
     const fn accepts(&self, request: &Request<'_>) -> bool {
-        matches!(self.standing, Standing::Active)
+        matches!(self.wire_role, WireRole::Active)
             && self.extension.is_offered
             && !(self.is_shutting_down && matches!(request, Request::Acquire(_)))
     }
@@ -103,7 +103,7 @@ impl<L: Locks> Serving<'_, L> {
             Reply::Stale { .. } => self.statistics.stale_stamps += 1,
             _ => {}
         }
-        delivery.say(|out| reply.encode(out));
+        delivery.push_frame(|out| reply.encode(out));
     }
 
     #[inline]
@@ -122,11 +122,12 @@ impl<L: Locks> Serving<'_, L> {
             None => delivery.defer(extended::asked(kind)),
             Some(status @ Status::Queued(_)) => {
                 delivery.defer(Asked::Waiter);
-                delivery.say(|out| extended::reply(id, status).encode(out));
+                delivery.push_frame(|out| extended::reply(id, status).encode(out));
             }
             Some(status) => {
                 self.statistics.count_status(kind, status);
-                let frame = delivery.begin_answer_at_once(extended::asked(kind), extended::revocable(status));
+                let frame =
+                    delivery.begin_immediate_answer(extended::asked(kind), extended::revocable(status));
                 extended::reply(id, status).encode(frame.bytes);
                 frame.end();
             }
@@ -140,7 +141,13 @@ impl<L: Locks> Serving<'_, L> {
                 extended::reply(completion.id, status).encode(frame.bytes);
                 frame.end();
             } else {
-                keep(self.locks, self.peers, self.statistics, self.now, Deferred::Extended(completion));
+                store_reply(
+                    self.locks,
+                    self.peers,
+                    self.statistics,
+                    self.now,
+                    Deferred::Extended(completion),
+                );
             }
         }
     }

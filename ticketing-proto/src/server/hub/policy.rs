@@ -7,7 +7,7 @@ use crate::lock::Locks;
 use crate::server::close::CloseReason;
 use crate::server::connection::Connection;
 use crate::server::credentials::{Credentials, Keyring};
-use crate::server::exchange::Standing;
+use crate::server::exchange::WireRole;
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
@@ -79,7 +79,7 @@ impl<L: Locks> Hub<L> {
             }
         };
         let loses_waiters = (is_narrowed || close.is_some()) && connection.has_unanswered();
-        if loses_waiters && connection.refuses_singly() {
+        if loses_waiters && connection.rejects_per_request() {
             let mut left = Vec::new();
             self.locks.disconnect(now, connection.id(), |id| left.push(id));
             self.statistics.waiters_left += left.len() as u64;
@@ -87,8 +87,8 @@ impl<L: Locks> Hub<L> {
         }
         if let Some(cause) = close {
             connection.dismiss(now, cause);
-        } else if loses_waiters && !connection.refuses_singly() {
-            connection.turn_away(now, Standing::NotActive);
+        } else if loses_waiters && !connection.rejects_per_request() {
+            connection.close_as_inactive(now, WireRole::NotActive);
         }
     }
 }

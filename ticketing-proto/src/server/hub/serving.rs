@@ -1,6 +1,6 @@
 //! Executes the requests of the base protocols.
 
-use super::keep;
+use super::store_reply;
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::limits::Limits;
@@ -8,7 +8,7 @@ use crate::lock::{Acquire, Answer, Asked, Locks, Outcome, Release};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::{Answers, Delivery, Service};
-use crate::server::exchange::{Answered, AsKeys as _, Codec, Refusal, Request, Standing};
+use crate::server::exchange::{Answered, AsKeys as _, Codec, Refusal, Request, WireRole};
 use crate::server::extended::Session;
 use crate::server::peers::{Deferred, Peers};
 use crate::server::stats::Statistics;
@@ -40,10 +40,10 @@ pub(super) struct Serving<'a, L> {
     pub(super) extension: &'a Extension<L>,
     pub(super) limits: &'a Limits,
     pub(super) statistics: &'a mut Statistics,
-    pub(super) standing: Standing<'a>,
+    pub(super) wire_role: WireRole<'a>,
     pub(super) is_shutting_down: bool,
     /// Whether the connection must be redirected because the node is not active.
-    pub(super) is_turned_away: bool,
+    pub(super) is_redirected: bool,
 }
 
 impl<L: Locks> Service for Serving<'_, L> {
@@ -60,15 +60,15 @@ impl<L: Locks> Service for Serving<'_, L> {
     #[inline(always)]
     fn serve<'a, C: Codec>(&mut self, request: Request<'a, C::Set<'a>>, answers: &mut Answers<'_, C>) {
         self.statistics.frames_in += 1;
-        let is_active = matches!(self.standing, Standing::Active);
+        let is_active = matches!(self.wire_role, WireRole::Active);
         match request {
             Request::Acquire { id, .. } | Request::AcquireSet { id, .. }
                 if !is_active || self.is_shutting_down =>
             {
-                self.turn_away(Asked::Acquire, id, answers);
+                self.reject_inactive(Asked::Acquire, id, answers);
             }
             Request::Release { id, .. } | Request::ReleaseSet { id, .. } if !is_active => {
-                self.turn_away(Asked::Release, id, answers);
+                self.reject_inactive(Asked::Release, id, answers);
             }
             Request::Acquire { id, key, .. } if forbids(answers, key) => {
                 self.forbid(Asked::Acquire, id, key, answers);
@@ -81,7 +81,7 @@ impl<L: Locks> Service for Serving<'_, L> {
                 answers.delivery.acquire_received();
                 let outcome = self.admit(answers).unwrap_or_else(|| {
                     let acquire = Acquire { connection: self.connection, id, wait, lease };
-                    match C::ASKS_AGAIN {
+                    match C::RETRIES_BY_ID {
                         true => self.locks.acquire_once(self.now, acquire, key),
                         false => self.locks.acquire(self.now, acquire, key),
                     }
@@ -117,7 +117,7 @@ impl<L: Locks> Service for Serving<'_, L> {
             Request::Refused(_) => {}
         }
         if let Some(answer) = self.locks.poll_answer() {
-            self.pass_on(answer, answers);
+            self.route_replies(answer, answers);
         }
     }
 }
@@ -136,14 +136,14 @@ impl<L: Locks> Serving<'_, L> {
 
     /// Routes the deferred replies that a request has produced.
     #[inline(never)]
-    fn pass_on<C: Codec>(&mut self, first: Answer, answers: &mut Answers<'_, C>) {
+    fn route_replies<C: Codec>(&mut self, first: Answer, answers: &mut Answers<'_, C>) {
         let mut next = Some(first);
         while let Some(answer) = next {
             if answer.connection == self.connection && answer.outcome != Outcome::Unknown {
                 self.statistics.count(answer.asked, answer.outcome);
                 answers.answer(&(&answer).into());
             } else {
-                keep(self.locks, self.peers, self.statistics, self.now, Deferred::Base(answer));
+                store_reply(self.locks, self.peers, self.statistics, self.now, Deferred::Base(answer));
             }
             next = self.locks.poll_answer();
         }
@@ -174,35 +174,37 @@ impl<L: Locks> Serving<'_, L> {
             (_, None) => answers.defer(asked),
             // The common outcomes get their own arms, so that inlining removes later matches on them.
             (Asked::Acquire, Some(Outcome::Granted(grant))) => {
-                self.tell(answers, &answered(Outcome::Granted(grant)));
+                self.reply_now(answers, &answered(Outcome::Granted(grant)));
             }
-            (Asked::Release, Some(Outcome::Released)) => self.tell(answers, &answered(Outcome::Released)),
-            (_, Some(outcome)) => self.tell_rest(answers, &answered(outcome)),
+            (Asked::Release, Some(Outcome::Released)) => {
+                self.reply_now(answers, &answered(Outcome::Released));
+            }
+            (_, Some(outcome)) => self.reply_uncommon(answers, &answered(outcome)),
         }
     }
 
     #[inline(always)]
-    fn tell<C: Codec>(&mut self, answers: &mut Answers<'_, C>, answered: &Answered<'_>) {
+    fn reply_now<C: Codec>(&mut self, answers: &mut Answers<'_, C>, answered: &Answered<'_>) {
         self.statistics.count(answered.asked, answered.outcome);
-        answers.answer_at_once(answered);
+        answers.answer_immediately(answered);
     }
 
     #[inline(never)]
-    fn tell_rest<C: Codec>(&mut self, answers: &mut Answers<'_, C>, answered: &Answered<'_>) {
-        self.tell(answers, answered);
+    fn reply_uncommon<C: Codec>(&mut self, answers: &mut Answers<'_, C>, answered: &Answered<'_>) {
+        self.reply_now(answers, answered);
     }
 
     /// Rejects a request because the node is not active or is shutting down. The client gets an individual
     /// rejection or a final frame, which promises that the request was not executed (`RD-1`).
     #[cold]
-    fn turn_away<C: Codec>(&mut self, asked: Asked, id: u64, answers: &mut Answers<'_, C>) {
-        let why = self.standing.refusal();
-        if C::REFUSES_SINGLY {
+    fn reject_inactive<C: Codec>(&mut self, asked: Asked, id: u64, answers: &mut Answers<'_, C>) {
+        let why = self.wire_role.refusal();
+        if C::REJECTS_PER_REQUEST {
             let why = why.unwrap_or(Refusal::NotActive);
             self.statistics.count_refusal(why);
             answers.refuse(asked, id, &[], why);
         } else {
-            self.is_turned_away |= why.is_some();
+            self.is_redirected |= why.is_some();
         }
     }
 }

@@ -53,7 +53,7 @@ impl Greeting {
     }
 
     /// Returns whether proofs also depend on the cluster's node list.
-    pub(crate) const fn is_of_node(&self) -> bool {
+    pub(crate) const fn is_cluster_node(&self) -> bool {
         matches!(self.place, Place::Node { .. })
     }
 
@@ -100,7 +100,7 @@ fn hmac(key: &[u8], message: &[&[u8]]) -> [u8; 32] {
         key
     };
     let mut block = [0; BLOCK];
-    block.iter_mut().zip(short).for_each(|(room, &byte)| *room = byte);
+    block.iter_mut().zip(short).for_each(|(dest, &byte)| *dest = byte);
     let begin = |pad: u8| Sha256::new().chain_update(block.map(|byte| byte ^ pad));
     let mut inner = begin(0x36);
     message.iter().for_each(|part| inner.update(part));
@@ -112,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_alone_is_called_by_the_hash_of_its_name() {
+    fn standalone_fingerprint_is_the_hash_of_its_name() {
         assert_eq!(Sha256::digest(b"ticketing/single/v3")[..], SINGLE_FINGERPRINT);
     }
 
     /// Test cases 2 and 6 of RFC 4231.
     #[test]
-    fn the_code_is_that_of_the_standard() {
+    fn hmac_matches_rfc_4231() {
         let hex = |bytes: [u8; 32]| {
             bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect::<alloc::string::String>()
         };

@@ -110,10 +110,10 @@ fn key_set(bytes: &[u8]) -> Result<Vec<KeyRef<'_>>, ErrorCode> {
     }
     let mut keys = Vec::with_capacity(count);
     for _ in 0..count {
-        let (&len, behind) = rest.split_first().ok_or(ErrorCode::BadKeySet)?;
-        let (name, behind) = behind.split_at_checked(len.into()).ok_or(ErrorCode::BadKeySet)?;
+        let (&len, tail) = rest.split_first().ok_or(ErrorCode::BadKeySet)?;
+        let (name, tail) = tail.split_at_checked(len.into()).ok_or(ErrorCode::BadKeySet)?;
         keys.push(key(name)?);
-        rest = behind;
+        rest = tail;
     }
     if rest.is_empty() { Ok(keys) } else { Err(ErrorCode::BadKeySet) }
 }

@@ -34,7 +34,7 @@ fn act(u: &mut Unstructured<'_>) -> Result<Act> {
         16..=17 => Act::Data(usize::from(u.arbitrary::<u8>()?), super::wire::stream(u)?),
         18 => Act::Eof(usize::from(u.arbitrary::<u8>()?)),
         19 => Act::Disconnect(usize::from(u.arbitrary::<u8>()?)),
-        20..=25 => Act::Show(usize::from(u.arbitrary::<u8>()?)),
+        20..=25 => Act::Poll(usize::from(u.arbitrary::<u8>()?)),
         26..=30 => Act::Report(usize::from(u.arbitrary::<u8>()?), usize::from(u.arbitrary::<u16>()?)),
         31..=33 => Act::Timeout,
         34..=36 => Act::Time(Duration::from_millis(u.arbitrary::<u16>()?.into())),

@@ -32,19 +32,19 @@ fn carry(client: &mut Broker, here: ConnectionId, server: &mut Server, there: Co
 
 /// Connects and returns the client's and the server's close reasons. Asserts that a TLS error also fails the
 /// client's acquire.
-fn met(server_tls: ServerTls, client_tls: ClientTls) -> (Option<Failure>, Option<CloseReason>) {
+fn connect_and_close(server_tls: ServerTls, client_tls: ClientTls) -> (Option<Failure>, Option<CloseReason>) {
     let mut server = server(Some(server_tls));
     let mut client = broker(Some(client_tls));
     let mut ends = (None, None);
-    let asked = client.acquire(START, "k", options(1)).expect("nothing wrong with the call");
+    let asked = client.acquire(START, "k", options(1)).expect("valid arguments");
     for here in wanted(&mut client) {
-        let there = server.accept(START, [7; 32]).expect("room");
+        let there = server.accept(START, [7; 32]).expect("enough capacity");
         client.handle_connected(START, here);
         carry(&mut client, here, &mut server, there);
         let failed = failure(&mut client, here);
         server.handle_eof(START, there);
-        let last_words = polled(&mut server, there).len();
-        server.handle_transmitted(START, there, last_words);
+        let final_output = polled(&mut server, there).len();
+        server.handle_transmitted(START, there, final_output);
         ends = (failed, close_reason(&mut server, there));
     }
     let outcome = client.claim(START, asked);
@@ -65,40 +65,40 @@ fn refused(alert: u8) -> Option<CloseReason> {
 }
 
 #[test]
-fn each_fault_of_a_certificate_has_its_reason_on_both_sides() {
+fn each_certificate_error_is_reported_on_both_sides() {
     let world = World::new();
     let (time, authority) = (|| world.calendar.provider(), &world.authority);
     let client = || world.client_tls();
 
-    let stranger = Authority::new("stranger").identity(&["server"]);
-    let ends = met(stranger.server(time()), client());
+    let untrusted = Authority::new("stranger").identity(&["server"]);
+    let ends = connect_and_close(untrusted.server(time()), client());
     assert_eq!(ends, (Some(Failure::Tls(TlsError::UnknownIssuer)), refused(48)));
 
     let other = authority.identity(&["other"]);
-    let ends = met(other.server(time()), client());
+    let ends = connect_and_close(other.server(time()), client());
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::WrongName)));
     assert!(matches!(ends.1, Some(CloseReason::Tls(TlsError::Refused { .. }))), "{ends:?}");
 
     let for_clients = authority.sign(&["server"], |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     });
-    let ends = met(for_clients.server(time()), client());
+    let ends = connect_and_close(for_clients.server(time()), client());
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::WrongPurpose)));
 
     let signer =
         authority.sign(&["server"], |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
-    let ends = met(signer.server(time()), client());
+    let ends = connect_and_close(signer.server(time()), client());
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::AuthorityCertificate)));
 
     // A CA with the trusted name but a different key signs the certificate.
     for algorithm in [&PKCS_ECDSA_P256_SHA256, &PKCS_ED25519] {
         let impostor = Authority::with_key("authority", algorithm).identity(&["server"]);
-        let ends = met(impostor.server(time()), client());
+        let ends = connect_and_close(impostor.server(time()), client());
         assert_eq!(ends.0, Some(Failure::Tls(TlsError::BadSignature)));
     }
 
     let expired = authority.expired(&["server"]);
-    let ends = met(expired.server(time()), client());
+    let ends = connect_and_close(expired.server(time()), client());
     assert_eq!(ends, (Some(Failure::Tls(TlsError::Expired)), refused(45)));
 }
 
@@ -106,23 +106,26 @@ fn each_fault_of_a_certificate_has_its_reason_on_both_sides() {
 fn a_certificate_of_the_future_is_not_valid_yet() {
     let world = World::new();
     let early = Calendar::early().provider();
-    let ends = met(world.server_tls(), world.authority.trust(early));
+    let ends = connect_and_close(world.server_tls(), world.authority.trust(early));
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::NotValidYet)));
 }
 
 #[test]
-fn a_name_that_is_given_is_the_one_that_counts() {
+fn server_name_overrides_the_address() {
     let world = World::new();
     let other = world.authority.identity(&["other"]);
     let named = world.client_tls().server_name("other").expect("a name");
-    assert_eq!(met(other.server(world.calendar.provider()), named.clone()), (None, Some(CloseReason::Ended)));
-    let ends = met(world.server_tls(), named);
+    assert_eq!(
+        connect_and_close(other.server(world.calendar.provider()), named.clone()),
+        (None, Some(CloseReason::Ended))
+    );
+    let ends = connect_and_close(world.server_tls(), named);
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::WrongName)));
 }
 
 /// Covers IPv4, and IPv6 with and without a zone.
 #[test]
-fn a_certificate_can_hold_for_addresses() {
+fn certificate_can_match_ip_addresses() {
     let world = World::new();
     let numbers = world.authority.identity(&["127.0.0.1", "::1", "fe80::1"]);
     for (address, is_accepted) in [
@@ -136,7 +139,7 @@ fn a_certificate_can_hold_for_addresses() {
         let mut server = server(Some(numbers.server(world.calendar.provider())));
         let mut client = broker_of([address], Some(world.client_tls()));
         let here = wanted(&mut client)[0];
-        let there = server.accept(START, [7; 32]).expect("room");
+        let there = server.accept(START, [7; 32]).expect("enough capacity");
         client.handle_connected(START, here);
         carry(&mut client, here, &mut server, there);
         assert_eq!(client.is_ready(), is_accepted, "{address}");
@@ -146,11 +149,11 @@ fn a_certificate_can_hold_for_addresses() {
 }
 
 #[test]
-fn without_verification_everybody_is_accepted() {
+fn disabled_verification_accepts_any_certificate() {
     let world = World::new();
     let Identity { certificate, key } = Authority::new("stranger").identity(&["elsewhere"]);
-    let stranger =
+    let untrusted =
         ServerTls::from_pem(certificate.as_bytes(), key.as_bytes(), world.calendar.provider()).expect("PEM");
     let client = ClientTls::dangerous_without_verification(world.calendar.provider()).expect("a client");
-    assert_eq!(met(stranger, client), (None, Some(CloseReason::Ended)));
+    assert_eq!(connect_and_close(untrusted, client), (None, Some(CloseReason::Ended)));
 }

@@ -18,15 +18,15 @@ use crate::rig::{
 #[derive(Clone, Debug)]
 enum Step {
     /// Issues this many acquires together.
-    Ask(usize),
+    Acquire(usize),
     /// Polls output and transmits up to this many bytes.
-    Take(usize),
+    Transmit(usize),
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        (1..9_usize).prop_map(Step::Ask),
-        prop_oneof![0..40_usize, 0..2000_usize].prop_map(Step::Take),
+        (1..9_usize).prop_map(Step::Acquire),
+        prop_oneof![0..40_usize, 0..2000_usize].prop_map(Step::Transmit),
     ];
     vec(step, 1..25)
 }
@@ -47,7 +47,7 @@ proptest! {
 
     /// The server holds exactly the grants that the client could decrypt.
     #[test]
-    fn a_server_holds_what_its_peer_could_read(steps in steps(), size in record_size(), with_eof in any::<bool>()) {
+    fn server_holds_exactly_the_grants_the_client_could_decrypt(steps in steps(), size in record_size(), with_eof in any::<bool>()) {
         let world = World::new();
         let mut config = world.server_config_with(default_provider());
         config.max_fragment_size = size;
@@ -56,14 +56,14 @@ proptest! {
         let (mut asked, mut taken) = (0, Vec::new());
         for step in steps {
             match step {
-                Step::Ask(count) => {
+                Step::Acquire(count) => {
                     let acquires: Vec<u8> =
                         (asked..asked + count).flat_map(|number| acquire(number as u64 + 1, 0, &format!("k{number}"))).collect();
                     asked += count;
                     let record = peer.seal(&acquires);
                     server.handle_data(START, id, &record);
                 }
-                Step::Take(len) => {
+                Step::Transmit(len) => {
                     let bytes = polled(&mut server, id);
                     let len = len.min(bytes.len());
                     server.handle_transmitted(START, id, len);
@@ -71,7 +71,7 @@ proptest! {
                 }
             }
         }
-        let mut plain = peer.input(&taken).expect("good TLS");
+        let mut plain = peer.input(&taken).expect("valid TLS");
         if with_eof {
             server.handle_eof(START, id);
             plain.extend(exchange(&mut server, START, id, &mut peer));
@@ -92,7 +92,7 @@ proptest! {
 
     /// Every acquire that the server could decrypt counts as possibly sent.
     #[test]
-    fn a_client_calls_nothing_unsent_that_its_server_could_read(steps in steps(), size in record_size()) {
+    fn client_never_reports_a_decryptable_request_as_unsent(steps in steps(), size in record_size()) {
         let world = World::new();
         let mut config = (*world.client_config()).clone();
         config.max_fragment_size = size;
@@ -107,10 +107,10 @@ proptest! {
         let (mut asked, mut taken) = (Vec::new(), Vec::new());
         for step in steps {
             match step {
-                Step::Ask(count) => asked.extend((0..count).map(|_| {
-                    client.acquire(START, "k", options(9)).expect("nothing wrong with the call")
+                Step::Acquire(count) => asked.extend((0..count).map(|_| {
+                    client.acquire(START, "k", options(9)).expect("valid arguments")
                 })),
-                Step::Take(len) => {
+                Step::Transmit(len) => {
                     let bytes = offered(&mut client, START, id);
                     let len = len.min(bytes.len());
                     client.handle_transmitted(START, id, len);
@@ -118,7 +118,7 @@ proptest! {
                 }
             }
         }
-        plain.extend(peer.input(&taken).expect("good TLS"));
+        plain.extend(peer.input(&taken).expect("valid TLS"));
         client.handle_disconnected(START, id);
         let mut read = BTreeSet::new();
         let mut decoder = Decoder::<FromClient>::new();

@@ -20,7 +20,7 @@ fn serves(server: &mut Server, id: ConnectionId, peer: &mut Peer, key: &str) -> 
 }
 
 #[test]
-fn a_client_that_comes_back_resumes_its_session() {
+fn server_supports_session_resumption() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
     let config = world.client_config();
@@ -62,7 +62,7 @@ fn our_client_resumes_its_session_when_it_reconnects() {
 }
 
 #[test]
-fn a_new_certificate_is_seen_by_all_who_come_and_the_others_live_on() {
+fn new_certificate_applies_only_to_new_connections() {
     let mut world = World::new();
     let mut server = server(Some(world.server_tls()));
     let config = world.client_config();
@@ -82,21 +82,21 @@ fn a_new_certificate_is_seen_by_all_who_come_and_the_others_live_on() {
 }
 
 #[test]
-fn a_new_secret_is_asked_of_those_who_come() {
+fn new_secret_applies_only_to_new_connections() {
     let world = World::new();
     let mut server = server(Some(world.server_tls()));
     let config = world.client_config();
     let (old, mut old_peer) = connect(&mut server, START, &config);
-    let under_way = server.accept(START, [7; 32]).expect("room");
-    let mut peer_under_way = Peer::client(&config);
+    let in_handshake = server.accept(START, [7; 32]).expect("enough capacity");
+    let mut peer_in_handshake = Peer::client(&config);
     server.change(START, |hub| hub.set_secret(Secret::new(*b"battery staple")));
     assert!(serves(&mut server, old, &mut old_peer, "k"));
-    let challenge = exchange(&mut server, START, under_way, &mut peer_under_way);
-    let response = peer_under_way.seal(&crate::rig::response_to(&challenge));
-    server.handle_data(START, under_way, &response);
-    assert!(serves(&mut server, under_way, &mut peer_under_way, "k"), "it was accepted before");
+    let challenge = exchange(&mut server, START, in_handshake, &mut peer_in_handshake);
+    let response = peer_in_handshake.seal(&crate::rig::response_to(&challenge));
+    server.handle_data(START, in_handshake, &response);
+    assert!(serves(&mut server, in_handshake, &mut peer_in_handshake, "k"), "it was accepted before");
     for (secret, is_right) in [(&b"correct horse"[..], false), (b"battery staple", true)] {
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         let mut peer = Peer::client(&config);
         let challenge = exchange(&mut server, START, id, &mut peer);
         let mut line = respond(&Secret::new(secret), &challenge[7..challenge.len() - 1]).to_vec();
@@ -109,16 +109,16 @@ fn a_new_secret_is_asked_of_those_who_come() {
 }
 
 #[test]
-fn tls_can_be_taken_away_and_given_again() {
+fn tls_can_be_enabled_and_disabled_at_runtime() {
     let world = World::new();
     let mut server = server(None);
-    let plain = server.accept(START, [7; 32]).expect("room");
+    let plain = server.accept(START, [7; 32]).expect("enough capacity");
     assert!(crate::rig::polled(&mut server, plain).starts_with(b"sha256 "));
     server.change(START, |hub| hub.set_tls(Some(world.server_tls())));
     let (id, mut peer) = connect(&mut server, START, &world.client_config());
     assert!(serves(&mut server, id, &mut peer, "k"));
     server.change(START, |hub| hub.set_tls(None));
-    let plain = server.accept(START, [8; 32]).expect("room");
+    let plain = server.accept(START, [8; 32]).expect("enough capacity");
     assert!(crate::rig::polled(&mut server, plain).starts_with(b"sha256 "));
     assert!(serves(&mut server, id, &mut peer, "k"));
 }

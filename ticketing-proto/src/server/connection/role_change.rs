@@ -1,6 +1,6 @@
 //! Notifies clients of role changes (`RD-3`).
 
-use super::super::exchange::{Leader, Notice, Standing};
+use super::super::exchange::{Leader, Notice, WireRole};
 use super::Connection;
 use crate::time::Instant;
 
@@ -10,29 +10,29 @@ impl Connection {
         self.known_role == version || !self.is_open() || self.is_forwarded()
     }
 
-    /// Applies a role change unless it is [already known](Self::knows_role). `this` identifies this node in a
-    /// cluster. A client with pending requests is [redirected](Self::turn_away), and other clients are
+    /// Applies a role change unless it is [already known](Self::knows_role). `this_node` identifies this node in a
+    /// cluster. A client with pending requests is [redirected](Self::close_as_inactive), and other clients are
     /// notified of the leader (`RD-3`).
     pub(in crate::server) fn handle_role(
         &mut self,
         now: Instant,
         version: u16,
-        standing: Standing<'_>,
-        this: Option<Leader<'_>>,
+        wire_role: WireRole<'_>,
+        this_node: Option<Leader<'_>>,
     ) {
         if self.knows_role(version) {
             return;
         }
         self.known_role = version;
-        match standing {
-            Standing::Active if this.is_none() => {}
-            Standing::Active => self.notify_leader(now, this),
-            _ if self.delivery.has_unanswered() && !self.protocol.refuses_singly() => {
-                self.turn_away(now, standing);
+        match wire_role {
+            WireRole::Active if this_node.is_none() => {}
+            WireRole::Active => self.notify_leader(now, this_node),
+            _ if self.delivery.has_unanswered() && !self.protocol.rejects_per_request() => {
+                self.close_as_inactive(now, wire_role);
             }
-            Standing::NotActive => {}
-            Standing::Moved(leader) => self.notify_leader(now, Some(leader)),
-            Standing::NoLeader => self.notify_leader(now, None),
+            WireRole::NotActive => {}
+            WireRole::Moved(leader) => self.notify_leader(now, Some(leader)),
+            WireRole::NoLeader => self.notify_leader(now, None),
         }
     }
 

@@ -3,10 +3,10 @@
 use alloc::boxed::Box;
 
 use super::super::close::CloseReason;
-use super::super::exchange::{Notice, Standing};
+use super::super::exchange::{Notice, WireRole};
 use super::super::role::Role;
 use super::Connection;
-use super::phase::{LastWord, Phase};
+use super::phase::{FinalFrame, Phase};
 use crate::limits::{FLUSH_TIMEOUT, LINGER_TIMEOUT, MAX_OWED};
 use crate::time::Instant;
 use crate::tls::TlsError;
@@ -14,60 +14,61 @@ use crate::wire::Reason;
 
 /// The number of pending releases at which reading pauses (`AD-5`). Their replies do not yet count as pending
 /// output.
-const MOST_RELEASES: u32 = 1024;
+const MAX_PENDING_RELEASES: u32 = 1024;
 
 impl Connection {
     /// Closes the connection because the node is not active. Pending requests get their replies, followed by
     /// a redirect or error (`RD-1`). An unauthenticated connection closes silently (`TR-8`), and a closing
     /// one continues to close.
-    pub(in crate::server) fn turn_away(&mut self, now: Instant, standing: Standing<'_>) {
+    pub(in crate::server) fn close_as_inactive(&mut self, now: Instant, wire_role: WireRole<'_>) {
         let now = self.advance_clock(now);
-        let cause = match standing {
-            Standing::Active => return,
-            Standing::NotActive => CloseReason::NotActive,
-            Standing::Moved(_) => CloseReason::Moved,
-            Standing::NoLeader => CloseReason::NoLeader,
+        let cause = match wire_role {
+            WireRole::Active => return,
+            WireRole::NotActive => CloseReason::NotActive,
+            WireRole::Moved(_) => CloseReason::Moved,
+            WireRole::NoLeader => CloseReason::NoLeader,
         };
         if self.is_open() {
-            self.leave(now, cause, standing);
+            self.close_with_role(now, cause, wire_role);
         } else {
-            self.end_without_words(cause);
+            self.close_silently(cause);
         }
         self.refresh(now);
     }
 
     /// Stops reading requests. Pending replies are sent, followed by a final frame with the node's role.
-    pub(super) fn leave(&mut self, now: Instant, cause: CloseReason, standing: Standing<'_>) {
+    pub(super) fn close_with_role(&mut self, now: Instant, cause: CloseReason, wire_role: WireRole<'_>) {
         self.flush(now, cause, true);
-        if let Phase::Flushing { last_word, .. } = &mut self.phase {
-            *last_word = Some(LastWord::Role(Box::new(standing.into())));
+        if let Phase::Flushing { final_frame, .. } = &mut self.phase {
+            *final_frame = Some(FinalFrame::Role(Box::new(wire_role.into())));
         }
     }
 
     /// Closes the connection without a final frame, because a pending request may still be executed
     /// (`CL-10`).
-    pub(super) fn end_unanswered(&mut self, now: Instant) {
-        let is_turned_away = matches!(self.phase, Phase::Flushing { last_word: Some(LastWord::Role(_)), .. });
-        if self.is_open() || is_turned_away {
+    pub(super) fn close_unanswered(&mut self, now: Instant) {
+        let is_redirected =
+            matches!(self.phase, Phase::Flushing { final_frame: Some(FinalFrame::Role(_)), .. });
+        if self.is_open() || is_redirected {
             // Overwrite the first cause, which would imply that nothing was executed.
             self.close_reason = Some(CloseReason::Unanswered);
             self.flush(now, CloseReason::Unanswered, false);
         } else {
-            self.end_without_words(CloseReason::Unanswered);
+            self.close_silently(CloseReason::Unanswered);
         }
     }
 
     /// Closes a connection that is not open. It stops waiting for pending replies unless a final frame must
     /// follow them.
-    pub(super) fn end_without_words(&mut self, cause: CloseReason) {
+    pub(super) fn close_silently(&mut self, cause: CloseReason) {
         match &mut self.phase {
             Phase::Handshake(_) => self.end(cause),
-            Phase::Flushing { answering, last_word: None, .. } => *answering = false,
+            Phase::Flushing { answering, final_frame: None, .. } => *answering = false,
             Phase::Open(_) | Phase::Flushing { .. } | Phase::Lingering { .. } | Phase::Closed => {}
         }
     }
 
-    /// Starts a shutdown (`TR-8`). Unlike with [`turn_away`](Self::turn_away), an open connection still
+    /// Starts a shutdown (`TR-8`). Unlike with [`close_as_inactive`](Self::close_as_inactive), an open connection still
     /// executes the requests already received, and closes on its next timeout, which is due immediately. The
     /// 5 s flush timeout counts from `since`.
     pub(in crate::server) fn shut_down(&mut self, since: Instant) {
@@ -75,7 +76,7 @@ impl Connection {
         if let Phase::Open(open) = &mut self.phase {
             open.shut_down_at.get_or_insert(since);
         } else {
-            self.turn_away(now, Standing::NotActive);
+            self.close_as_inactive(now, WireRole::NotActive);
         }
     }
 
@@ -83,26 +84,26 @@ impl Connection {
     /// `RD-1`).
     pub(super) fn fail(&mut self, now: Instant, cause: CloseReason) {
         self.flush(now, cause, true);
-        if let Phase::Flushing { last_word, .. } = &mut self.phase {
-            *last_word = cause.error().map(LastWord::Error);
+        if let Phase::Flushing { final_frame, .. } = &mut self.phase {
+            *final_frame = cause.error().map(FinalFrame::Error);
         }
     }
 
     /// Sends a rejection for each removed waiter. The caller must still call
     /// [`waiters_left`](Self::waiters_left).
-    pub(in crate::server) fn refuse_waiters(&mut self, now: Instant, ids: &[u64], standing: Standing<'_>) {
+    pub(in crate::server) fn refuse_waiters(&mut self, now: Instant, ids: &[u64], wire_role: WireRole<'_>) {
         let (now, protocol) = (self.advance_clock(now), self.protocol);
         if !self.is_open() {
             return;
         }
         for &id in ids {
-            self.delivery.say(|out| protocol.refuse_waiter(id, standing, out));
+            self.delivery.push_frame(|out| protocol.refuse_waiter(id, wire_role, out));
         }
         self.refresh(now);
     }
 
     /// Returns the error that the client is sent when the connection closes for `cause`.
-    pub(in crate::server) fn told(&self, cause: CloseReason) -> Option<Reason> {
+    pub(in crate::server) fn sent_error(&self, cause: CloseReason) -> Option<Reason> {
         cause.error().filter(|&reason| self.ends_with(Notice::Error(reason)))
     }
 
@@ -112,10 +113,10 @@ impl Connection {
     }
 
     /// Queues `notice` as the final frame, if the protocol sends it.
-    pub(super) fn say_last(&mut self, notice: Notice<'_>) {
+    pub(super) fn send_final_frame(&mut self, notice: Notice<'_>) {
         let protocol = self.protocol;
         if self.ends_with(notice) {
-            self.delivery.say(|out| protocol.notify(notice, out));
+            self.delivery.push_frame(|out| protocol.notify(notice, out));
         }
     }
 
@@ -132,7 +133,7 @@ impl Connection {
         self.close_reason.get_or_insert(cause);
         self.has_left = self.is_authenticated;
         let deadline = self.bounded(now + FLUSH_TIMEOUT);
-        self.phase = Phase::Flushing { deadline, answering, last_word: None };
+        self.phase = Phase::Flushing { deadline, answering, final_frame: None };
     }
 
     /// Caps `deadline` at the handshake deadline if the client is unauthenticated (`TR-7`).
@@ -159,14 +160,14 @@ impl Connection {
 
     /// Updates back-pressure, timers and the phase after pending output has changed.
     pub(super) fn refresh(&mut self, now: Instant) {
-        if let Phase::Flushing { answering, last_word, .. } = &mut self.phase
+        if let Phase::Flushing { answering, final_frame, .. } = &mut self.phase
             && !self.delivery.has_unanswered()
-            && let Some(word) = last_word.take()
+            && let Some(frame) = final_frame.take()
         {
             *answering = false;
-            self.say_last(match &word {
-                LastWord::Error(reason) => Notice::Error(*reason),
-                LastWord::Role(role) => match &**role {
+            self.send_final_frame(match &frame {
+                FinalFrame::Error(reason) => Notice::Error(*reason),
+                FinalFrame::Role(role) => match &**role {
                     Role::Moved { leader } => Notice::moved(leader),
                     Role::NoLeader => Notice::Error(Reason::NoLeader),
                     Role::Active | Role::NotActive => Notice::Error(Reason::NotActive),
@@ -181,10 +182,10 @@ impl Connection {
             self.channel.close();
             owed = self.owed();
         }
-        let releases = self.delivery.releases_under_way();
-        if owed >= MAX_OWED || releases >= MOST_RELEASES {
+        let releases = self.delivery.pending_releases();
+        if owed >= MAX_OWED || releases >= MAX_PENDING_RELEASES {
             self.is_paused = true;
-        } else if owed < MAX_OWED / 2 && releases < MOST_RELEASES / 2 {
+        } else if owed < MAX_OWED / 2 && releases < MAX_PENDING_RELEASES / 2 {
             self.is_paused = false;
         }
         self.watch_waiters(now);
@@ -194,8 +195,8 @@ impl Connection {
             self.stalled_since = Some(now);
         }
         match &mut self.phase {
-            Phase::Open(open) if self.is_paused => open.clock.pause(now),
-            Phase::Open(open) => open.clock.resume(now),
+            Phase::Open(open) if self.is_paused => open.frame_timer.pause(now),
+            Phase::Open(open) => open.frame_timer.resume(now),
             Phase::Flushing { .. } if is_flushed && owed == 0 => {
                 self.write_shutdown = true;
                 self.phase = if self.peer_ended {

@@ -16,11 +16,11 @@ use crate::rig::*;
 
 /// A lock backend that defers every request. Tests supply the replies.
 #[derive(Debug, Default)]
-pub(crate) struct Later {
+pub(crate) struct DeferredLocks {
     /// The connection and ID of each request received.
     asked: Vec<(ConnectionId, u64)>,
     answers: VecDeque<Answer>,
-    taken_back: Vec<u64>,
+    revoked: Vec<u64>,
     /// Acquires in flight.
     in_flight: usize,
     /// The connection and request ID of each waiter, which `disconnect` removes.
@@ -28,7 +28,7 @@ pub(crate) struct Later {
     statistics: LockStatistics,
 }
 
-impl Locks for Later {
+impl Locks for DeferredLocks {
     fn acquire(&mut self, _: Instant, acquire: Acquire, _: KeyRef<'_>) -> Option<Outcome> {
         self.in_flight += 1;
         self.asked.push((acquire.connection, acquire.id));
@@ -53,7 +53,7 @@ impl Locks for Later {
     }
 
     fn take_back(&mut self, _: Instant, grant: Grant) {
-        self.taken_back.push(grant.token.value());
+        self.revoked.push(grant.token.value());
     }
 
     fn disconnect(&mut self, _: Instant, connection: ConnectionId, each: impl FnMut(u64)) {
@@ -97,20 +97,23 @@ impl Locks for Later {
 }
 
 pub(crate) struct Node {
-    pub(crate) hub: Hub<Later>,
+    pub(crate) hub: Hub<DeferredLocks>,
     nonces: u8,
 }
 
 impl Node {
     pub(crate) fn new() -> Self {
         let config = config("", Limits::default());
-        Self { hub: Hub::with_locks(START, config, Later::default()).expect("limits above 0"), nonces: 0 }
+        Self {
+            hub: Hub::with_locks(START, config, DeferredLocks::default()).expect("limits above 0"),
+            nonces: 0,
+        }
     }
 
     /// Accepts a connection and transmits its challenge.
     fn accept(&mut self) -> Connection {
         self.nonces += 1;
-        let mut peer = self.hub.accept(START, [self.nonces; 32]).expect("room");
+        let mut peer = self.hub.accept(START, [self.nonces; 32]).expect("enough capacity");
         assert!(transmit(&mut peer).starts_with(b"sha256 "));
         peer
     }
@@ -160,12 +163,12 @@ impl Node {
     }
 
     /// Disconnects all connections, asserts that nothing is in flight, and returns the revoked tokens.
-    pub(crate) fn taken_back(mut self, peers: impl IntoIterator<Item = Connection>) -> Vec<u64> {
+    pub(crate) fn revoked(mut self, peers: impl IntoIterator<Item = Connection>) -> Vec<u64> {
         for peer in peers {
             self.hub.disconnect(START, peer);
         }
         assert_eq!((self.hub.locks().in_flight, self.hub.connections()), (0, 0));
-        self.hub.locks().taken_back.clone()
+        self.hub.locks().revoked.clone()
     }
 }
 
@@ -188,7 +191,7 @@ fn moved(leader: &str) -> Role {
 }
 
 #[test]
-fn answers_come_later_and_in_any_order() {
+fn deferred_replies_may_arrive_in_any_order() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(7, "k"), acquire(9, 5, 2, "k")].concat());
@@ -198,11 +201,11 @@ fn answers_come_later_and_in_any_order() {
     node.answer(&mut peer, Asked::Release, 7, Outcome::Released);
     node.answer(&mut peer, Asked::Acquire, 1, Outcome::TimedOut);
     assert_eq!(transmit(&mut peer), [acquired(2, 2, "k"), released(7, "k"), timed_out(1, "k")].concat());
-    assert_eq!(node.taken_back([peer]), [], "it was delivered");
+    assert_eq!(node.revoked([peer]), [], "it was delivered");
 }
 
 #[test]
-fn tr_10_an_answer_that_is_decided_later_is_waited_for_behind_the_end_of_the_stream() {
+fn tr_10_deferred_replies_are_sent_after_eof() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(7, "k")].concat());
@@ -214,11 +217,11 @@ fn tr_10_an_answer_that_is_decided_later_is_waited_for_behind_the_end_of_the_str
     node.answer(&mut peer, Asked::Release, 7, Outcome::NotHeld);
     assert_eq!(transmit(&mut peer), not_held(7, "k"));
     assert!(peer.is_closed());
-    assert_eq!(node.taken_back([peer]), []);
+    assert_eq!(node.revoked([peer]), []);
 }
 
 #[test]
-fn tr_10_the_flush_behind_the_end_of_the_stream_waits_5_s_for_later_answers() {
+fn tr_10_flush_after_eof_waits_5_s_for_deferred_replies() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &acquire(0, 5, 1, "k"));
@@ -227,25 +230,25 @@ fn tr_10_the_flush_behind_the_end_of_the_stream_waits_5_s_for_later_answers() {
     assert!(peer.is_closed());
     node.answer(&mut peer, Asked::Acquire, 1, granted(1));
     assert_eq!(peer.close_reason(), Some(CloseReason::Ended));
-    assert_eq!(node.taken_back([peer]), [1]);
+    assert_eq!(node.revoked([peer]), [1]);
 }
 
 #[test]
-fn tr_10_waiters_that_left_are_not_waited_for_and_their_late_grants_are_taken_back() {
+fn tr_10_eof_removes_waiters_and_revokes_their_late_grants() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &[acquire(9, 5, 1, "k"), acquire(9, 5, 2, "k")].concat());
     node.queue(&peer);
     node.hub.receive_eof(START, &mut peer);
-    assert!(!peer.is_closed(), "one of them was granted, and nobody has heard of that yet");
+    assert!(!peer.is_closed(), "one grant is still deferred");
     node.answer(&mut peer, Asked::Waiter, 1, granted(1));
     assert!(peer.is_closed());
     assert_eq!(transmit(&mut peer), b"");
-    assert_eq!(node.taken_back([peer]), [1]);
+    assert_eq!(node.revoked([peer]), [1]);
 }
 
 #[test]
-fn fr_9_what_was_executed_before_a_bad_frame_is_answered_before_the_e() {
+fn fr_9_deferred_replies_precede_a_fatal_error() {
     for outcome in [granted(1), Outcome::Unknown] {
         let mut node = Node::new();
         let mut peer = node.login();
@@ -257,22 +260,22 @@ fn fr_9_what_was_executed_before_a_bad_frame_is_answered_before_the_e() {
         node.answer(&mut peer, Asked::Acquire, 1, outcome);
         let granted = if outcome == Outcome::Unknown { Vec::new() } else { acquired(1, 1, "k") };
         assert_eq!(transmit(&mut peer), [not_held(7, "k"), granted, error(Reason::BadOp)].concat());
-        assert_eq!(node.taken_back([peer]), []);
+        assert_eq!(node.revoked([peer]), []);
     }
 }
 
 #[test]
-fn a_late_grant_for_a_connection_that_has_failed_is_taken_back() {
+fn late_grant_for_a_failed_connection_is_revoked() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &[&acquire(9, 5, 1, "k")[..], b"?"].concat());
     node.hub.handle_connection_timeout(START + secs(5), &mut peer);
     node.answer(&mut peer, Asked::Acquire, 1, granted(1));
-    assert_eq!(node.taken_back([peer]), [1]);
+    assert_eq!(node.revoked([peer]), [1]);
 }
 
 #[test]
-fn cl_10_a_connection_with_an_answer_that_nobody_can_know_ends_without_a_word() {
+fn cl_10_indeterminate_result_closes_the_connection_silently() {
     let mut node = Node::new();
     let [mut peer, mut waiter] = [(); 2].map(|()| node.login());
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(3, "k"), acquire(0, 5, 2, "k")].concat());
@@ -283,14 +286,14 @@ fn cl_10_a_connection_with_an_answer_that_nobody_can_know_ends_without_a_word() 
     node.answer(&mut peer, Asked::Acquire, 2, granted(9));
     node.queue(&waiter);
     node.set_role(moved("db-1:5225"), &mut [&mut peer, &mut waiter]);
-    assert_eq!(transmit(&mut peer), released(3, "k"), "what was certain before goes out");
+    assert_eq!(transmit(&mut peer), released(3, "k"), "earlier definite replies are sent");
     assert_eq!(transmit(&mut waiter), b"Mdb-1:5225\n");
     assert_eq!(node.hub.statistics().unknown, 1);
-    assert_eq!(node.taken_back([peer, waiter]), [9]);
+    assert_eq!(node.revoked([peer, waiter]), [9]);
 }
 
 #[test]
-fn rd_1_who_is_owed_answers_when_the_role_changes_is_told_who_serves_as_the_last_frame() {
+fn rd_1_role_change_redirects_clients_with_pending_requests() {
     for (role, frame, reason) in [
         (moved("db-1.example:5225"), b"Mdb-1.example:5225\n".as_slice(), CloseReason::Moved),
         (moved("not an address"), b"Eno_leader\n", CloseReason::Moved),
@@ -309,16 +312,16 @@ fn rd_1_who_is_owed_answers_when_the_role_changes_is_told_who_serves_as_the_last
         assert!(peer.poll_shutdown_write());
         assert!(!peer.poll_shutdown_write(), "once");
         assert_eq!(peer.timeout_reason(), Some(TimeoutReason::Linger));
-        assert!(peer.wants_read(), "to discard it");
+        assert!(peer.wants_read(), "input is discarded while lingering");
         node.hub.receive_eof(START, &mut peer);
         assert!(peer.is_closed() && !peer.wants_read());
         assert_eq!((peer.close_reason(), peer.poll_timeout()), (Some(reason), None));
-        assert_eq!(node.taken_back([peer]), []);
+        assert_eq!(node.revoked([peer]), []);
     }
 }
 
 #[test]
-fn cl_11_what_is_under_way_is_answered_before_the_last_frame() {
+fn cl_11_in_flight_requests_are_answered_before_the_redirect() {
     let mut node = Node::new();
     let [mut peer, mut late] = [(); 2].map(|()| node.login());
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), acquire(9, 5, 2, "k"), release(3, "k")].concat());
@@ -331,16 +334,16 @@ fn cl_11_what_is_under_way_is_answered_before_the_last_frame() {
     node.answer(&mut peer, Asked::Release, 3, Outcome::Released);
     assert_eq!(transmit(&mut peer), [&released(3, "k")[..], b"Mdb-1:5225\n"].concat());
     node.answer(&mut late, Asked::Waiter, 4, Outcome::Unknown);
-    assert_eq!(transmit(&mut late), b"", "nobody can say that it was not done");
+    assert_eq!(transmit(&mut late), b"", "a redirect would imply that nothing was executed");
     assert_eq!(
         (peer.close_reason(), late.close_reason()),
         (Some(CloseReason::Moved), Some(CloseReason::Unanswered))
     );
-    assert_eq!(node.taken_back([peer, late]), []);
+    assert_eq!(node.revoked([peer, late]), []);
 }
 
 #[test]
-fn rd_1_a_waiter_is_turned_away_though_the_node_leads_again_when_its_connection_hears_of_it() {
+fn rd_1_removed_waiter_is_rejected_even_if_the_node_is_leader_again() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.receive(&mut peer, &acquire(9, 5, 1, "k"));
@@ -348,11 +351,11 @@ fn rd_1_a_waiter_is_turned_away_though_the_node_leads_again_when_its_connection_
     node.hub.set_role(START, moved("db-1:5225"));
     node.set_role(Role::Active, &mut [&mut peer]);
     assert_eq!(transmit(&mut peer), error(Reason::NoLeader));
-    assert_eq!(node.taken_back([peer]), []);
+    assert_eq!(node.revoked([peer]), []);
 }
 
 #[test]
-fn ad_5_a_peer_whose_releases_are_not_answered_is_not_read_for_ever() {
+fn ad_5_unanswered_releases_pause_reading() {
     let mut node = Node::new();
     let mut peer = node.login();
     while peer.wants_read() {
@@ -364,15 +367,15 @@ fn ad_5_a_peer_whose_releases_are_not_answered_is_not_read_for_ever() {
     }
     assert!(peer.wants_read());
     assert_eq!(transmit(&mut peer), not_held(1, "k").repeat(600));
-    assert_eq!(node.taken_back([peer]), []);
+    assert_eq!(node.revoked([peer]), []);
 }
 
 #[test]
-fn rd_1_a_node_that_does_not_lead_turns_away_whoever_asks() {
+fn rd_1_follower_redirects_any_request() {
     let mut node = Node::new();
     let mut before = node.login();
     node.set_role(moved("db-1:5225"), &mut [&mut before]);
-    assert_eq!(transmit(&mut before), b"Ldb-1:5225\n", "it is owed nothing, and stays");
+    assert_eq!(transmit(&mut before), b"Ldb-1:5225\n", "an idle connection stays open");
     let mut after = node.login();
     for peer in [&mut before, &mut after] {
         node.receive(peer, &[release(4, "k"), acquire(0, 5, 1, "k")].concat());
@@ -380,11 +383,11 @@ fn rd_1_a_node_that_does_not_lead_turns_away_whoever_asks() {
     assert_eq!(node.asked(), 0);
     assert_eq!(transmit(&mut before), b"Mdb-1:5225\n");
     assert_eq!(transmit(&mut after), b"Ldb-1:5225\nMdb-1:5225\n");
-    assert_eq!(node.taken_back([before, after]), []);
+    assert_eq!(node.revoked([before, after]), []);
 }
 
 #[test]
-fn rd_3_each_connection_hears_once_who_leads_and_a_single_node_says_nothing() {
+fn rd_3_leader_is_announced_once_and_only_in_a_cluster() {
     let mut node = Node::new();
     let mut peer = node.login();
     assert_eq!(transmit(&mut peer), b"");
@@ -400,11 +403,11 @@ fn rd_3_each_connection_hears_once_who_leads_and_a_single_node_says_nothing() {
     node.receive(&mut early, &release(1, "k"));
     assert_eq!(transmit(&mut early), b"Lhere:5225\n");
     assert_eq!(node.asked(), 1);
-    assert_eq!(node.taken_back([peer, early]), []);
+    assert_eq!(node.revoked([peer, early]), []);
 }
 
 #[test]
-fn rd_3_only_the_newest_leader_is_owed() {
+fn rd_3_only_the_latest_leader_notification_is_buffered() {
     let mut node = Node::new();
     let mut peer = node.login();
     node.set_role(moved("a:1"), &mut [&mut peer]);
@@ -416,11 +419,11 @@ fn rd_3_only_the_newest_leader_is_owed() {
     }
     // The first notification is partly transmitted, so it cannot be replaced.
     assert_eq!(transmit(&mut peer), b"a:1\nLd:1\n");
-    assert_eq!(node.taken_back([peer]), []);
+    assert_eq!(node.revoked([peer]), []);
 }
 
 #[test]
-fn a_quarantined_node_turns_away_until_its_time_has_come() {
+fn node_rejects_requests_until_quarantine_ends() {
     let mut node = Node::new();
     node.hub.quarantine(START, START + secs(30));
     let [mut early, mut idle] = [(); 2].map(|()| node.login());
@@ -436,7 +439,7 @@ fn a_quarantined_node_turns_away_until_its_time_has_come() {
     assert_eq!(node.hub.locks().asked, [(idle.id(), 2)]);
     node.answer(&mut idle, Asked::Acquire, 2, Outcome::Busy);
     assert_eq!(transmit(&mut idle), busy(2, "k"));
-    assert_eq!(node.taken_back([early, idle]), []);
+    assert_eq!(node.revoked([early, idle]), []);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn served(
 
 /// Sends each piece as a separate record, for every pair of split points.
 #[test]
-fn frames_cut_into_records_mean_what_they_mean_in_one() {
+fn frames_decode_identically_when_split_across_records() {
     let world = World::new();
     let (tls, config) = (world.server_tls(), world.client_config());
     for bytes in frames() {
@@ -67,11 +67,11 @@ fn frames_cut_into_records_mean_what_they_mean_in_one() {
 
 /// All ciphertext, including the handshakes, is passed one byte at a time.
 #[test]
-fn a_connection_byte_by_byte_means_what_it_means_in_one_piece() {
+fn connection_works_byte_by_byte() {
     let world = World::new();
     for bytes in frames() {
         let mut server = server(Some(world.server_tls()));
-        let id = server.accept(START, [7; 32]).expect("room");
+        let id = server.accept(START, [7; 32]).expect("enough capacity");
         let mut peer = Peer::client(&world.client_config());
         let mut plain = Vec::new();
         let mut is_authenticated = false;
@@ -85,14 +85,14 @@ fn a_connection_byte_by_byte_means_what_it_means_in_one_piece() {
                 let down = polled(&mut server, id);
                 let Some(first) = down.get(..1) else { break };
                 server.handle_transmitted(START, id, 1);
-                plain.extend(peer.input(first).expect("good TLS"));
+                plain.extend(peer.input(first).expect("valid TLS"));
                 is_idle = false;
             }
             if !is_authenticated && plain.ends_with(b"\n") {
                 let response = response_to(&plain);
                 plain.clear();
-                peer.0.writer().write_all(&response).expect("room");
-                peer.0.writer().write_all(&bytes).expect("room");
+                peer.0.writer().write_all(&response).expect("enough capacity");
+                peer.0.writer().write_all(&bytes).expect("enough capacity");
                 is_authenticated = true;
             } else if is_idle {
                 break;

@@ -30,7 +30,7 @@ impl<L: Locks> Hub<L> {
     /// Iterates in ID order over the connections after `id`, or over all for `None`, with whether each is
     /// authenticated. Limit the items taken if the hub is shared.
     pub fn connections_behind(&self, id: Option<ConnectionId>) -> impl Iterator<Item = (ConnectionId, bool)> {
-        self.peers.behind(id)
+        self.peers.after(id)
     }
 
     /// Returns the lock backend.

@@ -27,7 +27,7 @@ fn read_v3<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Read {
             Malformed::UnknownOp { .. } => "unknown_op",
             Malformed::Length { .. } => "length",
             Malformed::ZeroId => "zero_id",
-            _ => "something that this test does not know",
+            _ => "unknown variant",
         };
         End::Fatal(name.to_owned())
     };
@@ -47,7 +47,7 @@ fn read_v3<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Read {
                 Err(error) => return (frames, fatal(error)),
             });
         }
-        assert!(input.is_empty(), "the decoder gives up only when all of its input is taken");
+        assert!(input.is_empty(), "the decoder returns `None` only after consuming all input");
     }
     let end = if decoder.is_mid_frame() { End::Inside } else { End::Between };
     assert_eq!(decoder.finish().is_err(), end == End::Inside);
@@ -87,7 +87,7 @@ fn read_t2<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Read {
                     write!(text, "refused {what} id={id} key={}", hex(key))
                 }
             }
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
             frames.push(text);
         }
     }
@@ -97,7 +97,7 @@ fn read_t2<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Read {
 fn check_requests(case: &Case, read: impl Fn(&[&[u8]]) -> Read) {
     let (name, stream) = (case.name(), case.stream());
     let frames: Vec<String> = case.fields("frame").map(str::to_owned).collect();
-    let end = match case.field("end").expect("each case ends somehow") {
+    let end = match case.field("end").expect("each case has an `end` field") {
         "between" => End::Between,
         "inside" => End::Inside,
         end => End::Fatal(end.strip_prefix("fatal ").expect("between, inside or fatal").to_owned()),
@@ -110,13 +110,13 @@ fn check_requests(case: &Case, read: impl Fn(&[&[u8]]) -> Read) {
     }
     assert_eq!(read(&stream.chunks(1).collect::<Vec<_>>()), expected, "{name}, byte by byte");
     if let Some(at) = at {
-        assert_eq!(read(&[&stream[..at]]).1, expected.1, "{name}, known with byte {at}");
+        assert_eq!(read(&[&stream[..at]]).1, expected.1, "{name}, detected at byte {at}");
         assert_eq!(read(&[&stream[..at - 1]]).1, if at == 1 { End::Between } else { End::Inside }, "{name}");
     }
 }
 
 #[test]
-fn v3_is_what_the_vectors_say() {
+fn v3_matches_the_vectors() {
     for case in cases("v3.txt", &["side", "frame", "end", "at", "place", "nonce", "secret", "answer"]) {
         match case.field("side") {
             Some("client") => check_requests(&case, |pieces| read_v3(pieces.iter().copied())),
@@ -172,22 +172,22 @@ fn reply(text: &str) -> v3::Reply {
         "moved" => v3::Reply::Moved { id, slot },
         "error" => v3::Reply::Error { id, code: ErrorCode::NotActive },
         "leader_changed" => v3::Reply::LeaderChanged { slot },
-        _ => panic!("{name} is no reply"),
+        _ => panic!("unknown reply {name}"),
     }
 }
 
 #[test]
-fn t2_is_what_the_vectors_say() {
+fn t2_matches_the_vectors() {
     for case in cases("t2.txt", &["frame", "end", "at"]) {
         check_requests(&case, |pieces| read_t2(pieces.iter().copied()));
     }
 }
 
 #[test]
-fn the_vectors_clauses_are_in_the_documents() {
+fn vectors_cite_existing_clauses() {
     let read = |file| {
         let path = format!("{}/../conformance/{file}", env!("CARGO_MANIFEST_DIR"));
-        std::fs::read_to_string(path).expect("the protocol stands beside its vectors")
+        std::fs::read_to_string(path).expect("the specification is readable")
     };
     let documents = read("WIRES.md") + &read("SPEC.md");
     for case in cases("v3.txt", &["side", "frame", "end", "at", "place", "nonce", "secret", "answer"])
@@ -215,12 +215,12 @@ fn v3_stream() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn pieces_change_nothing_over_v3(stream in v3_stream(), cuts in vec(1..200_usize, 0..60)) {
+    fn v3_decodes_identically_however_it_is_split(stream in v3_stream(), cuts in vec(1..200_usize, 0..60)) {
         let (mut rest, mut pieces) = (stream.as_slice(), Vec::new());
         for cut in cuts {
-            let (piece, behind) = rest.split_at(cut.min(rest.len()));
+            let (piece, tail) = rest.split_at(cut.min(rest.len()));
             pieces.push(piece);
-            rest = behind;
+            rest = tail;
         }
         pieces.push(rest);
         prop_assert_eq!(read_v3(pieces), read_v3([stream.as_slice()]));
