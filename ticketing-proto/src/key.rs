@@ -71,7 +71,8 @@ impl<'a> KeyRef<'a> {
         Self::new_scanned(bytes, scan::first_non_plain(bytes).is_none())
     }
 
-    /// Like [`new`](Self::new), for scanned bytes. `is_plain` means that [`scan::first_non_plain`] found nothing.
+    /// Like [`new`](Self::new), for scanned bytes. `is_plain` means that [`scan::first_non_plain`] found
+    /// nothing.
     #[inline]
     pub(crate) fn new_scanned(bytes: &'a [u8], is_plain: bool) -> Result<Self, InvalidKey> {
         if is_plain && (1..=MAX_KEY_LEN).contains(&bytes.len()) {

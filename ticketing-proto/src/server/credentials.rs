@@ -181,7 +181,8 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    /// Creates a keyring. If `named` is `Some`, even of an empty set, an empty shared secret admits no client.
+    /// Creates a keyring. If `named` is `Some`, even of an empty set, an empty shared secret admits no
+    /// client.
     #[must_use]
     pub fn new(shared: Secret, named: Option<Credentials>) -> Self {
         Self { shared: Credential::shared(shared), named }

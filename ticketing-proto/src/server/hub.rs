@@ -148,8 +148,8 @@ impl<L: Locks> Hub<L> {
 
     /// Accepts a text-protocol connection from a gateway in the same process.
     ///
-    /// It authenticates like any other, but never uses TLS. Because it carries the requests of many callers, its
-    /// extended acquires are exempt from [`Limits::acquires_per_connection`].
+    /// It authenticates like any other, but never uses TLS. Because it carries the requests of many callers,
+    /// its extended acquires are exempt from [`Limits::acquires_per_connection`].
     ///
     /// # Errors
     /// Returns [`Refused`] like [`accept`](Self::accept).
@@ -234,7 +234,8 @@ impl<L: Locks> Hub<L> {
     /// pending requests receive their in-flight replies, then a redirect, and close. Idle connections are
     /// notified of the new leader (`RD-3`) and redirected on their next request.
     ///
-    /// An [`Outcome::Unknown`](crate::lock::Outcome::Unknown) closes its connection without a reply (`CL-10`).
+    /// An [`Outcome::Unknown`](crate::lock::Outcome::Unknown) closes its connection without a reply
+    /// (`CL-10`).
     ///
     /// Extended and V3 connections stay open in all these cases, and get one reply per request.
     pub fn set_role(&mut self, now: Instant, role: Role) {

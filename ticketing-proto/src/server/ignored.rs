@@ -1,4 +1,5 @@
-//! Enforces connection timeouts for event loops that ignore [`ServerEvent::Overdue`](super::ServerEvent::Overdue).
+//! Enforces connection timeouts for event loops that ignore
+//! [`ServerEvent::Overdue`](super::ServerEvent::Overdue).
 
 use alloc::collections::VecDeque;
 use core::time::Duration;

@@ -59,8 +59,8 @@ impl Liveness {
         self.missed > 0
     }
 
-    /// Returns whether to hold back output. Some clients only ping after 2 s without a reply, so a steady flow of
-    /// timeouts would keep them silent.
+    /// Returns whether to hold back output. Some clients only ping after 2 s without a reply, so a steady
+    /// flow of timeouts would keep them silent.
     pub(super) const fn is_withholding(&self) -> bool {
         self.is_withholding
     }

@@ -19,8 +19,8 @@
 //! Each [`Wire`] has its own codec. The request loop is monomorphized per codec and selected once per batch,
 //! so one variant adds no cost to another.
 //!
-//! A text-protocol client may select the [extended protocol](crate::wire::extended) during the handshake, once
-//! [`Hub::offer_extension`] has enabled it. [`Hub::set_credentials`] limits clients to key prefixes.
+//! A text-protocol client may select the [extended protocol](crate::wire::extended) during the handshake,
+//! once [`Hub::offer_extension`] has enabled it. [`Hub::set_credentials`] limits clients to key prefixes.
 //!
 //! # Delivery
 //!
@@ -135,14 +135,15 @@ pub enum ServerEvent {
         /// buffered output (`AD-6`).
         reason: CloseReason,
     },
-    /// The server rejected a request outside the prefixes of the connection's [credential](Server::credential).
-    /// Emitted once per connection, for logging.
+    /// The server rejected a request outside the prefixes of the connection's
+    /// [credential](Server::credential). Emitted once per connection, for logging.
     Forbidden(ConnectionId),
     /// Change the transport's keepalive. See [`Connection::poll_fast_keepalive`].
     FastKeepalive {
         /// The affected connection.
         connection: ConnectionId,
-        /// Whether to detect a dead host within [`SILENT_WAITER_TIMEOUT`](crate::limits::SILENT_WAITER_TIMEOUT).
+        /// Whether to detect a dead host within
+        /// [`SILENT_WAITER_TIMEOUT`](crate::limits::SILENT_WAITER_TIMEOUT).
         is_enabled: bool,
     },
 }

@@ -43,7 +43,8 @@ pub struct Statistics {
     /// Durations of holds that were released, revoked or expired.
     pub holds: Histogram,
     /// Errors sent to clients, indexed like [`Reason::ALL`]. A fatal error is counted when its connection
-    /// closes. An error of the extended protocol counts under the closest base reason, except for `forbidden`.
+    /// closes. An error of the extended protocol counts under the closest base reason, except for
+    /// `forbidden`.
     pub errors: [u64; Reason::ALL.len()],
     /// Failed handshakes, indexed like [`HandshakeFailure::ALL`]. Excludes those interrupted by a shutdown.
     pub handshake_failures: [u64; HandshakeFailure::ALL.len()],
@@ -84,8 +85,8 @@ pub struct Statistics {
     pub forbidden: u64,
     /// Waiters removed because their extended connection was silent for 10 s (`XF-5`).
     pub silent_waiters: u64,
-    /// Acquires and renewals that failed because the state cannot be written. Those of the base protocols also
-    /// count as [`busy`](Self::busy), which is their reply.
+    /// Acquires and renewals that failed because the state cannot be written. Those of the base protocols
+    /// also count as [`busy`](Self::busy), which is their reply.
     pub storage_failures: u64,
 }
 

@@ -68,9 +68,9 @@ impl Connection {
         }
     }
 
-    /// Starts a shutdown (`TR-8`). Unlike with [`close_as_inactive`](Self::close_as_inactive), an open connection still
-    /// executes the requests already received, and closes on its next timeout, which is due immediately. The
-    /// 5 s flush timeout counts from `since`.
+    /// Starts a shutdown (`TR-8`). Unlike with [`close_as_inactive`](Self::close_as_inactive), an open
+    /// connection still executes the requests already received, and closes on its next timeout, which is due
+    /// immediately. The 5 s flush timeout counts from `since`.
     pub(in crate::server) fn shut_down(&mut self, since: Instant) {
         let now = self.advance_clock(since);
         if let Phase::Open(open) = &mut self.phase {
@@ -107,7 +107,8 @@ impl Connection {
         cause.error().filter(|&reason| self.ends_with(Notice::Error(reason)))
     }
 
-    /// A follower must not add frames to a forwarded stream: it does not know what the leader executed (`XP-3`).
+    /// A follower must not add frames to a forwarded stream: it does not know what the leader executed
+    /// (`XP-3`).
     const fn ends_with(&self, notice: Notice<'_>) -> bool {
         self.protocol.ends_with(notice) && !self.is_forwarded()
     }

@@ -1,7 +1,7 @@
 //! Connections that a follower forwards to the leader (`XP`).
 //!
-//! The connection still handles TLS, back-pressure, write stalls and shutdown, but it does not decode or answer
-//! requests. The adapter copies the plaintext between it and a stream to the leader.
+//! The connection still handles TLS, back-pressure, write stalls and shutdown, but it does not decode or
+//! answer requests. The adapter copies the plaintext between it and a stream to the leader.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,8 @@ use crate::server::close::CloseReason;
 use crate::time::Instant;
 use crate::wire::{Reason, Reply};
 
-/// The state of a forwarded connection. It outlives the open phase, because input can arrive together with the close.
+/// The state of a forwarded connection. It outlives the open phase, because input can arrive together with
+/// the close.
 #[derive(Default)]
 pub(super) struct Forwarding {
     pub(super) input: Vec<u8>,
@@ -30,7 +31,8 @@ impl Connection {
         self.extras.as_mut()?.forwarding.as_mut()
     }
 
-    /// Returns whether the client has authenticated and selected [forwarding](crate::server::Hub::offer_forwarding).
+    /// Returns whether the client has authenticated and selected
+    /// [forwarding](crate::server::Hub::offer_forwarding).
     ///
     /// If the connection [is open](Self::is_open), connect to the leader. Send it
     /// [`forwarded_input`](Self::forwarded_input), and pass its output to
@@ -40,7 +42,8 @@ impl Connection {
         self.forwarding().is_some()
     }
 
-    /// Returns the bytes to send to the leader. [`wants_read`](Self::wants_read) is false while there are any.
+    /// Returns the bytes to send to the leader. [`wants_read`](Self::wants_read) is false while there are
+    /// any.
     #[must_use]
     pub const fn forwarded_input(&self) -> &[u8] {
         match self.forwarding() {
@@ -49,15 +52,16 @@ impl Connection {
         }
     }
 
-    /// Reports that the first `len` bytes of [`forwarded_input`](Self::forwarded_input) were sent to the leader.
+    /// Reports that the first `len` bytes of [`forwarded_input`](Self::forwarded_input) were sent to the
+    /// leader.
     pub fn handle_forwarded(&mut self, len: usize) {
         if let Some(Forwarding { input, .. }) = self.forwarding_mut() {
             input.drain(..len.min(input.len()));
         }
     }
 
-    /// Returns whether to read up to [`READ_BUFFER_LEN`] bytes from the leader. It is false until earlier output is
-    /// transmitted, so the leader notices a client that does not read (`AD-6`).
+    /// Returns whether to read up to [`READ_BUFFER_LEN`] bytes from the leader. It is false until earlier
+    /// output is transmitted, so the leader notices a client that does not read (`AD-6`).
     #[must_use]
     pub fn wants_leader_data(&self) -> bool {
         self.is_forwarded() && self.is_open() && self.delivery.pending_bytes() == 0
@@ -75,9 +79,11 @@ impl Connection {
         self.refresh(now);
     }
 
-    /// Reports that the stream to the leader has closed or could not be opened. The connection flushes and closes.
+    /// Reports that the stream to the leader has closed or could not be opened. The connection flushes and
+    /// closes.
     ///
-    /// The client only gets `Eno_leader` if the leader has sent nothing. Later, its requests may have been executed.
+    /// The client only gets `Eno_leader` if the leader has sent nothing. Later, its requests may have been
+    /// executed.
     pub fn handle_leader_closed(&mut self, now: Instant) {
         let (now, is_open) = (self.advance_clock(now), self.is_open());
         let Some(forwarding) = self.forwarding_mut().filter(|_| is_open) else { return };

@@ -10,9 +10,9 @@ impl Connection {
         self.known_role == version || !self.is_open() || self.is_forwarded()
     }
 
-    /// Applies a role change unless it is [already known](Self::knows_role). `this_node` identifies this node in a
-    /// cluster. A client with pending requests is [redirected](Self::close_as_inactive), and other clients are
-    /// notified of the leader (`RD-3`).
+    /// Applies a role change unless it is [already known](Self::knows_role). `this_node` identifies this node
+    /// in a cluster. A client with pending requests is [redirected](Self::close_as_inactive), and other
+    /// clients are notified of the leader (`RD-3`).
     pub(in crate::server) fn handle_role(
         &mut self,
         now: Instant,

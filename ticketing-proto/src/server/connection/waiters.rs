@@ -7,10 +7,11 @@ use crate::time::Instant;
 use crate::wire::extended::Reply;
 
 impl Connection {
-    /// Returns `Some(true)` when the transport should start probing the client's host, and `Some(false)` when it
-    /// should return to its ordinary keepalive (`TR-11`). Transports without keepalive may ignore this.
+    /// Returns `Some(true)` when the transport should start probing the client's host, and `Some(false)` when
+    /// it should return to its ordinary keepalive (`TR-11`). Transports without keepalive may ignore this.
     ///
-    /// Clients of the base protocols do not ping, so only the transport can tell that a waiter's host is dead.
+    /// Clients of the base protocols do not ping, so only the transport can tell that a waiter's host is
+    /// dead.
     #[must_use]
     #[inline]
     pub fn poll_fast_keepalive(&mut self) -> Option<bool> {
@@ -39,7 +40,8 @@ impl Connection {
         }
     }
 
-    /// Answers the waiters that left their queues for silence. `S` makes a live client resume them immediately.
+    /// Answers the waiters that left their queues for silence. `S` makes a live client resume them
+    /// immediately.
     pub(in crate::server) fn return_waiters(&mut self, now: Instant, ids: &[u64]) {
         if let Phase::Open(Open { requests: Requests::Extended(session), .. }) = &self.phase {
             let stamp = session.stamp.latest();

@@ -12,8 +12,8 @@ use crate::time::Instant;
 use crate::wire::auth::Secret;
 
 impl<L: Locks> Hub<L> {
-    /// Offers the [extended protocol](crate::wire::extended) to new text-protocol connections, or withdraws the
-    /// offer. It is off by default, and is only made while [`Locks::supports_extension`] is true.
+    /// Offers the [extended protocol](crate::wire::extended) to new text-protocol connections, or withdraws
+    /// the offer. It is off by default, and is only made while [`Locks::supports_extension`] is true.
     ///
     /// Withdrawing the offer closes extended connections with `not_active`. Their holds are unaffected.
     pub fn offer_extension(&mut self, is_offered: bool) {
@@ -23,8 +23,8 @@ impl<L: Locks> Hub<L> {
         }
     }
 
-    /// Offers to forward new connections to the leader (`XP-1`). It is off by default, and is only offered together with
-    /// the extension, while the role is [`Moved`](crate::server::Role::Moved).
+    /// Offers to forward new connections to the leader (`XP-1`). It is off by default, and is only offered
+    /// together with the extension, while the role is [`Moved`](crate::server::Role::Moved).
     ///
     /// The adapter must then handle [forwarded](Connection::is_forwarded) connections.
     pub const fn offer_forwarding(&mut self, is_offered: bool) {
@@ -33,7 +33,8 @@ impl<L: Locks> Hub<L> {
 
     /// Sets the secret for new connections. Existing ones are unaffected, even if not yet authenticated.
     ///
-    /// On a hub with named credentials, this acts like [`set_credentials`](Self::set_credentials) with the same set.
+    /// On a hub with named credentials, this acts like [`set_credentials`](Self::set_credentials) with the
+    /// same set.
     pub fn set_secret(&mut self, secret: Secret) {
         self.set_credentials(secret, self.keyring.named().cloned());
     }
@@ -41,10 +42,11 @@ impl<L: Locks> Hub<L> {
     /// Replaces the shared secret and the named credentials. See [`Keyring::new`].
     ///
     /// An open connection gets the new prefixes of its secret. If it loses any keys, its waiters are rejected
-    /// with a retryable error. A connection whose secret was removed is closed, except that connections on the
-    /// old shared secret stay open if `named` is `None`. Holds are unaffected.
+    /// with a retryable error. A connection whose secret was removed is closed, except that connections on
+    /// the old shared secret stay open if `named` is `None`. Holds are unaffected.
     ///
-    /// A request for a key outside the prefixes is not executed, and gets a reply that clients treat as definite:
+    /// A request for a key outside the prefixes is not executed, and gets a reply that clients treat as
+    /// definite:
     ///
     /// | Protocol | Acquire | Other requests |
     /// | --- | --- | --- |

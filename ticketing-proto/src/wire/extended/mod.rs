@@ -1,8 +1,8 @@
 //! The extended protocol: resumable acquires, renewal, labels and key sets. See `conformance/EXTENSION.md`.
 //!
-//! A server marks its nonce with [`offer`]. A client reads the mark with [`offered`] and appends its choice to
-//! the response with [`encode_selection`]. After that, a [`Decoder`] splits each direction into frames, which
-//! [`Request`] and [`Reply`] parse.
+//! A server marks its nonce with [`offer`]. A client reads the mark with [`offered`] and appends its choice
+//! to the response with [`encode_selection`]. After that, a [`Decoder`] splits each direction into frames,
+//! which [`Request`] and [`Reply`] parse.
 
 mod frame;
 mod negotiation;

@@ -16,7 +16,8 @@ impl Features {
     pub const NONE: Self = Self(0);
     /// Bit 0: resumable acquires, renewal, labels and key sets.
     pub const EXTENDED: Self = Self(1);
-    /// Bits 0 and 1: a follower forwards the connection to the leader (`XP-1`). Bit 1 is not valid on its own.
+    /// Bits 0 and 1: a follower forwards the connection to the leader (`XP-1`). Bit 1 is not valid on its
+    /// own.
     pub const FORWARDED: Self = Self(3);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.

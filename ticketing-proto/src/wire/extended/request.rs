@@ -94,7 +94,8 @@ pub struct Refused {
     pub reason: Reason,
 }
 
-/// The outer error is fatal. It takes precedence, so a parser reads every field before it reports an inner one.
+/// The outer error is fatal. It takes precedence, so a parser reads every field before it reports an inner
+/// one.
 type Parsed<T> = Result<Result<T, Reason>, Malformed>;
 
 impl<'a> Request<'a> {
