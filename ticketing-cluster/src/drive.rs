@@ -51,9 +51,15 @@ pub async fn drive_frontend(
 ) -> Result<(), String> {
     tokio::select! {
         biased;
-        never = node.watch_extension(|is_offered| server.offer_extension(is_offered)) => match never {},
+        never = node.watch_features(|| enable_features(node, server)) => match never {},
         driven = follow_role(node, server, leaves) => driven,
     }
+}
+
+/// Lets the server use what the cluster's feature level allows.
+fn enable_features(node: &Node, server: &impl Frontend) {
+    server.allow_format(node.lock_format());
+    server.offer_extension(node.offers_extension());
 }
 
 async fn follow_role(
@@ -84,7 +90,7 @@ async fn follow_role(
                 if *role.borrow() != now {
                     continue;
                 }
-                server.offer_extension(node.offers_extension());
+                enable_features(node, server);
                 let old = server.lead(inheritance);
                 drop(node.environment().blocking.spawn(Box::new(move || drop(old))));
                 let mut driven = Driven { node, server, leadership, is_over: false };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ticketing_host::server::LeadHandle;
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Holds, Inheritance};
+use ticketing_proto::lock::{Format, Holds, Inheritance};
 use ticketing_proto::server::Role;
 
 /// The operations of [`LeadHandle`], so that a server on a simulated clock can take its place.
@@ -26,6 +26,11 @@ pub trait Frontend: Clone + Send + Sync + 'static {
 
     /// See [`LeadHandle::offer_extension`].
     fn offer_extension(&self, is_offered: bool);
+
+    /// See [`LeadHandle::allow_format`]. The default implementation keeps the server on its initial format.
+    fn allow_format(&self, format: Format) {
+        let _ = format;
+    }
 
     /// See [`LeadHandle::lead`].
     fn lead(&self, with: Inheritance) -> Inheritance;
@@ -64,6 +69,10 @@ impl Frontend for LeadHandle {
 
     fn offer_extension(&self, is_offered: bool) {
         Self::offer_extension(self, is_offered);
+    }
+
+    fn allow_format(&self, format: Format) {
+        Self::allow_format(self, format);
     }
 
     fn hand_over(&self, role: Role) {

@@ -5,6 +5,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use ticketing_proto::lock::Format;
 
 /// The feature level at which every cluster starts. All releases can read its log and snapshot formats.
 pub(crate) const BASE_LEVEL: u16 = 1;
@@ -12,11 +13,23 @@ pub(crate) const BASE_LEVEL: u16 = 1;
 /// The feature level that adds the extended protocol's commands and holds format (`XN-4`).
 pub(crate) const EXTENSION_LEVEL: u16 = 3;
 
+/// The feature level that adds finished request ids to the log and snapshots (`XA-4`).
+const FINISHED_IDS_LEVEL: u16 = 4;
+
 /// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = EXTENSION_LEVEL;
+pub(crate) const MAX_LEVEL: u16 = FINISHED_IDS_LEVEL;
+
+/// Returns the newest format of lock commands and holds that may be written at a feature level.
+pub(crate) const fn lock_format(level: u16) -> Format {
+    match level {
+        ..EXTENSION_LEVEL => Format::Base,
+        EXTENSION_LEVEL => Format::Extended,
+        FINISHED_IDS_LEVEL.. => Format::FinishedIds,
+    }
+}
 
 /// Returns the error for data written by a newer release.
 pub(crate) fn unsupported(what: &str, version: u16) -> io::Error {

@@ -5,6 +5,8 @@ mod bugs;
 mod copy;
 #[path = "src/extended.rs"]
 mod extended;
+#[path = "src/modelled.rs"]
+mod modelled;
 #[path = "src/planting.rs"]
 #[expect(dead_code, reason = "only the tests use the seed limits")]
 mod planting;
@@ -13,6 +15,10 @@ use bugs::{BUGS, REPLICATED};
 
 fn main() {
     let mut copy = copy::Copy::of("../src");
-    copy.plant(BUGS.iter().chain(REPLICATED).chain(extended::EXTENDED), 0, "crate::planted::is");
+    copy.plant(
+        BUGS.iter().chain(REPLICATED).chain(extended::EXTENDED).chain(modelled::MODELLED),
+        0,
+        "crate::planted::is",
+    );
     copy.finish();
 }

@@ -84,11 +84,17 @@ fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
         .map(|(program, key)| (key, Holder::start_with(&cluster, program, &format!("--lease 15 {key}"))));
     let jobs = ["shared", "shared"].map(|key| run_jobs(&cluster, "--wait 30", key));
 
-    for program in [&current(), &released, &current()] {
-        for id in IDS {
+    // A rollback is possible only while one node keeps the feature level from rising.
+    for program in [&current(), &released] {
+        for &id in &IDS[1..] {
             switch(&mut cluster, id, program);
         }
     }
+    assert!(!level_has_risen(&cluster));
+    for id in IDS {
+        switch(&mut cluster, id, &current());
+    }
+    wait_until("the feature level rises", || level_has_risen(&cluster));
     for finish in jobs {
         finish();
     }

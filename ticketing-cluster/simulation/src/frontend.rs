@@ -6,7 +6,7 @@ use std::time::Duration;
 use ticketing_cluster::inject::Frontend;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Change, Command, Holds, Inheritance, Keys, Leader};
+use ticketing_proto::lock::{Change, Command, Format, Holds, Inheritance, Keys, Leader};
 use ticketing_proto::server::Role;
 
 use crate::server::Shared;
@@ -54,6 +54,10 @@ impl Frontend for Server {
             hub.with(self.0.clock.now(), |leader| leader.enable_extension(is_offered));
             hub.offer_extension(is_offered);
         });
+    }
+
+    fn allow_format(&self, format: Format) {
+        self.0.call(|hub| hub.with(self.0.clock.now(), |leader| leader.allow_format(format)));
     }
 
     fn hand_over(&self, role: Role) {

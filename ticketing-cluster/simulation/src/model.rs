@@ -103,6 +103,7 @@ impl Model {
             lock::Change::Expire { keys, token, renewal } => {
                 self.expire(first(keys), token.value(), Some(renewal.value()))
             }
+            lock::Change::Finish { .. } => None,
             other => panic!("the model does not know {other:?}"),
         }
     }

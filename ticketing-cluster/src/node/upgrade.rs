@@ -7,12 +7,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ticketing_proto::lock::Format;
 use tokio::time::{sleep, timeout};
 
 use super::steward::Steward;
 use super::{Node, Role, Status};
 use crate::peer::{Answer, Request};
-use crate::record::{Change, EXTENSION_LEVEL, MAX_LEVEL};
+use crate::record::{Change, EXTENSION_LEVEL, MAX_LEVEL, lock_format};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,13 +30,19 @@ impl Node {
         is_expected || self.steward.state.level() >= EXTENSION_LEVEL
     }
 
-    /// Calls `update` with [`offers_extension`](Self::offers_extension), now and whenever that may have changed.
-    pub(crate) async fn watch_extension(&self, update: impl Fn(bool)) -> Infallible {
+    /// Returns the newest format of lock commands that all members can decode.
+    pub(crate) fn lock_format(&self) -> Format {
+        lock_format(self.steward.state.level())
+    }
+
+    /// Calls `update` now, and whenever the feature level or [`offers_extension`](Self::offers_extension) may have
+    /// changed.
+    pub(crate) async fn watch_features(&self, update: impl Fn()) -> Infallible {
         loop {
             let changed = self.steward.state.features_changed();
             let met_base_peer = &self.steward.outside.acquaintance.met_base_peer;
             let was_met = met_base_peer.is_cancelled();
-            update(self.offers_extension());
+            update();
             tokio::select! {
                 biased;
                 () = changed => {}

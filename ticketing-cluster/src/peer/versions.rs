@@ -69,7 +69,7 @@ mod tests {
         };
         assert_eq!(negotiate(2, 2), Ok(4));
         assert!(negotiate(5, 2).unwrap_err().ends_with("requires at least 5; upgrade node 1"));
-        assert!(negotiate(2, 4).unwrap_err().ends_with("is at level 4; upgrade node 1"));
+        assert!(negotiate(2, 9).unwrap_err().ends_with("is at level 9; upgrade node 1"));
         assert!(Versions::at_level(1).negotiate(1, 2, &[1]).unwrap_err().contains("malformed"));
     }
 }

@@ -39,6 +39,8 @@ const YIELD_AFTER: usize = 16 << 10;
 
 /// The most held keys that the Raft thread encodes for a snapshot.
 const MAX_ENCODED_KEYS: usize = 8192;
+/// This many finished request ids count as one key.
+const FINISHED_IDS_PER_KEY: usize = 4;
 /// With frequent snapshots, the limit is one key per this many bytes of log between them.
 const LOG_BYTES_PER_KEY: usize = 700;
 
@@ -176,7 +178,8 @@ impl View {
         let applied = self.progress().applied;
         let State { members, replica } = &*self.state();
         let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
-        (replica.holds().len() <= limit).then(|| {
+        let size = replica.holds().len() + replica.holds().finished_len() / FINISHED_IDS_PER_KEY;
+        (size <= limit).then(|| {
             let members = (members.log_id().map(Into::into), members_of(members.membership()));
             snapshot::write(applied, members, replica)
         })

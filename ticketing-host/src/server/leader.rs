@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Holds, Inheritance, Leader};
+use ticketing_proto::lock::{Format, Holds, Inheritance, Leader};
 use ticketing_proto::server::Role;
 
 use super::shared::Shared;
@@ -36,6 +36,12 @@ impl LeadHandle {
             hub.with(now, |leader| leader.enable_extension(is_supported));
             hub.offer_extension(is_supported && !self.is_base_only);
         });
+    }
+
+    /// Sets the newest log format that every member of the cluster supports. See [`Leader::allow_format`].
+    pub fn allow_format(&self, format: Format) {
+        let now = self.shared.clock.now();
+        self.shared.call(|hub| hub.with(now, |leader| leader.allow_format(format)));
     }
 
     /// Makes the server forward clients to the leader while it is a follower, if they select that (`XP`).

@@ -43,12 +43,8 @@ pub const EXTENDED: &[Bug] = &[
         50,
         &[edit(
             "lock/table/lifecycle.rs",
-            "self.finished.insert(request);
-        Status::Cancelled(cancelled)",
-            "if !PLANTED {
-            self.finished.insert(request);
-        }
-        Status::Cancelled(cancelled)",
+            "self.finish(request, Status::Finished, true)",
+            "if PLANTED { Status::Finished } else { self.finish(request, Status::Finished, true) }",
         )],
     ),
     bug(

@@ -8,5 +8,6 @@ include!(concat!(env!("OUT_DIR"), "/src/misfits.rs"));
 
 pub mod bugs;
 pub mod extended;
+pub mod modelled;
 pub mod planted;
 pub mod planting;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::command::Command;
-use super::encoding::{EXTENDED_VERSION, Input, Malformed, Millis, write_bytes, write_keys, write_label};
+use super::encoding::{Format, Input, Malformed, Millis, write_bytes, write_keys, write_label};
 use crate::id::{RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
@@ -13,11 +13,12 @@ use crate::limits::LeaseSecs;
 const GRANT: u8 = b'G';
 const RENEW: u8 = b'K';
 const EXPIRE: u8 = b'E';
+const FINISH: u8 = b'F';
 
 /// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
 ///
-/// An extended command is encoded as format version 2 (u8), its kind (u8: `G`, `K` or `E`), and its fields in
-/// the order below.
+/// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below. The kinds
+/// are `G`, `K` and `E` in format 2, and `F` in format 3.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
@@ -57,6 +58,13 @@ pub enum Change<'a> {
         /// The number of the renewal whose lease expired.
         renewal: Token,
     },
+    /// Records a request id as finished (`XA-4`). It has no effect if the id is already recorded.
+    Finish {
+        /// The id that must not be granted again.
+        request: RequestId,
+        /// How many of the oldest finished ids to forget first. The leader decides this by its own clock.
+        evict: u8,
+    },
 }
 
 impl<'a> Change<'a> {
@@ -65,24 +73,29 @@ impl<'a> Change<'a> {
         match self {
             Self::Base(command) => command.write(out),
             Self::Grant { keys, lease, request, label } => {
-                out.extend_from_slice(&[EXTENDED_VERSION, GRANT]);
+                out.extend_from_slice(&[Format::Extended as u8, GRANT]);
                 write_keys(keys.as_slice().iter().map(|key| key.as_bytes()), out);
                 out.extend_from_slice(&lease.secs().to_be_bytes());
                 out.extend_from_slice(&request.expose());
                 write_label(label.as_ref(), out);
             }
             Self::Renew { key, token, lease, total } => {
-                out.extend_from_slice(&[EXTENDED_VERSION, RENEW]);
+                out.extend_from_slice(&[Format::Extended as u8, RENEW]);
                 write_bytes(key.as_bytes(), out);
                 out.extend_from_slice(&token.value().to_be_bytes());
                 out.extend_from_slice(&lease.secs().to_be_bytes());
                 out.extend_from_slice(&Millis::new(*total).0);
             }
             Self::Expire { keys, token, renewal } => {
-                out.extend_from_slice(&[EXTENDED_VERSION, EXPIRE]);
+                out.extend_from_slice(&[Format::Extended as u8, EXPIRE]);
                 write_keys(keys.as_slice().iter().map(|key| key.as_bytes()), out);
                 out.extend_from_slice(&token.value().to_be_bytes());
                 out.extend_from_slice(&renewal.value().to_be_bytes());
+            }
+            Self::Finish { request, evict } => {
+                out.extend_from_slice(&[Format::FinishedIds as u8, FINISH]);
+                out.extend_from_slice(&request.expose());
+                out.push(*evict);
             }
         }
     }
@@ -94,24 +107,30 @@ impl<'a> Change<'a> {
     #[inline(always)]
     pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
-        if !input.is_extended()? {
+        let format = input.format()?;
+        if format == Format::Base {
             return Command::read(bytes).map(Self::Base);
         }
-        let change = match input.array()? {
-            [GRANT] => Self::Grant {
+        let change = match (format, input.array()?) {
+            (Format::Extended, [GRANT]) => Self::Grant {
                 keys: input.keys()?,
                 lease: input.lease()?,
                 request: input.request()?,
                 label: input.label()?,
             },
-            [RENEW] => Self::Renew {
+            (Format::Extended, [RENEW]) => Self::Renew {
                 key: input.key()?,
                 token: input.token()?,
                 lease: input.lease()?,
                 total: Millis(input.array()?).duration(),
             },
-            [EXPIRE] => Self::Expire { keys: input.keys()?, token: input.token()?, renewal: input.token()? },
-            [found] => return Err(Malformed::Op { found }),
+            (Format::Extended, [EXPIRE]) => {
+                Self::Expire { keys: input.keys()?, token: input.token()?, renewal: input.token()? }
+            }
+            (Format::FinishedIds, [FINISH]) => {
+                Self::Finish { request: input.request()?, evict: u8::from_be_bytes(input.array()?) }
+            }
+            (_, [found]) => return Err(Malformed::Op { found }),
         };
         *bytes = input.0;
         Ok(change)

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::encoding::{Input, Malformed, VERSION, write_keys};
+use super::encoding::{Format, Input, Malformed, write_keys};
 use crate::id::Token;
 use crate::key::Keys;
 use crate::limits::LeaseSecs;
@@ -80,15 +80,15 @@ impl<'a> Command<Keys<'a>> {
     pub fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Grant { lease, .. } => {
-                out.extend_from_slice(&[VERSION, GRANT]);
+                out.extend_from_slice(&[Format::Base as u8, GRANT]);
                 out.extend_from_slice(&lease.secs().to_be_bytes());
             }
             Self::Release { token, .. } => {
-                out.extend_from_slice(&[VERSION, RELEASE]);
+                out.extend_from_slice(&[Format::Base as u8, RELEASE]);
                 out.extend_from_slice(&token.value().to_be_bytes());
             }
             Self::Expire { token, .. } => {
-                out.extend_from_slice(&[VERSION, EXPIRE]);
+                out.extend_from_slice(&[Format::Base as u8, EXPIRE]);
                 out.extend_from_slice(&token.value().to_be_bytes());
             }
         }

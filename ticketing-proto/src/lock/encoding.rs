@@ -9,17 +9,32 @@ use crate::key::{InvalidKeys, KeyRef, Keys, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
 
-/// The version of both forms.
-pub(super) const VERSION: u8 = 1;
-/// The version of both encodings where they involve extended holds.
-pub(super) const EXTENDED_VERSION: u8 = 2;
+/// A version of the encoding of [`Change`](super::Change)s and [`Holds`](super::Holds).
+///
+/// Each version adds to the previous one. A value is written in the lowest version that can express it, so older
+/// releases can read it until a newer feature is used.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum Format {
+    /// Tokens, keys and leases.
+    Base = 1,
+    /// Adds request ids, labels and renewals.
+    Extended = 2,
+    /// Adds finished request ids (`XA-4`).
+    FinishedIds = 3,
+}
+
+impl Format {
+    /// The newest version that this build reads and writes.
+    pub const LATEST: Self = Self::FinishedIds;
+}
 
 /// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Malformed {
     /// The format version is not supported.
-    #[error("unsupported format version {found}; this build reads versions {VERSION} and {EXTENDED_VERSION}")]
+    #[error("unsupported format version {found}; this build reads versions 1 to {}", Format::LATEST as u8)]
     Version {
         /// The version found.
         found: u8,
@@ -62,13 +77,13 @@ pub enum Malformed {
         /// The token read last.
         second: Token,
     },
-    /// A request id is 0 or belongs to two holds.
+    /// A request id is 0, belongs to two holds, or is finished twice.
     #[error("invalid or duplicate request id")]
     RequestId,
     /// A label is too long or is not UTF-8.
     #[error("invalid label")]
     Label,
-    /// A hold has an unknown kind, or version 2 is used without any extended hold.
+    /// A hold has an unknown kind, or the state does not need its format version.
     #[error("the kinds of holds do not match the format version")]
     HoldKind,
 }
@@ -119,18 +134,18 @@ impl<'a> Input<'a> {
 
     #[inline]
     pub(super) fn version(&mut self) -> Result<(), Malformed> {
-        match self.array()? {
-            [VERSION] => Ok(()),
-            [found] => Err(Malformed::Version { found }),
+        match self.format()? {
+            Format::Base => Ok(()),
+            other => Err(Malformed::Version { found: other as u8 }),
         }
     }
 
-    /// Reads either version, and returns whether it is the extended one.
     #[inline]
-    pub(super) fn is_extended(&mut self) -> Result<bool, Malformed> {
+    pub(super) fn format(&mut self) -> Result<Format, Malformed> {
         match self.array()? {
-            [VERSION] => Ok(false),
-            [EXTENDED_VERSION] => Ok(true),
+            [1] => Ok(Format::Base),
+            [2] => Ok(Format::Extended),
+            [3] => Ok(Format::FinishedIds),
             [found] => Err(Malformed::Version { found }),
         }
     }

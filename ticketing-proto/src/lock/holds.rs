@@ -12,6 +12,7 @@ use super::index::{Found, Index};
 use super::registry::Registry;
 use super::siphash::siphash_1_3;
 use super::slab::{NONE, Slab};
+use super::tombstones::Tombstones;
 use crate::id::Token;
 use crate::key::{Key, KeyRef, Keys};
 use crate::label::Label;
@@ -28,7 +29,7 @@ pub struct Hold {
     pub lease: LeaseSecs,
 }
 
-/// The replicated state machine: each held key's token and lease, and the token counter.
+/// The replicated state machine: each held key's token and lease, the token counter, and finished request ids.
 ///
 /// Only a [`Change`](super::Change) modifies the holds. The same commands produce the same effects and
 /// [encoding](Self::write), regardless of the hash seed. There is no clock, and no limit except token
@@ -44,6 +45,7 @@ pub struct Holds<X = ()> {
     sets: BTreeMap<Token, Box<[u32]>>,
     extensions: Registry<Extension>,
     labels: Slab<Label>,
+    pub(super) tombstones: Tombstones,
     held_len: usize,
     /// The last token given, or the one before the first.
     given: u64,
@@ -140,7 +142,8 @@ impl<X: Default> Holds<X> {
     pub(super) fn counting_from(given: u64, hash_seed: [u64; 2]) -> Self {
         let (slots, index, sets) = (Slab::new(), Index::new(), BTreeMap::new());
         let (extensions, labels) = (Registry::new(hash_seed), Slab::new());
-        Self { hash_seed, slots, index, sets, extensions, labels, held_len: 0, given }
+        let tombstones = Tombstones::new(hash_seed);
+        Self { hash_seed, slots, index, sets, extensions, labels, tombstones, held_len: 0, given }
     }
 
     /// The tokens that hold something, in their order, each with the slot of its first key. Looks at all holds.
@@ -174,6 +177,12 @@ impl<X: Default> Holds<X> {
     #[must_use]
     pub const fn len(&self) -> usize {
         self.held_len
+    }
+
+    /// Returns the number of [finished](super::Change::Finish) request ids.
+    #[must_use]
+    pub const fn finished_len(&self) -> usize {
+        self.tombstones.len()
     }
 
     /// Returns whether no key is held.

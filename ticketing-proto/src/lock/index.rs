@@ -14,7 +14,7 @@ const SMALL: usize = 28;
 
 /// A hash index of slots. What is hashed and compared lies elsewhere; the hash is kept, so that growing reads
 /// nothing but the index itself.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Index {
     shards: Vec<HashTable<Entry>>,
 }

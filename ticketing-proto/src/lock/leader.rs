@@ -3,6 +3,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use super::encoding::Format;
 use super::finished::Horizon;
 use super::journal::Journal;
 use super::leases::Inheritance;
@@ -91,6 +92,11 @@ impl Leader {
         self.table.enable_extension(is_enabled);
     }
 
+    /// Sets the newest format that every replica can decode. See [`Table::allow_format`].
+    pub const fn allow_format(&mut self, format: Format) {
+        self.table.allow_format(format);
+    }
+
     /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the
     /// caller can drop it off the request path.
     pub fn lead(&mut self, now: Instant, with: &mut Inheritance) {
@@ -174,7 +180,7 @@ impl Leader {
     }
 
     fn route(&mut self, pending: Pending) {
-        if needs_commit(pending.completion.kind, pending.completion.status) {
+        if needs_commit(pending) {
             self.is_needed = true;
             self.uncommitted.push_back((self.entry, pending));
         } else {
@@ -231,8 +237,9 @@ impl Leader {
     }
 }
 
-/// Returns whether `status` states that a hold does or does not exist, which only a current leader can know.
-const fn needs_commit(kind: OperationKind, status: Status) -> bool {
+/// Returns whether a result states that a hold does or does not exist, which only a current leader can know.
+fn needs_commit(pending: Pending) -> bool {
+    let Completion { kind, status, .. } = pending.completion;
     match status {
         // A withdrawal concerns only one copy, and waiting writes nothing to the log (`XA-7`).
         Status::Cancelled(Cancelled::Nothing | Cancelled::Waiter) => !matches!(kind, OperationKind::Withdraw),
@@ -243,12 +250,10 @@ const fn needs_commit(kind: OperationKind, status: Status) -> bool {
         | Status::NotHeld
         | Status::Finished
         | Status::Cancelled(Cancelled::Hold) => true,
+        // Another copy of a shared request may hold the lock at a later leader.
+        Status::TimedOut | Status::Busy | Status::StorageFailed | Status::Mismatch => pending.is_shared,
         Status::Queued(_)
-        | Status::TimedOut
-        | Status::Busy
-        | Status::StorageFailed
         | Status::Superseded
-        | Status::Mismatch
         | Status::Forbidden
         | Status::Unavailable
         | Status::Unknown => false,
@@ -293,11 +298,12 @@ impl Locks for Leader {
             return Some(unavailable(self, operation));
         }
         let status = self.table.execute(now, caller, operation)?;
-        if !needs_commit(operation.kind(), status) {
+        let pending = Pending::new(caller, operation, status);
+        if !needs_commit(pending) {
             return Some(status);
         }
         self.collect_completions();
-        self.route(Pending::new(caller, operation, status));
+        self.route(pending);
         None
     }
 

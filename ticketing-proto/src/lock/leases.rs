@@ -16,6 +16,7 @@ use super::index::Found;
 use super::journal::Journal;
 use super::list::{Links, List};
 use super::slab::NONE;
+use super::tombstones::Retention;
 use super::waiting::Queue;
 use crate::id::{ConnectionId, Token};
 use crate::key::{KeyRef, Keys};
@@ -41,6 +42,7 @@ pub(super) struct Leases<J> {
     asked: Askers,
     /// Free slots that must not be granted yet (`XA-7`).
     reserved: BTreeSet<u32>,
+    retention: Retention,
     journal: J,
 }
 
@@ -84,6 +86,7 @@ impl<J: Journal> Leases<J> {
             inherited: Vec::new(),
             asked: Askers::new(),
             reserved: BTreeSet::new(),
+            retention: Retention::default(),
             journal,
         }
     }
@@ -96,6 +99,7 @@ impl<J: Journal> Leases<J> {
         (self.idle, self.idle_len) = (List::EMPTY, 0);
         swap(&mut self.asked, &mut with.asked);
         self.reserved.clear();
+        self.retention = Retention::new(self.now, self.holds.finished_len());
     }
 
     /// The latest time seen: `now`, unless that goes back.

@@ -61,7 +61,8 @@
 //! - **Positions** sort all queues, including base-protocol waiters. A set that rejoins has the same position
 //!   in each of its queues, so resuming cannot cause a deadlock.
 //! - **Finished request ids** are kept in a ring of [`MAX_FINISHED`] entries. [`Horizon`] tells the server which
-//!   requests may refer to an evicted id.
+//!   requests may refer to an evicted id. Stamps cannot protect a cancel or a [shared copy](Resumable::SHARED_ATTEMPT),
+//!   so their ids are also [replicated](Change::Finish).
 
 mod admission;
 mod answer;
@@ -89,6 +90,7 @@ mod start;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod waiting;
 mod written;
 
@@ -99,7 +101,7 @@ pub use change::Change;
 pub use command::{Command, Effect};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use compat::{MalformedHolds, NotGranted, Verdict};
-pub use encoding::Malformed;
+pub use encoding::{Format, Malformed};
 pub use finished::{Horizon, MAX_FINISHED};
 pub use holds::{Hold, Holds};
 pub use journal::Journal;
@@ -111,3 +113,4 @@ pub use operation::{Caller, Cancelled, Completion, Operation, OperationKind, Res
 pub use oversight::{HoldView, Oversight, WaiterView};
 pub use start::TokenRange;
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
+pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};

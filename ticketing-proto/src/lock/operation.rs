@@ -68,6 +68,10 @@ pub struct Resumable<'a> {
 }
 
 impl<'a> Resumable<'a> {
+    /// The attempt of a *shared* copy, whose request id other clients may use too (`XA-2`). No client knows all
+    /// copies of such a request, so the server makes each failure durable before it reports it (`XA-4`).
+    pub const SHARED_ATTEMPT: u16 = u16::MAX;
+
     /// Creates a first copy without a label.
     #[must_use]
     pub const fn new(request: RequestId, keys: Keys<'a>, wait: Duration, lease: LeaseSecs) -> Self {
@@ -192,7 +196,8 @@ pub enum Status {
     Forbidden,
     /// Nothing was executed, because the extension is disabled or the node is not the leader.
     Unavailable,
-    /// The result is indeterminate: leadership was lost, or a found hold could not be renewed.
+    /// The result is indeterminate: leadership was lost, a found hold could not be renewed, or there is no room to
+    /// record a finished request id.
     Unknown,
     /// The lease or a token reservation cannot be persisted. Nothing was granted or extended (`XR-2`).
     StorageFailed,
@@ -238,6 +243,8 @@ pub(super) struct Pending {
     pub(super) completion: Completion,
     /// The request id and token of the hold that the completion confirms, if any.
     pub(super) hold: Option<(RequestId, u64)>,
+    /// Whether the completion decides the request of a [shared copy](Resumable::SHARED_ATTEMPT).
+    pub(super) is_shared: bool,
 }
 
 impl Pending {
@@ -250,11 +257,13 @@ impl Pending {
             (&Operation::Renew { request, token, .. }, Status::Renewed) => Some((request, token)),
             _ => None,
         };
-        Self { completion: Completion::new(caller, operation.kind(), status), hold }
+        let is_shared =
+            matches!(operation, Operation::Acquire(copy) if copy.attempt == Resumable::SHARED_ATTEMPT);
+        Self { completion: Completion::new(caller, operation.kind(), status), hold, is_shared }
     }
 
     /// Replaces the result with one that confirms no hold.
     pub(super) const fn failed(self, status: Status) -> Self {
-        Self { completion: Completion { status, ..self.completion }, hold: None }
+        Self { completion: Completion { status, ..self.completion }, hold: None, ..self }
     }
 }

@@ -12,7 +12,7 @@ use crate::id::RequestId;
 ///
 /// Each acquire hashes its id several times, so this uses two folded multiplications instead of SipHash. The
 /// secrets are derived from the seed and reveal nothing about the hash of keys.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RequestHasher([u64; 3]);
 
 impl RequestHasher {

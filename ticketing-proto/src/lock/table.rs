@@ -18,6 +18,7 @@ use super::TokenRange;
 use super::admission::{Gate, GateUsage};
 use super::column::Column;
 use super::command::Command;
+use super::encoding::Format;
 use super::finished::{Finished, Horizon};
 use super::holds::Site;
 use super::journal::Journal;
@@ -99,6 +100,8 @@ pub struct Table<J = ()> {
     /// The connections that are there still of those over which somebody has asked who [may ask again](Locks::acquire_once).
     askers: BTreeSet<ConnectionId>,
     supports_extension: bool,
+    /// The newest format that the journal accepts.
+    format: Format,
     completions: VecDeque<Pending>,
     finished: Finished,
     /// The end of the [`RESUME_PERIOD`], until it has been processed.
@@ -133,7 +136,7 @@ impl Table {
     /// Creates an empty table.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
-        Self { supports_extension: true, ..Self::with_journal(now, config, ()) }
+        Self { supports_extension: true, format: Format::LATEST, ..Self::with_journal(now, config, ()) }
     }
 }
 
@@ -161,6 +164,7 @@ impl<J: Journal> Table<J> {
             holders: None,
             askers: BTreeSet::new(),
             supports_extension: false,
+            format: Format::Extended,
             completions: VecDeque::new(),
             finished: Finished::new(hash_seed),
             reserved_until: None,
@@ -171,6 +175,14 @@ impl<J: Journal> Table<J> {
     /// [`Change`](super::Change).
     pub const fn enable_extension(&mut self, is_enabled: bool) {
         self.supports_extension = is_enabled;
+    }
+
+    /// Sets the newest format that every reader of the journal can decode. Features that need a newer one stay off.
+    ///
+    /// The default with a journal is [`Format::Extended`], whose use [`enable_extension`](Self::enable_extension)
+    /// controls.
+    pub const fn allow_format(&mut self, format: Format) {
+        self.format = format;
     }
 
     #[inline]

@@ -8,15 +8,16 @@
 //! appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16 bytes), the number
 //! of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the lease (u48), and the label's
 //! length (u8) and bytes.
+//!
+//! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the number of those
+//! ids (u64) and the ids, oldest first.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use super::encoding::{
-    EXTENDED_VERSION, Input, Malformed, Millis, VERSION, rounded_up, write_keys, write_label,
-};
+use super::encoding::{Format, Input, Malformed, Millis, rounded_up, write_keys, write_label};
 use super::holds::{Holder, Holds, Slot};
 use crate::id::Token;
 use crate::limits::LeaseSecs;
@@ -33,7 +34,8 @@ impl<X: Default> Holds<X> {
             held.filter_map(|(token, slot)| Some((token, slot, rounded_up(left(&self.slots()[slot]))?)));
         let held: Vec<(Token, u32, LeaseSecs)> = held.collect();
         let is_extended = held.iter().any(|&(_, slot, _)| self.extension(slot).is_some());
-        out.push(if is_extended { EXTENDED_VERSION } else { VERSION });
+        let format = self.format(is_extended);
+        out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
         out.extend_from_slice(&(held.len() as u64).to_be_bytes());
         for &(token, slot, lease) in &held {
@@ -41,12 +43,25 @@ impl<X: Default> Holds<X> {
             out.extend_from_slice(&lease.secs().to_be_bytes());
             let slots = self.slots_of(token, &slot);
             write_keys(slots.iter().map(|&slot| self.slots()[slot].key.as_bytes()), out);
-            if is_extended {
+            if format >= Format::Extended {
                 self.write_extension(slot, lease.duration().saturating_sub(left(&self.slots()[slot])), out);
             }
         }
+        if format >= Format::FinishedIds {
+            out.extend_from_slice(&(self.finished_len() as u64).to_be_bytes());
+            self.tombstones.iter().for_each(|request| out.extend_from_slice(&request.expose()));
+        }
         let checksum = Sha256::digest(&out[start..]);
         out.extend_from_slice(&checksum);
+    }
+
+    /// Returns the lowest format that can express this state.
+    const fn format(&self, has_extended: bool) -> Format {
+        match (self.finished_len(), has_extended) {
+            (0, false) => Format::Base,
+            (0, true) => Format::Extended,
+            _ => Format::FinishedIds,
+        }
     }
 
     /// Appends the version 2 fields of a hold whose lease was rounded up by `rounding`.
@@ -74,14 +89,14 @@ impl Holds {
     /// Returns [`Malformed`] for the first error found.
     pub fn read(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         // Another version may have another checksum.
-        Input(bytes).is_extended()?;
+        Input(bytes).format()?;
         let content = bytes.len().checked_sub(CHECKSUM_LEN).ok_or(Malformed::Truncated)?;
         let (content, checksum) = bytes.split_at(content);
         if Sha256::digest(content)[..] != *checksum {
             return Err(Malformed::Checksum);
         }
         let mut input = Input(content);
-        let is_extended = input.is_extended()?;
+        let format = input.format()?;
         let (given, count) = (input.number()?, input.number()?);
         let mut holds = Self::counting_from(given, hash_seed);
         let (mut after, mut slots) = (0, Vec::new());
@@ -98,13 +113,20 @@ impl Holds {
             slots.clear();
             slots.extend(keys.as_slice().iter().map(|&key| holds.slot_for(holds.site(key))));
             holds.hold_all(&slots, token, lease, |()| ());
-            if is_extended {
+            if format >= Format::Extended {
                 holds.read_extension(&mut input, token, slots[0])?;
             }
             after = token.value();
         }
+        if format >= Format::FinishedIds {
+            for _ in 0..input.number()? {
+                if !holds.tombstones.push(input.request()?, 0) {
+                    return Err(Malformed::RequestId);
+                }
+            }
+        }
         input.end()?;
-        if is_extended && !holds.has_extended() {
+        if format != holds.format(holds.has_extended()) {
             return Err(Malformed::HoldKind);
         }
         Ok(holds)
@@ -282,7 +304,7 @@ mod tests {
         };
         // The first hold's token ends at 24, its lease and keys follow; the second one's token ends at 37.
         let cases = [
-            (fault(&|bytes| bytes[0] = 3), "unsupported format version 3; this build reads versions 1 and 2"),
+            (fault(&|bytes| bytes[0] = 9), "unsupported format version 9; this build reads versions 1 to 3"),
             (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (fault(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
             (fault(&|bytes| bytes[37] = 2), "token 258 is out of order"),

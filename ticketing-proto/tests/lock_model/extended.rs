@@ -2,7 +2,7 @@
 //!
 //! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce tokens,
 //! late timers, late or lost commits and forged positions. All runs check that confirmed leases never overlap,
-//! that each request completes once, and that nothing leaks.
+//! that each request completes once, that no grant follows the definite failure of a shared request, and that nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Change, Effect, Grant, Holds, Inheritance, Keys, Leader, Locks as _, Operation, Outcome,
-    Oversight as _, Resumable, Status, TableConfig, TokenRange,
+    Acquire, Caller, Change, Effect, Format, Grant, Holds, Inheritance, Keys, Leader, Locks as _, Operation,
+    Outcome, Oversight as _, Resumable, Status, TableConfig, TokenRange,
 };
 use ticketing_proto::time::Instant;
 
@@ -45,6 +45,7 @@ pub(crate) fn run(data: &[u8], is_exact: bool) {
 struct Run {
     is_exact: bool,
     now: Duration,
+    config: TableConfig,
     leader: Leader,
     replica: Holds,
     /// When the replica's token counter reached each value.
@@ -64,6 +65,10 @@ struct Run {
     promises: BTreeMap<u64, (u8, Duration)>,
     /// The tokens that a client or operator has asked to end.
     given_up: BTreeSet<u64>,
+    /// The cancels and shared copies whose failure finishes a request for all leaders, with that request.
+    deciding: BTreeMap<u64, u8>,
+    /// The requests whose failure has been reported to a gateway.
+    failed: BTreeSet<u8>,
 }
 
 fn key(bits: u8) -> KeyRef<'static> {
@@ -89,6 +94,7 @@ impl Run {
         let mut run = Self {
             is_exact,
             now: Duration::ZERO,
+            config,
             leader: Leader::new(Instant::ORIGIN, config),
             replica: Holds::new(next, [3, 4]),
             applied: BTreeMap::new(),
@@ -102,9 +108,10 @@ impl Run {
             replies: Vec::new(),
             promises: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            deciding: BTreeMap::new(),
+            failed: BTreeSet::new(),
         };
-        run.leader.enable_extension(true);
-        run.change_leader();
+        run.change_leader(true);
         run
     }
 
@@ -121,7 +128,7 @@ impl Run {
             id,
             connection,
             request: Some(id as u8),
-            attempt: 0,
+            attempt: if d % 5 == 0 { Resumable::SHARED_ATTEMPT } else { 0 },
             keys: [1, 1, 1, 2, 4, 3, 6, 7][usize::from(c % 8)],
             lease: lease.duration(),
             deadline: Some(self.now + wait),
@@ -141,9 +148,14 @@ impl Run {
         let bit = 1 << keys.ilog2();
         match op % 24 {
             0..=3 => self.acquire(fresh, wait, lease, c),
-            4..=5 => self.acquire(Waiter { request: None, ..fresh }, wait, lease, c),
+            4..=5 => self.acquire(Waiter { request: None, attempt: 0, ..fresh }, wait, lease, c),
             6..=10 => self.acquire(
-                Waiter { request: Some(number), attempt: (c % 3).into(), keys, ..fresh },
+                Waiter {
+                    request: Some(number),
+                    attempt: [0, 1, 2, Resumable::SHARED_ATTEMPT][usize::from(c % 4)],
+                    keys,
+                    ..fresh
+                },
                 wait,
                 lease,
                 d,
@@ -164,11 +176,13 @@ impl Run {
                 let now = self.clock();
                 let holds = copies.filter_map(|copy| self.leader.inspect(now, key(copy.keys), 0));
                 self.given_up.extend(holds.map(|(hold, _)| hold.token.value()));
+                self.deciding.insert(id, number);
                 let expected = Status::Cancelled(self.model.cancel(number));
                 self.expect(connection, &Operation::Cancel { request }, expected);
             }
             16 => {
                 self.given_up.insert(token);
+                self.deciding.remove(&target.id);
                 let expected = Status::Cancelled(self.model.withdraw(number, connection, target.id));
                 self.expect(
                     connection,
@@ -188,7 +202,7 @@ impl Run {
                 }
             }
             18 => self.disconnect(connection),
-            19 => self.change_leader(),
+            19 => self.change_leader(b % 2 == 0),
             _ => {
                 let span = Duration::from_millis([1, 249, 250, 500, 1000, 2000][usize::from(b % 6)]);
                 if self.is_exact { self.pass(span) } else { self.now += span }
@@ -216,6 +230,9 @@ impl Run {
             };
             return outcome.into_iter().for_each(|outcome| self.answer(copy.id, outcome));
         };
+        if copy.attempt == Resumable::SHARED_ATTEMPT {
+            self.deciding.insert(copy.id, request);
+        }
         let mut resumable = Resumable::new(request_id(request), keys, wait, lease);
         (resumable.attempt, resumable.label) = (copy.attempt, label(copy.request));
         if let Some(&(real, naive)) = self.positions.get(&request).filter(|_| choice % 8 < 7) {
@@ -257,6 +274,20 @@ impl Run {
         let sent = self.open.remove(&id).expect("a request completes once");
         let copy = self.copies.get(&id).copied();
         self.leader.answered(copy.iter().len());
+        match status {
+            Status::TimedOut | Status::Busy | Status::Finished | Status::Cancelled(_) => {
+                self.failed.extend(self.deciding.get(&id));
+            }
+            Status::Granted { .. } | Status::Found(_) => {
+                let request = copy.and_then(|copy| copy.request);
+                assert!(
+                    request.is_none_or(|request| !self.failed.contains(&request)),
+                    "granted after a definite failure"
+                );
+            }
+            _ => {}
+        }
+        assert!(self.failed.len() <= self.replica.finished_len(), "a failure is not committed");
         let reply = match (status, copy) {
             (Status::Granted { grant, queued }, Some(copy)) => {
                 assert!(!self.is_exact || copy.request.is_none() || sent + queued == self.now, "XA-6");
@@ -298,10 +329,17 @@ impl Run {
         });
     }
 
-    /// Drops the uncommitted entry, and starts again from a snapshot of the replica.
-    fn change_leader(&mut self) {
+    /// Drops the uncommitted entry, and starts again from a snapshot of the replica, on this node or another one.
+    fn change_leader(&mut self, is_other_node: bool) {
         self.leader.step_down();
         (0..CONNECTIONS).for_each(|connection| self.disconnect(connection));
+        if is_other_node {
+            self.drain();
+            self.leader = Leader::new(self.clock(), self.config);
+            self.leader.enable_extension(true);
+            self.leader.allow_format(Format::LATEST);
+            self.model.finished.clear();
+        }
         let mut snapshot = Vec::new();
         self.replica.write(&mut snapshot);
         self.replica = Holds::read(&snapshot, [5, self.last_id]).unwrap();

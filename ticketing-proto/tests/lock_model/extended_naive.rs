@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ticketing_proto::lock::{Cancelled, Status};
+use ticketing_proto::lock::{Cancelled, Resumable, Status};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
@@ -49,7 +49,9 @@ pub(crate) struct Model {
     /// Sorted by position.
     pub(crate) waiters: Vec<Waiter>,
     pub(crate) replies: Vec<(u64, Reply)>,
-    finished: BTreeSet<u8>,
+    /// The finished requests that only the current node remembers.
+    pub(crate) finished: BTreeSet<u8>,
+    replicated: BTreeSet<u8>,
     reserved: u8,
     reserved_until: Option<Duration>,
 }
@@ -73,7 +75,11 @@ impl Model {
                     new.position = self.remove(at, Status::Superseded).position;
                     None
                 }
-                _ => self.finished.contains(&request).then_some(Status::Finished),
+                _ if self.finished.contains(&request) || self.replicated.contains(&request) => {
+                    self.replicate(new);
+                    Some(Status::Finished)
+                }
+                _ => None,
             };
             if let Some(status) = refusal {
                 self.replies.push((new.id, Reply::Other(status)));
@@ -99,7 +105,7 @@ impl Model {
     }
 
     pub(crate) fn cancel(&mut self, request: u8) -> Cancelled {
-        self.finished.insert(request);
+        self.replicated.insert(request);
         if let Some(at) = self.hold_of(request) {
             self.end(at);
             return Cancelled::Hold;
@@ -204,6 +210,11 @@ impl Model {
     fn time_out(&mut self, at: usize) {
         let waiter = self.remove(at, Status::TimedOut);
         self.finished.extend(waiter.request);
+        self.replicate(waiter);
+    }
+
+    fn replicate(&mut self, copy: Waiter) {
+        self.replicated.extend(copy.request.filter(|_| copy.attempt == Resumable::SHARED_ATTEMPT));
     }
 
     fn remove(&mut self, at: usize, status: Status) -> Waiter {

@@ -36,7 +36,7 @@ pub(in crate::lock) struct Extension {
 
 impl Holds {
     /// Applies a change atomically and returns its effect. A renewal returns [`Effect::Granted`] with the
-    /// hold's unchanged token.
+    /// hold's unchanged token. Finishing an id returns [`Effect::Ended`], or [`Effect::NotCurrent`] if it was finished.
     pub fn apply_change(&mut self, change: &Change<'_>) -> Effect {
         match *change {
             Change::Base(ref command) => self.apply(command),
@@ -61,6 +61,10 @@ impl Holds {
                 }
                 self.apply_unchecked(&Command::Expire { keys: keys.clone(), token }).effect
             }
+            Change::Finish { request, evict } => match self.tombstones.push(request, evict) {
+                true => Effect::Ended,
+                false => Effect::NotCurrent,
+            },
         }
     }
 

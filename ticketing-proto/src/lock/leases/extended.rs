@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::{Attached, Leases, deadline_in};
-use crate::id::Token;
+use crate::id::{RequestId, Token};
 use crate::limits::LeaseSecs;
 use crate::lock::encoding::rounded_up;
 use crate::lock::holds::{Holder, Holds};
@@ -31,6 +31,16 @@ impl<J: Journal> Leases<J> {
                 self.restart_lease(now, self.holds.slots_of(token, &slot)[at], lease);
             }
         }
+    }
+
+    /// Records `request` as finished in the replicated state. Returns `false` if there is no room for it.
+    pub(in crate::lock) fn finish(&mut self, request: RequestId) -> bool {
+        if self.holds.tombstones.contains(request) {
+            return true;
+        }
+        let Some(evict) = self.retention.admit(self.now, self.holds.finished_len()) else { return false };
+        self.journal.append(|entry| Change::Finish { request, evict }.write(entry));
+        self.holds.tombstones.push(request, evict)
     }
 
     fn restart_lease(&mut self, now: Instant, slot: u32, lease: LeaseSecs) {

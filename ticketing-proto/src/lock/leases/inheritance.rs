@@ -11,7 +11,7 @@ use crate::time::Instant;
 
 /// The committed holds that a new leader starts with, with deadlines on its own clock.
 ///
-/// Building this value visits every hold, but [installing it](crate::lock::Leader::lead) does not. Build it off
+/// Building this value visits every hold and finished id, but [installing it](crate::lock::Leader::lead) does not. Build it off
 /// the request path.
 #[derive(Debug)]
 pub struct Inheritance {
@@ -38,6 +38,7 @@ impl Inheritance {
             asked: Askers::new(),
             epoch: holds.last_given().saturating_add(1),
         };
+        new.holds.tombstones.clone_from(&holds.tombstones);
         let (mut starts, mut slots) = (Vec::with_capacity(holds.len()), Vec::new());
         for (token, first) in holds.in_order() {
             let renewal = holds.extension(first).and_then(|extension| extension.renewal);

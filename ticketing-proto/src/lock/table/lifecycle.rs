@@ -8,7 +8,9 @@ use crate::id::{ConnectionId, RequestId, Token};
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 use crate::lock::operation::Pending;
-use crate::lock::{Caller, Cancelled, Completion, Event, Grant, Journal, Locks as _, Release, Status};
+use crate::lock::{
+    Caller, Cancelled, Completion, Event, Format, Grant, Journal, Locks as _, Release, Status,
+};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -118,21 +120,24 @@ impl<J: Journal> Table<J> {
 
     #[inline(never)]
     pub(super) fn cancel(&mut self, now: Instant, caller: Caller<'_>, request: RequestId) -> Status {
-        let cancelled = match self.live(now, request) {
-            Some(live) if !self.permits(caller, live) => return Status::Forbidden,
+        let live = self.live(now, request);
+        if live.is_some_and(|live| !self.permits(caller, live)) {
+            return Status::Forbidden;
+        }
+        let finished = self.finish(request, Status::Finished, true);
+        let cancelled = match live {
             Some(Live::Hold { slot, token }) => {
                 self.note_released(caller.connection, slot, token);
                 self.end_any(now, slot, token.value());
                 Cancelled::Hold
             }
             Some(Live::Waiter(waiter)) => {
-                self.complete_waiter(waiter, Status::Finished);
+                self.complete_waiter(waiter, finished, false);
                 Cancelled::Waiter
             }
             None => Cancelled::Nothing,
         };
-        self.finished.insert(request);
-        Status::Cancelled(cancelled)
+        if finished == Status::Finished { Status::Cancelled(cancelled) } else { finished }
     }
 
     #[inline(never)]
@@ -153,7 +158,7 @@ impl<J: Journal> Table<J> {
                 if self.waiting.connection_of(waiter) == caller.connection
                     && self.waiting.id_of(waiter) == acquire =>
             {
-                self.complete_waiter(waiter, Status::TimedOut);
+                self.complete_waiter(waiter, Status::TimedOut, false);
                 Cancelled::Waiter
             }
             _ => Cancelled::Nothing,
@@ -192,7 +197,7 @@ impl<J: Journal> Table<J> {
         }
         Some(pending.failed(match pending.completion.status {
             Status::Renewed => Status::NotHeld,
-            _ => self.fail_copy(request, Status::Finished),
+            _ => self.fail_copy(request, Status::Finished, pending.is_shared),
         }))
     }
 
@@ -201,7 +206,7 @@ impl<J: Journal> Table<J> {
         pending.failed(match (pending.completion.status, pending.hold) {
             (Status::Granted { grant, .. }, Some((request, _))) => {
                 self.take_back(now, grant);
-                self.fail_copy(request, Status::StorageFailed)
+                self.fail_copy(request, Status::StorageFailed, pending.is_shared)
             }
             (Status::Renewed, _) => Status::StorageFailed,
             // The acquire found a hold, which stays.
@@ -210,12 +215,29 @@ impl<J: Journal> Table<J> {
     }
 
     /// Finishes `request` and returns `status`, unless another copy has a hold or is waiting.
-    fn fail_copy(&mut self, request: RequestId, status: Status) -> Status {
+    fn fail_copy(&mut self, request: RequestId, status: Status, is_shared: bool) -> Status {
         if self.live(self.leases.now(), request).is_some() {
             return Status::Superseded;
         }
+        self.finish(request, status, is_shared)
+    }
+
+    /// Finishes `request` and returns `failure` (`XA-4`). A shared id is also [replicated](Self::replicate_finish).
+    pub(super) fn finish(&mut self, request: RequestId, failure: Status, is_shared: bool) -> Status {
         self.finished.insert(request);
-        status
+        self.replicate_finish(request, failure, is_shared)
+    }
+
+    /// Replicates a finished id if it is shared and the format allows it. Returns `failure`, or `Unknown` if there is no
+    /// room, because a later leader could then grant another copy.
+    pub(super) fn replicate_finish(
+        &mut self,
+        request: RequestId,
+        failure: Status,
+        is_shared: bool,
+    ) -> Status {
+        let is_required = is_shared && self.format >= Format::FinishedIds;
+        if is_required && !self.leases.finish(request) { Status::Unknown } else { failure }
     }
 
     #[inline(always)]

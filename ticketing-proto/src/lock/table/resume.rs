@@ -35,18 +35,26 @@ impl<J: Journal> Table<J> {
         let status = match self.live(now, copy.request) {
             Some(Live::Hold { slot, token }) => self.resume_hold(now, acquire, copy, slot, token),
             Some(Live::Waiter(waiter)) => self.resume_waiter(now, acquire, copy, waiter),
-            None if self.finished.contains(copy.request) => Status::Finished,
+            None if self.finished.contains(copy.request)
+                || self.leases.holds().tombstones.contains(copy.request) =>
+            {
+                Status::Finished
+            }
             None if is_admitted => self.acquire_new(now, acquire, copy),
             None => Status::Busy,
         };
-        if matches!(status, Status::TimedOut | Status::Busy) {
-            self.finished.insert(copy.request);
-        }
         let status = if status == Status::Busy { self.refusal(copy.lease, status) } else { status };
         if self.notices.are_wanted() {
             self.note_resumable(connection, copy, status);
         }
-        status
+        let is_shared = copy.attempt == Resumable::SHARED_ATTEMPT;
+        match status {
+            Status::TimedOut | Status::Busy | Status::StorageFailed => {
+                self.finish(copy.request, status, is_shared)
+            }
+            Status::Finished => self.replicate_finish(copy.request, status, is_shared),
+            _ => status,
+        }
     }
 
     /// Returns the hold or waiter of `request`, after processing the deadlines that affect it.
@@ -213,13 +221,13 @@ impl<J: Journal> Table<J> {
         }
         let sites: Vec<_> = self.waiting.slots_of(waiter).map(Site::Slot).collect();
         if self.cannot_wait(acquire, &sites) {
-            self.complete_waiter(waiter, Status::Superseded);
+            self.complete_waiter(waiter, Status::Superseded, false);
             return Status::TimedOut;
         }
         let queued = self.enqueue(now, acquire, copy, &sites, Some(self.waiting.position_of(waiter)));
         // The waiter count dips here, which must neither open the gate nor stop a drain.
         let unchanged = (self.waiters.clone(), self.is_draining);
-        self.complete_waiter(waiter, Status::Superseded);
+        self.complete_waiter(waiter, Status::Superseded, false);
         let Some((_, position)) = queued else { return Status::Busy };
         (self.waiters, self.is_draining) = unchanged;
         self.statistics.resumed_waiters += 1;
@@ -237,6 +245,7 @@ impl<J: Journal> Table<J> {
             return;
         }
         let (request, state) = self.waiting.request_of(waiter).expect("the waiter is resumable");
+        let is_shared = state.attempt == Resumable::SHARED_ATTEMPT;
         let (request, lease) = (*request, self.waiting.lease_of(waiter));
         let holder = Some(Holder { request, label: state.label.as_ref(), is_resumed: state.attempt > 0 });
         let grant = match *slots {
@@ -249,7 +258,7 @@ impl<J: Journal> Table<J> {
         let completion =
             self.remove_waiter(waiter, Status::Granted { grant, queued: Duration::from_nanos(waited) });
         self.track_grant(now, completion.connection, grant);
-        let pending = Pending { completion, hold: Some((request, grant.token.value())) };
+        let pending = Pending { completion, hold: Some((request, grant.token.value())), is_shared };
         match self.record.covers(lease) {
             true => self.completions.push_back(pending),
             false => self.record.withhold(lease, pending),
@@ -259,14 +268,18 @@ impl<J: Journal> Table<J> {
     /// Fails a resumable waiter with `status`, and finishes its request.
     #[inline(never)]
     pub(super) fn fail_waiter(&mut self, waiter: u32, request: RequestId, status: Status) {
-        self.finished.insert(request);
-        self.complete_waiter(waiter, status);
+        let is_shared = self
+            .waiting
+            .request_of(waiter)
+            .is_some_and(|(_, state)| state.attempt == Resumable::SHARED_ATTEMPT);
+        let status = self.finish(request, status, is_shared);
+        self.complete_waiter(waiter, status, is_shared);
     }
 
     /// Removes a resumable waiter that was not granted, and reports `status` to its connection.
-    pub(super) fn complete_waiter(&mut self, waiter: u32, status: Status) {
+    pub(super) fn complete_waiter(&mut self, waiter: u32, status: Status, is_shared: bool) {
         let completion = self.remove_waiter(waiter, status);
-        self.completions.push_back(Pending { completion, hold: None });
+        self.completions.push_back(Pending { completion, hold: None, is_shared });
     }
 
     #[inline(always)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, Caller, Change, Completion, Grant, Holds, Horizon, Inheritance, Keys, Leader,
-    LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig, Usage,
+    Acquire, Answer, Asked, Caller, Change, Completion, Format, Grant, Holds, Horizon, Inheritance, Keys,
+    Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -167,6 +167,7 @@ impl ServerLocks {
         let kind = if is_replicated {
             let mut leader = Leader::new(now, config);
             leader.enable_extension(true);
+            leader.allow_format(Format::LATEST);
             Kind::Leader(Box::new(leader))
         } else {
             Kind::Table(Box::new(Table::new(now, config)))

@@ -1,4 +1,4 @@
-//! Format 2 of commands and holds.
+//! Formats 2 and 3 of commands and holds.
 
 use alloc::format;
 
@@ -70,6 +70,31 @@ fn holds_use_format_2_only_while_an_extended_hold_exists() {
     assert_eq!(written(&holds), sealed(&content()));
     assert_eq!(holds.apply_change(&expiry), Effect::Ended);
     assert_eq!((written(&holds)[0], holds.len()), (1, 1));
+}
+
+#[test]
+fn finished_ids_use_format_3() {
+    let finish = |number, evict| Change::Finish { request: id(number), evict };
+    let mut bytes = Vec::new();
+    finish(8, 2).write(&mut bytes);
+    assert_eq!(bytes, [&b"\x03F"[..], &id(8).expose(), &[2]].concat());
+    assert_eq!(Change::read(&mut &bytes[..]), Ok(finish(8, 2)));
+    assert_eq!(Change::read(&mut &bytes[..18]), Err(Malformed::Truncated));
+    bytes[0] = 2;
+    assert_eq!(Change::read(&mut &bytes[..]), Err(Malformed::Op { found: b'F' }));
+
+    let mut holds = Holds::read(&sealed(&content()), [3, 4]).unwrap();
+    let effects =
+        [(5, 9), (9, 0), (9, 1), (8, 1)].map(|(number, evict)| holds.apply_change(&finish(number, evict)));
+    assert_eq!(effects, [Effect::Ended, Effect::Ended, Effect::NotCurrent, Effect::Ended]);
+    let with_ids = |numbers: &[u64]| {
+        let ids: Vec<u8> = numbers.iter().flat_map(|&number| id(number).expose()).collect();
+        sealed(&[&[3], &content()[1..], &(numbers.len() as u64).to_be_bytes(), &ids].concat())
+    };
+    assert_eq!(written(&holds), with_ids(&[9, 8]));
+    assert_eq!(written(&Holds::read(&with_ids(&[9, 8]), [5, 6]).unwrap()), with_ids(&[9, 8]));
+    assert_eq!(Holds::read(&with_ids(&[9, 9]), [5, 6]).err(), Some(Malformed::RequestId));
+    assert_eq!(Holds::read(&with_ids(&[]), [5, 6]).err(), Some(Malformed::HoldKind));
 }
 
 #[test]

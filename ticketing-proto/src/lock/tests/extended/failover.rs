@@ -5,13 +5,13 @@ use alloc::collections::BTreeMap;
 use super::*;
 
 /// A replica, and when its token counter reached each value.
-struct Log {
-    holds: Holds,
+pub(super) struct Log {
+    pub(super) holds: Holds,
     applied: BTreeMap<u64, Instant>,
 }
 
 impl Log {
-    fn commit(&mut self, node: &mut Node<Leader>) -> Vec<Status> {
+    pub(super) fn commit(&mut self, node: &mut Node<Leader>) -> Vec<Status> {
         while let Some(entry) = node.locks.take_entry() {
             let mut rest = &entry[..];
             while !rest.is_empty() {
@@ -23,9 +23,10 @@ impl Log {
         node.statuses()
     }
 
-    fn elect(&self, now: Instant) -> Node<Leader> {
+    pub(super) fn elect(&self, now: Instant) -> Node<Leader> {
         let mut locks = Leader::new(now, config());
         locks.enable_extension(true);
+        locks.allow_format(Format::LATEST);
         let age = |number: Token| now.saturating_since(self.applied[&number.value()]);
         locks.lead(now, &mut Inheritance::new(now, &self.holds, age, [3, 4]));
         Node { locks, now }
@@ -33,7 +34,7 @@ impl Log {
 }
 
 /// Returns a cluster in which request 1 holds `k`.
-fn cluster() -> (Log, Node<Leader>) {
+pub(super) fn cluster() -> (Log, Node<Leader>) {
     let mut log = Log { holds: Holds::new(token(1), [5, 6]), applied: BTreeMap::new() };
     let mut node = log.elect(Instant::ORIGIN);
     assert_eq!(node.acquire(copy(1, &["k"])), None);

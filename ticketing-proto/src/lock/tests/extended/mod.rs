@@ -2,6 +2,7 @@
 
 mod encoding;
 mod failover;
+mod finishing;
 mod renewal;
 mod resume;
 
