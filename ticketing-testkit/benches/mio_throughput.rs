@@ -1,4 +1,4 @@
-//! Operations a second against the ceiling of mio, in one run.
+//! Compares the mio server's throughput with that of a lock-free echo server on mio.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench mio_throughput -- [ROUNDS [SECONDS]] [CxW...]
@@ -26,7 +26,7 @@ fn serve(ready: &Sender<SocketAddr>) -> io::Result<()> {
     server.run()
 }
 
-/// The ceiling: reads of 4 KiB, a write for each, no fairness, and no thought of a peer that does not read.
+/// Runs the echo baseline: one write per 4 KiB read, with no fairness or back-pressure.
 fn answer(ready: &Sender<SocketAddr>) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut listener = TcpListener::bind(([127, 0, 0, 1], 0).into())?;
@@ -55,7 +55,7 @@ fn answer(ready: &Sender<SocketAddr>) -> io::Result<()> {
 
 struct Peer {
     stream: TcpStream,
-    /// Until the response has come.
+    /// Decodes the handshake response. `None` once it has arrived.
     response: Option<LineDecoder>,
     decoder: Decoder<FromClient>,
     last_token: u64,

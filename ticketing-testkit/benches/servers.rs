@@ -1,13 +1,13 @@
-//! Requests a second of every server, in plain text and inside TLS 1.3, under one load, in one run.
+//! Measures the throughput of every server under the same load, with and without TLS 1.3.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench servers -- [ROUNDS [SECONDS]] [CxW...]
 //! ```
 //!
-//! With `--features smol` the row of async-std is smol's. Each server is a process of its own; the
-//! libraries' servers are this program, told so. In each round all of them take their turns, so that what else the
-//! machine does meets all alike, and the medians are compared. What counts is the ratio: the numbers move from machine
-//! to machine, and on a shared one by a tenth from run to run.
+//! With `--features smol`, the async-std row measures smol. Each server runs in its own process; for library
+//! servers, this program re-executes itself. The servers alternate within each round so that background load
+//! affects them equally. Compare the ratios of the medians, because absolute rates vary between machines and
+//! runs.
 
 use std::env;
 use std::fs;
@@ -37,13 +37,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
-/// One connection with many operations under way, many with one each, many with many.
+/// The load shapes, as (connections, operations in flight per connection).
 const SHAPES: [(usize, usize); 3] = [(1, 64), (64, 1), (64, 64)];
-/// The first one in plain text is what all are compared with.
+/// The library servers. The first, without TLS, is the baseline for all ratios.
 const LIBRARIES: [&str; 3] = ["tokio", "mio", "async-std"];
-/// What makes this program a server, of the library that is named behind it.
+/// The flag that makes this program run the server of the library named in the next argument.
 const SERVE: &str = "--serve";
-/// What a server says before its address.
+/// The text that precedes the address in a server's ready line.
 const READY: &str = ": ready on ";
 
 fn main() -> io::Result<()> {
@@ -55,7 +55,7 @@ fn main() -> io::Result<()> {
     }
 }
 
-/// Serves for ever.
+/// Runs a library's server until the process is killed.
 fn serve(library: &str, files: Option<ServerFiles>) -> io::Result<()> {
     let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
     config.tls = files.map(|files| files.read()).transpose().map_err(io::Error::other)?;
@@ -119,7 +119,7 @@ fn compare() -> io::Result<()> {
     Ok(())
 }
 
-/// Each without TLS and then with it.
+/// Starts every server twice, without and then with TLS.
 fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Process>> {
     let own = env::current_exe()?;
     let mut servers = Vec::new();
@@ -143,7 +143,7 @@ fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Process>> {
     Ok(servers)
 }
 
-/// A server that ends with the measurement.
+/// A server process that is killed on drop.
 struct Process {
     name: &'static str,
     has_tls: bool,
@@ -164,7 +164,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that is gone already is as good.
+        // The process may have exited already.
         _ = (self.child.kill(), self.child.wait());
     }
 }
@@ -178,7 +178,7 @@ fn trust(authority: &Authority) -> io::Result<Arc<ClientConfig>> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Requests a second.
+/// Returns the requests per second.
 fn measure(
     server: &Process,
     trust: &Arc<ClientConfig>,
@@ -211,11 +211,11 @@ fn median(mut rates: Vec<f64>) -> f64 {
     rates[rates.len() / 2]
 }
 
-/// A connection inside TLS.
+/// A TLS client connection.
 struct Tls {
     stream: TcpStream,
     connection: ClientConnection,
-    /// Ciphertext from the server.
+    /// The read buffer for ciphertext.
     space: Vec<u8>,
 }
 

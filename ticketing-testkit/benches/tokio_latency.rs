@@ -1,4 +1,4 @@
-//! Answers while other connections are loud, deaf, or many, against those of an idle server, in one run.
+//! Compares the tokio server's latency under load with its idle latency.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench tokio_latency

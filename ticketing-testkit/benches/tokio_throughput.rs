@@ -1,4 +1,4 @@
-//! Operations a second against the ceiling of tokio, in one run.
+//! Compares the tokio server's throughput with that of an echo server on tokio.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench tokio_throughput -- [ROUNDS [SECONDS]] [CxW...]
@@ -34,7 +34,7 @@ async fn serve(ready: &Sender<SocketAddr>) -> io::Result<()> {
     server.serve().await
 }
 
-/// The ceiling.
+/// Runs the echo baseline.
 async fn answer(ready: &Sender<SocketAddr>) -> io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let _ = ready.send(listener.local_addr()?);

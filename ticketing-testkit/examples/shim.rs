@@ -1,11 +1,11 @@
-//! A client of this workspace, as `ticketing-conformance client` wants it.
+//! Exposes an adapter's client to `ticketing-conformance client`.
 //!
 //! ```console
 //! $ cargo build -p ticketing-testkit --example shim
 //! $ ticketing-conformance client -- target/debug/examples/shim tokio
 //! ```
 //!
-//! The argument is the adapter: `tokio`, `mio` or `async-std`.
+//! The argument selects the adapter: `tokio`, `mio` or `async-std`.
 
 use std::env;
 use std::io;

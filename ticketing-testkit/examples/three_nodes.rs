@@ -22,13 +22,13 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// The greatest batch, in bytes.
+/// The maximum batch size in bytes.
 const MAX_BATCH: usize = 1 << 24;
 
-/// At this length a log begins anew.
+/// The size at which a log is truncated.
 const MAX_LOG: u64 = 1 << 26;
 
-/// What a client's task tells the leader, with the client's number.
+/// An event that a connection's task sends to the leader.
 enum Event {
     Came(OwnedWriteHalf),
     Sent(Vec<u8>),
@@ -83,7 +83,7 @@ async fn main() -> io::Result<()> {
             let Some((writer, decoder)) = clients.get_mut(&client) else { continue };
             let mut output = Vec::new();
             answer(decoder, &input, &mut last_token, &mut output)?;
-            // It may have left.
+            // The client may have disconnected.
             drop(writer.write_all(&output).await);
         }
     }
@@ -107,7 +107,7 @@ impl Log {
     }
 }
 
-/// The leader's log has a thread, which says when each batch is on disk.
+/// Spawns the leader's log writer. Returns a channel for batches, and one that signals each completed fsync.
 fn own_log(mut log: Log) -> (mpsc::Sender<Vec<u8>>, UnboundedReceiver<()>) {
     let (batches, incoming) = mpsc::channel::<Vec<u8>>();
     let (written, told) = unbounded_channel();
@@ -120,7 +120,7 @@ fn own_log(mut log: Log) -> (mpsc::Sender<Vec<u8>>, UnboundedReceiver<()>) {
     (batches, told)
 }
 
-/// A follower on a thread of its own, and the way there. It sends a byte for each batch that it has on disk.
+/// Spawns a follower thread and connects to it. The follower acknowledges each synced batch with one byte.
 async fn follower(mut log: Log) -> io::Result<TcpStream> {
     let listener = FollowerListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -148,12 +148,12 @@ struct Nodes {
     batches: mpsc::Sender<Vec<u8>>,
     written: UnboundedReceiver<()>,
     followers: [TcpStream; 2],
-    /// How many batches each does not have on disk yet, the leader first.
+    /// The number of unacknowledged batches per node, starting with the leader.
     owed: [usize; 3],
 }
 
 impl Nodes {
-    /// Until two of three have everything.
+    /// Sends `batch` to all nodes and waits until two of them have synced every batch.
     async fn replicate(&mut self, batch: Vec<u8>) -> io::Result<()> {
         let Self { batches, written, followers: [one, other], owed } = self;
         let len = u32::try_from(batch.len()).map_err(io::Error::other)?;
@@ -178,7 +178,7 @@ impl Nodes {
     }
 }
 
-/// Passes on what a client sends.
+/// Performs the handshake and forwards a client's input to the leader.
 async fn listen(
     client: usize,
     mut stream: TcpStream,

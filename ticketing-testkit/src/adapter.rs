@@ -1,4 +1,4 @@
-//! The crates whose servers and clients are tested, and a test for each.
+//! The runtime adapters under test, and a macro that runs a test on each.
 
 use std::pin::pin;
 use std::str::FromStr;
@@ -8,12 +8,12 @@ use std::thread::{self, Thread};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A crate that brings servers and clients to a runtime, or to none.
+/// A crate that provides a server and a client for one runtime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Adapter {
     Tokio,
     Mio,
-    /// With smol in its place if this crate's feature `smol` is on.
+    /// Uses smol instead if the `smol` feature is enabled.
     AsyncStd,
 }
 
@@ -38,8 +38,8 @@ impl FromStr for Adapter {
     }
 }
 
-/// Makes a test of each of these functions for each adapter, which is their argument. Behind `async` stand those that
-/// give a future: it runs on a runtime of its own, with one thread.
+/// Generates one test per adapter for each listed function, which takes the adapter as its argument. With a
+/// leading `async`, each function runs on its own single-threaded tokio runtime.
 #[macro_export]
 macro_rules! on_each_adapter {
     ($($(#[$attribute:meta])* $case:ident),+ $(,)?) => {
@@ -81,7 +81,7 @@ pub fn single_threaded() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
 }
 
-/// Does something inside a runtime of tokio's: the one that this thread is in, or else one that all others share.
+/// Runs `act` in the current tokio runtime's context, or in that of a shared runtime if there is none.
 pub(crate) fn inside<T>(act: impl FnOnce() -> T) -> T {
     static SHARED: LazyLock<Runtime> =
         LazyLock::new(|| Builder::new_multi_thread().enable_all().build().expect("a runtime"));

@@ -1,4 +1,4 @@
-//! Certificates that are made when a test runs.
+//! Test certificates generated at run time.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use rcgen::{
 use ticketing_proto::tls::rustls::time_provider::TimeProvider;
 use ticketing_proto::tls::{ClientTls, Roots, ServerTls};
 
-/// An authority that signs certificates.
+/// A test CA.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key, in PEM.
@@ -31,22 +31,22 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A client's TLS that trusts this authority alone.
+    /// Returns a client configuration that trusts only this CA.
     pub fn trust(&self, time: Arc<dyn TimeProvider>) -> ClientTls {
         ClientTls::with_roots(Roots::Pem(self.pem().as_bytes()), time).expect("an authority")
     }
 
-    /// A server's certificate for these names and addresses, valid from 1975 to 4096.
+    /// Issues a server certificate for these names and addresses, valid from 1975 to 4096.
     pub fn identity(&self, names: &[&str]) -> Identity {
         self.sign(names, |_| {})
     }
 
-    /// One that was valid until the year 2000.
+    /// Issues a server certificate that expired in 2000.
     pub fn expired(&self, names: &[&str]) -> Identity {
         self.sign(names, |params| params.not_after = date_time_ymd(2000, 1, 1))
     }
 
-    /// One that is as a server's, but for what is changed.
+    /// Issues a server certificate with the parameter changes made by `but`.
     pub fn sign(&self, names: &[&str], but: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
         let mut params = CertificateParams::new(names).expect("good names");

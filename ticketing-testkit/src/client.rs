@@ -1,4 +1,4 @@
-//! The clients of all adapters behind one face. What they do is their own: this only names it alike.
+//! A common interface that delegates to each adapter's client.
 
 use std::future::ready;
 use std::io;
@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::adapter::{Adapter, inside};
 
-/// What is under way from the call on, whether anybody polls it or not.
+/// A future for an operation that starts at the call, whether or not it is polled.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub enum Client {
     AsyncStd(ticketing_async_std::Client),
 }
 
-/// Does the same with the client of each adapter.
+/// Evaluates the same expression for any adapter's client.
 macro_rules! with_each {
     ($of:expr, $client:ident => $act:expr) => {
         match $of {
@@ -73,7 +73,7 @@ impl Client {
         }
     }
 
-    /// Without waiting for a place among those in flight. Mio's blocks, but for where there is none.
+    /// Acquires without waiting for an in-flight slot. With mio, this blocks unless the client is full.
     pub fn acquire_unless_full(
         &self,
         key: &str,
@@ -135,10 +135,10 @@ fn granted(acquiring: host::Acquiring) -> Boxed<Result<Ticket, AcquireError>> {
     Box::pin(async { acquiring.await.map(Ticket::Host) })
 }
 
-/// For calls that block.
+/// Runs a blocking call on a new thread.
 fn on_a_thread<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> Boxed<T> {
     let (sender, receiver) = oneshot::channel();
-    // Nobody may wait for it any more.
+    // The receiver may have been dropped.
     thread::spawn(move || sender.send(act()).is_ok());
     Box::pin(async { receiver.await.expect("no panic") })
 }
@@ -149,7 +149,7 @@ pub enum Ticket {
     Mio(ticketing_mio::Ticket),
 }
 
-/// Looks at the ticket of each adapter in the same way.
+/// Evaluates the same expression for any adapter's ticket.
 macro_rules! look_at {
     ($of:expr, $ticket:ident => $act:expr) => {
         match $of {
@@ -207,7 +207,7 @@ pub enum ClientBuilder {
     AsyncStd(ticketing_async_std::ClientBuilder),
 }
 
-/// Does the same with the builder of each adapter.
+/// Applies the same builder method for any adapter.
 macro_rules! build_each {
     ($of:expr, $builder:ident => $act:expr) => {
         match $of {
@@ -250,7 +250,7 @@ impl ClientBuilder {
         build_each!(self, builder => builder.first_owner(first_owner))
     }
 
-    /// Mio's blocks while it looks names up.
+    /// Sets the resolver. The mio client blocks on the returned future.
     pub fn resolver<L>(self, resolver: impl Fn(&str) -> L + Send + Sync + 'static) -> Self
     where
         L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -264,7 +264,7 @@ impl ClientBuilder {
         }
     }
 
-    /// Tokio's client runs on the runtime that this is called in, or else on one that all others share.
+    /// Builds the client. The tokio client uses the current runtime, or a shared one if there is none.
     pub fn build(self) -> io::Result<Client> {
         Ok(match self {
             Self::Tokio(builder) => Client::Tokio(inside(|| builder.build()).map_err(io::Error::other)?),

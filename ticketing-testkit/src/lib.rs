@@ -1,6 +1,6 @@
-//! What the tests, measurements and shims of all servers and clients of this workspace are made of.
+//! Shared code for the workspace's tests, benchmarks and conformance shims.
 //!
-//! It stands above the adapters, so that a test can have any two of them meet. Nothing of it is published.
+//! This unpublished crate depends on every adapter, so a test can pair any client with any server.
 #![expect(missing_docs, reason = "nobody uses it but the tests of this workspace")]
 
 pub mod adapter;

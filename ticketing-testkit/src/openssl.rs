@@ -1,4 +1,4 @@
-//! OpenSSL's command as the other side of TLS.
+//! The `openssl` command as a TLS peer.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -8,14 +8,14 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// `openssl s_server`, until this is dropped.
+/// An `openssl s_server` process that is killed on drop.
 pub struct Server {
     pub address: SocketAddr,
     _process: Ended,
 }
 
 impl Server {
-    /// One that shows the certificate in a file of PEM, on a free port.
+    /// Starts a server on a free port with the given PEM files.
     pub fn start(certificate: &Path, key: &Path) -> Self {
         let mut command = Command::new("openssl");
         command.args(["s_server", "-accept", "127.0.0.1:0", "-cert"]).arg(certificate).arg("-key").arg(key);
@@ -31,7 +31,7 @@ impl Server {
                 }
                 line.clear();
             }
-            // Whatever it says later is taken from it.
+            // Drain the remaining output so that the process never blocks.
             io::copy(&mut out, &mut io::sink())
         });
         let address = address.recv_timeout(Duration::from_secs(60)).expect("it says where it serves");
@@ -39,12 +39,12 @@ impl Server {
     }
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 pub struct Ended(pub Child);
 
 impl Ended {
     pub fn spawn(mut command: Command) -> Self {
-        // An end of its standard input would end it.
+        // Keep stdin open, because `openssl` exits at EOF.
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         Self(command.spawn().unwrap_or_else(|error| panic!("failed to start {command:?}: {error}")))
     }
@@ -52,7 +52,7 @@ impl Ended {
 
 impl Drop for Ended {
     fn drop(&mut self) {
-        // One that is gone already is as good.
+        // The process may have exited already.
         _ = (self.0.kill(), self.0.wait());
     }
 }

@@ -1,4 +1,4 @@
-//! A loop of mio's that is not the adapter's.
+//! An application-owned mio event loop, for testing the embedding API.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ pub struct Loop {
 }
 
 impl Loop {
-    /// One that takes few events at a time.
+    /// Creates a loop with a deliberately small event buffer.
     pub fn start() -> Self {
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());

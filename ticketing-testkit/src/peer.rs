@@ -1,4 +1,4 @@
-//! A peer that speaks bytes over TCP, and reads what it is told with the codec of the conformance suite.
+//! A raw TCP peer that decodes frames with the conformance suite's codec.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -9,10 +9,10 @@ use ticketing_proto::wire::auth::{self, Secret};
 
 pub use ticketing_conformance::wire::{Reply, Request, acquire, release};
 
-/// How long a test waits for what must come.
+/// The timeout for events that a test expects.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a server says.
+/// A reply or the end of the connection, as received from a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Said {
     Reply(Reply),
@@ -23,7 +23,7 @@ pub enum Said {
 }
 
 impl Said {
-    /// An `E` with this reason.
+    /// Returns an `E` reply with this reason.
     pub fn error(reason: &str) -> Self {
         Self::Reply(Reply::error(reason))
     }
@@ -41,7 +41,7 @@ impl Said {
     }
 }
 
-/// One connection, of a client to a server or of a server to a client.
+/// One end of a connection, acting as either client or server.
 #[derive(Debug)]
 pub struct Peer {
     pub stream: TcpStream,
@@ -60,7 +60,7 @@ impl Peer {
         Self { stream, decoder: Decoder::default(), is_reset: false }
     }
 
-    /// A client that has answered the challenge.
+    /// Connects and answers the challenge.
     pub fn authenticated(address: SocketAddr, secret: &Secret) -> Self {
         let mut peer = Self::connect(address);
         let nonce = peer.challenge();
@@ -68,13 +68,13 @@ impl Peer {
         peer
     }
 
-    /// Reads the challenge, and gives its nonce.
+    /// Reads the challenge and returns its nonce.
     pub fn challenge(&mut self) -> Vec<u8> {
         let line = self.line().expect("a challenge");
         line.strip_prefix(b"sha256 ").expect("the algorithm").to_vec()
     }
 
-    /// The handshake of a server that takes any response.
+    /// Performs the server side of the handshake, accepting any response.
     pub fn greet(&mut self) {
         self.challenge_client();
         self.take_response();
@@ -92,7 +92,7 @@ impl Peer {
         self.stream.write_all(bytes).unwrap();
     }
 
-    /// Says this as a server.
+    /// Sends a reply, acting as the server.
     pub fn say(&mut self, reply: &Reply) {
         self.send(&reply.encode());
     }
@@ -101,7 +101,7 @@ impl Peer {
         self.send(&acquire(wait, lease, owner, key));
     }
 
-    /// An acquire that is granted. Gives the token.
+    /// Sends an acquire, asserts that it is granted, and returns the token.
     pub fn take(&mut self, wait: u8, lease: u8, owner: u64, key: &str) -> u64 {
         self.ask(wait, lease, owner, key);
         self.granted(owner, key)
@@ -123,13 +123,14 @@ impl Peer {
         self.hear()
     }
 
-    /// Shows that the server serves this connection, and that nothing was said to it before.
+    /// Sends a sentinel request and asserts that its reply comes next, which shows that no other reply was
+    /// pending.
     pub fn sentinel(&mut self, name: &str) {
         let key = format!("sentinel-{}", name.replace(' ', "-"));
         assert_eq!(self.release(1, &key), Said::not_held(1, &key));
     }
 
-    /// The next thing that the server says.
+    /// Receives the server's next reply, EOF or reset.
     pub fn hear(&mut self) -> Said {
         match self.message() {
             Some(reply) => Said::Reply(reply),
@@ -138,7 +139,7 @@ impl Peer {
         }
     }
 
-    /// All that is said until the end.
+    /// Receives everything up to and including the EOF or reset.
     pub fn hear_all(&mut self) -> Vec<Said> {
         let mut all = vec![self.hear()];
         while !all[all.len() - 1].is_end() {
@@ -147,7 +148,7 @@ impl Peer {
         all
     }
 
-    /// The next request of a client; `None` at the end of its stream.
+    /// Receives a client's next request, or `None` at EOF.
     pub fn request(&mut self) -> Option<Request> {
         self.message()
     }
@@ -164,7 +165,7 @@ impl Peer {
         }
     }
 
-    /// A line of the handshake, without its LF; `None` at the end.
+    /// Receives a handshake line without its LF, or `None` at EOF.
     pub fn line(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(line) = self.decoder.line() {
@@ -176,7 +177,7 @@ impl Peer {
         }
     }
 
-    /// Whether any bytes came.
+    /// Reads once into the decoder. Returns `false` at EOF or on a reset.
     fn read(&mut self) -> bool {
         let mut space = [0; 16 * 1024];
         match self.stream.read(&mut space) {
@@ -196,13 +197,13 @@ impl Peer {
         self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
-    /// Ends with a reset at once, whoever still has a copy of the socket.
+    /// Resets the connection immediately, even if a forked child still has a copy of the socket.
     pub fn reset(self) {
         rustix::net::connect_unspec(&self.stream).unwrap();
     }
 }
 
-/// The line that answers a challenge.
+/// Returns the handshake response line for `nonce`.
 pub fn response(secret: &Secret, nonce: &[u8]) -> Vec<u8> {
     [auth::respond(secret, nonce).as_slice(), b"\n"].concat()
 }

@@ -1,4 +1,4 @@
-//! A port that stays the test's own while no server listens on it.
+//! Port reservations that last while no server is listening.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
@@ -8,9 +8,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::peer::PATIENCE;
 
-/// A free port of 127.0.0.1, kept by a socket that is bound to it and never listens. The system gives the port to nobody
-/// else, for listening or for connecting; whoever asks for it by its number and reuses addresses, as our servers do, may
-/// listen on it.
+/// A port on 127.0.0.1, reserved by a socket that is bound but never listens. The OS does not assign the port
+/// to other sockets, but a server can bind it explicitly with `SO_REUSEADDR`, as Ticketing's servers do.
 pub struct Port {
     address: SocketAddr,
     _keeper: Socket,
@@ -30,8 +29,10 @@ impl Port {
     }
 }
 
-/// Tries until there is something. A process that another test starts has copies of all sockets until it is executed,
-/// also of those on which a server listened that has ended: for a moment more their ports are neither free nor closed.
+/// Retries `attempt` until it returns `Some`.
+///
+/// A child forked by a concurrent test has copies of all sockets until it calls `exec`. A stopped server's
+/// port can therefore stay open for a moment.
 pub fn without_copies<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {

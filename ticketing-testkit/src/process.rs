@@ -1,4 +1,4 @@
-//! This test program once more, as a process that can be stopped and go on, or be short of something.
+//! Re-executes the test binary as a child process that a test can pause, resume or run under resource limits.
 
 use std::env;
 use std::fs;
@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use crate::adapter::Adapter;
 use crate::peer::PATIENCE;
 
-/// What a process that was started so finds in its environment.
+/// The environment variable that carries the child's argument.
 const ASKED: &str = "TICKETING_TEST_PROCESS";
 
 /// Returns the argument given to [`command`] if this is the child process, and `None` in the parent test.
@@ -21,8 +21,8 @@ pub fn asked() -> Option<String> {
     env::var(ASKED).ok()
 }
 
-/// The command that runs one test alone, whose [`asked`] gives `what`. It is the one that
-/// [`on_each_adapter`](crate::on_each_adapter) has made in `module` for the adapter.
+/// Returns a command that runs only `test`, as generated in `module` for `adapter` by
+/// [`on_each_adapter`](crate::on_each_adapter). In the child, [`asked`] returns `what`.
 pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Command {
     let (_, module) = module.split_once("::").expect("a module below the program's");
     let mut command = Command::new(env::current_exe().expect("the system knows it"));
@@ -35,7 +35,7 @@ pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Comman
     command
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(pub Child);
 
@@ -44,12 +44,12 @@ impl Process {
         Self(command.spawn().expect("it can be started"))
     }
 
-    /// What it writes.
+    /// Takes the child's stdout as lines.
     pub fn lines(&mut self) -> Lines<BufReader<ChildStdout>> {
         BufReader::new(self.0.stdout.take().expect("nobody has it yet")).lines()
     }
 
-    /// Returns when no thread of it runs any more.
+    /// Sends SIGSTOP and waits until the process has stopped.
     pub fn stop(&self) {
         self.signal(Signal::SIGSTOP);
         let start = Instant::now();
@@ -75,7 +75,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that is gone already is as good.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! The programs of this workspace that are servers, as files that can be started.
+//! Builds and locates the workspace's server binaries.
 
 use std::env;
 use std::path::PathBuf;
@@ -7,14 +7,14 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-/// A server that is a program.
+/// A server binary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Program {
     Ticketing,
     TicketingMio,
 }
 
-/// Where Cargo has put the programs.
+/// The paths of the binaries, built on first use.
 static BUILT: LazyLock<[PathBuf; 2]> = LazyLock::new(|| {
     let messages = build();
     Program::ALL.map(|program| {
@@ -29,7 +29,7 @@ static BUILT: LazyLock<[PathBuf; 2]> = LazyLock::new(|| {
 impl Program {
     pub const ALL: [Self; 2] = [Self::Ticketing, Self::TicketingMio];
 
-    /// As it calls itself where it says that it is ready.
+    /// Returns the binary's name, as printed in its ready line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ticketing => "ticketing",
@@ -37,7 +37,8 @@ impl Program {
         }
     }
 
-    /// The program, with what comes before a server's flags. The first call has Cargo build what is not up to date.
+    /// Returns a command that runs the server and is ready for its flags. The first call builds the binaries
+    /// if they are out of date.
     pub fn command(self) -> Command {
         let mut command = Command::new(&BUILT[self as usize]);
         if self == Self::Ticketing {
@@ -51,14 +52,14 @@ impl Program {
 /// every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
     let own = env::current_exe().expect("the system knows it");
-    // `target/debug/deps/name`
+    // The test binary is at `target/PROFILE/deps/NAME`.
     let profile =
         own.ancestors().nth(2).and_then(|dir| dir.file_name()?.to_str()).expect("Cargo has built it");
     let profile = if profile == "debug" { "dev" } else { profile };
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format=json", "--profile", profile]);
     cargo.args(["--workspace", "--bins", "--example=soak"]);
-    // What Cargo tells this test of its own package would have build scripts run again.
+    // Inheriting these variables would make Cargo rerun build scripts.
     for (name, _) in env::vars_os() {
         if name
             .to_str()

@@ -1,4 +1,4 @@
-//! The servers of all adapters behind one face, each in all ways to run it.
+//! A common interface to each adapter's server, in each of its execution modes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,23 +18,23 @@ use tokio::runtime::Builder;
 use crate::adapter::Adapter;
 use crate::peer::Peer;
 
-/// A way to run a server.
+/// An execution mode of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flavour {
-    /// Tokio with one thread.
+    /// Tokio's current-thread runtime.
     CurrentThread,
-    /// Tokio with several.
+    /// Tokio's multi-threaded runtime.
     MultiThread,
-    /// Mio, in the loop that the server brings.
+    /// Mio with the server's built-in event loop.
     OwnLoop,
-    /// Mio, in a loop of somebody else.
+    /// Mio embedded in an application's event loop.
     Embedded,
-    /// The server's own future on a thread, and its tasks on async-std's or smol's.
+    /// `block_on` for the server's future, and async-std's or smol's executor for its tasks.
     AsyncStd,
 }
 
 impl Adapter {
-    /// As most programs run its server.
+    /// Returns the mode that most applications use.
     pub const fn usual(self) -> Flavour {
         match self {
             Self::Tokio => Flavour::MultiThread,
@@ -43,7 +43,7 @@ impl Adapter {
         }
     }
 
-    /// All ways that it has, the one first that takes the least to run.
+    /// Returns all of the adapter's modes, cheapest first.
     pub const fn flavours(self) -> &'static [Flavour] {
         match self {
             Self::Tokio => &[Flavour::CurrentThread, Flavour::MultiThread],
@@ -53,7 +53,7 @@ impl Adapter {
     }
 }
 
-/// A server that listens and does not serve yet.
+/// A server that is bound but not yet serving.
 pub struct Prepared {
     pub addresses: Vec<SocketAddr>,
     pub others: Vec<(Wire, SocketAddr)>,
@@ -102,7 +102,7 @@ fn on_tokio(mut runtime: Builder, addresses: &[SocketAddr], config: ServerConfig
     })
 }
 
-/// Few events at a time, and more turns than are needed.
+/// Runs the server in an external loop, deliberately with a small event buffer and redundant turns.
 fn serve_embedded(server: ticketing_mio::Server) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), MioToken(3))?);
@@ -170,20 +170,20 @@ impl ServerHandle {
     }
 }
 
-/// Without a secret, and with all tokens from 1.
+/// Returns a configuration with no secret and tokens starting at 1.
 pub fn config() -> ServerConfig {
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
     ServerConfig::new(Secret::default(), tokens)
 }
 
-/// [`config`] with these limits.
+/// Returns [`config`] with its limits changed by `edit`.
 pub fn limited(edit: impl FnOnce(&mut Limits)) -> ServerConfig {
     let mut config = config();
     edit(&mut config.limits);
     config
 }
 
-/// A server on a thread of its own, which ends with the test.
+/// A server on its own thread, shut down on drop.
 #[derive(Debug)]
 pub struct Running {
     pub addresses: Vec<SocketAddr>,
@@ -196,7 +196,7 @@ const ANY_PORT: &[SocketAddr] =
     &[SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0))];
 
 impl Running {
-    /// A server with all defaults, run as usual.
+    /// Starts a server with the default configuration.
     pub fn start(adapter: Adapter) -> Self {
         Self::with(adapter, config())
     }
@@ -205,7 +205,7 @@ impl Running {
         Self::on(adapter.flavours()[0], ANY_PORT, config).unwrap()
     }
 
-    /// One of each way that the adapter has to run a server.
+    /// Starts one server in each of the adapter's modes.
     pub fn of_each_flavour(adapter: Adapter, config: impl Fn() -> ServerConfig) -> Vec<Self> {
         let start = |&flavour: &Flavour| Self::on(flavour, ANY_PORT, config()).unwrap();
         adapter.flavours().iter().map(start).collect()
@@ -220,23 +220,23 @@ impl Running {
         self.addresses[0]
     }
 
-    /// Where this wire is spoken, if the configuration says that it is.
+    /// Returns the listen address for `wire`, and panics if none is configured.
     pub fn address_of(&self, wire: Wire) -> SocketAddr {
         let found = self.others.iter().find(|(other, _)| *other == wire);
         found.map_or_else(|| panic!("{wire:?} is not among {:?}", self.others), |(_, address)| *address)
     }
 
-    /// A peer that is authenticated.
+    /// Connects an authenticated peer.
     pub fn peer(&self) -> Peer {
         Peer::authenticated(self.address(), &Secret::default())
     }
 
-    /// A peer that has not read the challenge.
+    /// Connects a peer without starting the handshake.
     pub fn stranger(&self) -> Peer {
         Peer::connect(self.address())
     }
 
-    /// Waits until the server has ended by itself.
+    /// Waits for the server to exit, without requesting a shutdown.
     pub fn join(mut self) -> io::Result<()> {
         self.thread.take().unwrap().join().unwrap()
     }
@@ -245,7 +245,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let Some(thread) = self.thread.take() else { return };
-        // The second time ends all connections at once.
+        // The second call closes all connections immediately.
         self.handle.shut_down();
         self.handle.shut_down();
         let result = thread.join();

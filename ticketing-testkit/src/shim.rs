@@ -1,5 +1,5 @@
-//! What `ticketing-conformance client` talks to, around the client of any adapter: it reads a command per line and
-//! writes an answer per line. `conformance/README.md` describes them.
+//! The conformance shim for any adapter's client. It reads one command and writes one response per line, as
+//! described in `conformance/README.md`.
 
 use std::collections::HashMap;
 use std::io::{BufRead, Write};
@@ -21,18 +21,18 @@ use ticketing_proto::wire::auth::Secret;
 use crate::adapter::{Adapter, block_on};
 use crate::client::{Boxed, Client, Ticket};
 
-/// A command that this shim cannot do.
+/// The error for a command that this shim does not support.
 #[derive(Debug)]
 pub struct NotImplemented;
 
 impl From<NotImplemented> for ExitCode {
-    /// What tells the suite that a case is not for this shim.
+    /// Returns the exit code that tells the suite to skip the case.
     fn from(_: NotImplemented) -> Self {
         Self::from(89)
     }
 }
 
-/// Executes commands until there are no more.
+/// Executes commands until EOF.
 pub fn serve(
     adapter: Adapter,
     commands: impl BufRead,
@@ -61,7 +61,7 @@ enum State {
 }
 
 impl Shim {
-    /// `None` if it is not implemented.
+    /// Executes one command, or returns `None` if it is not supported.
     fn execute(&mut self, command: &Value) -> Option<()> {
         let number = |name: &str| command.get(name).and_then(Value::as_u64);
         match command.get("do")?.as_str()? {
@@ -139,7 +139,7 @@ impl Shim {
             let waker = Waker::from(Arc::new(Unpark(thread::current())));
             loop {
                 let mut state = lock(&state);
-                // A cancel has put an end to it.
+                // The acquire was cancelled.
                 let State::Acquiring(acquiring) = &mut *state else { return };
                 if let Poll::Ready(outcome) = acquiring.as_mut().poll(&mut Context::from_waker(&waker)) {
                     let answer = with_id(id, acquired(&outcome));
@@ -166,7 +166,7 @@ fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where answers go, a line each.
+/// The shared writer for response lines.
 #[derive(Clone)]
 struct Answers(Arc<Mutex<dyn Write + Send>>);
 
@@ -177,7 +177,7 @@ impl Answers {
 
     fn say(&self, answer: &Value) {
         let mut answers = lock(&self.0);
-        // Who has gone does not want to know.
+        // The suite may have closed the pipe.
         let _ = answers.write_all(format!("{answer}\n").as_bytes()).and_then(|()| answers.flush());
     }
 }

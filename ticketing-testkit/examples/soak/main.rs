@@ -40,13 +40,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use workload::{LONGEST_LEASE, OUTCOMES, PATIENCE, RARE_OUTCOMES, World};
 
-/// Acquires of one client that are under way at once.
+/// The number of concurrent acquires per client.
 const WORKERS_PER_CLIENT: usize = 2;
-/// Workers for each key.
+/// The average number of workers per key.
 const WORKERS_PER_KEY: usize = 2;
-/// A shorter run has not warmed up in its first quarter, so that its memory tells nothing, and may miss what is rare.
+/// The minimum duration for the memory and rare-outcome checks. A shorter run does not warm up in its first
+/// quarter.
 const LONG_RUN_SECONDS: usize = 120;
-/// What the allocator may keep at most in the end, besides a tenth.
+/// The allowed memory growth, in addition to 10%.
 const MEMORY_TOLERANCE_KIB: u64 = 4096;
 
 #[derive(Parser)]
@@ -92,7 +93,7 @@ impl Options {
     }
 }
 
-/// Whether all is as it should be.
+/// Runs the soak test and returns whether it passed.
 async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> Result<bool, Box<dyn Error>> {
     let seed = options.seed.unwrap_or_else(|| fastrand::u64(..));
     let security = if options.tls { "TLS" } else { "plain" };
@@ -122,7 +123,7 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     let proofs = clients.iter().cloned().enumerate();
     let proofs = proofs.map(|(number, client)| workload::prove_liveness(Arc::clone(&world), client, number));
     finish(&world, "the client liveness check", proofs.collect()).await;
-    // What nobody could release.
+    // Let the holds that could not be released expire.
     sleep(Duration::from_secs(LONGEST_LEASE)).await;
     let witness = connect(0, server, tls)?;
     let proofs = (0..keys).map(|key| workload::prove_drained(Arc::clone(&world), witness.clone(), key));
@@ -146,7 +147,7 @@ async fn finish(world: &World, what: &str, tasks: JoinSet<()>) {
     }
 }
 
-/// So small that gates close now and then (`AD-1`), and queues are full (`AD-3`).
+/// Returns limits low enough that admission gates close (`AD-1`) and queues fill (`AD-3`) occasionally.
 fn limits(workers: usize) -> Limits {
     let workers = u32::try_from(workers).unwrap_or(u32::MAX);
     Limits { waiters: (workers / 4).max(1), waiters_per_key: (workers / 10).max(2), ..Limits::default() }
@@ -157,13 +158,14 @@ fn make_tls() -> (ServerTls, ClientTls) {
     (authority.identity(&["127.0.0.1"]).server(system_time()), authority.trust(system_time()))
 }
 
-/// A client of one adapter after the other.
+/// Creates client `number`, cycling through the adapters.
 fn connect(number: usize, address: SocketAddr, tls: Option<&ClientTls>) -> io::Result<Client> {
     let adapter = Adapter::ALL[number % Adapter::ALL.len()];
     Client::builder(adapter).address(address.to_string()).tls(tls.cloned()).build()
 }
 
-/// Has each kind of client come and go, so that what is made once is there. Gives the descriptors that are open then.
+/// Opens and closes a client of each adapter to create one-time resources. Returns the number of open file
+/// descriptors once it is stable.
 async fn rehearse(
     world: &Arc<World>,
     connect: impl Fn(usize) -> io::Result<Client>,
@@ -184,13 +186,13 @@ async fn rehearse(
     Ok(descriptors)
 }
 
-/// What has to occur in each run, and has not yet.
+/// Returns the required outcomes and faults that have not occurred yet.
 fn missing(world: &World, faults: &Tally) -> Vec<&'static str> {
     [world.outcomes.missing(&OUTCOMES), faults.missing(&proxy::faults())].concat()
 }
 
-/// Prints what happens, each second, for so many, or until everything has occurred: a busy machine needs longer for that. Gives
-/// the resident memory, in KiB, of each.
+/// Prints statistics every second for `seconds`. On a slow machine it continues, up to `LONG_RUN_SECONDS`,
+/// until every required outcome has occurred. Returns each second's resident memory in KiB.
 async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>, Box<dyn Error>> {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -215,7 +217,7 @@ async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>
     Ok(memory)
 }
 
-/// The most in the last quarter must not be above the most in the second one, but for what is tolerated.
+/// Checks that peak memory in the last quarter of the run is within tolerance of the second quarter's.
 fn judge_memory(world: &World, resident: &[u64]) {
     if resident.len() < LONG_RUN_SECONDS {
         return println!("memory check skipped: the run is shorter than {LONG_RUN_SECONDS} s");
@@ -229,7 +231,7 @@ fn judge_memory(world: &World, resident: &[u64]) {
     }
 }
 
-/// All clients are closed: there must be as many as before them.
+/// Checks that closing all clients returns the number of file descriptors to `before`.
 async fn judge_descriptors(world: &World, before: usize) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let mut after = process::descriptors()?;

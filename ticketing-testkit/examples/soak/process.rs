@@ -1,9 +1,9 @@
-//! What this process takes of the system, as Linux tells.
+//! Resource usage of this process, read from Linux's `/proc`.
 
 use std::fs;
 use std::io;
 
-/// Resident memory in KiB.
+/// Returns the resident memory in KiB.
 pub(crate) fn resident_kib() -> io::Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -11,8 +11,8 @@ pub(crate) fn resident_kib() -> io::Result<u64> {
     number.ok_or_else(|| io::Error::other("/proc/self/status does not tell VmRSS"))
 }
 
-/// Open descriptors.
+/// Returns the number of open file descriptors.
 pub(crate) fn descriptors() -> io::Result<usize> {
-    // One is that of the listing itself.
+    // Exclude the descriptor used to read the directory.
     Ok(fs::read_dir("/proc/self/fd")?.count() - 1)
 }

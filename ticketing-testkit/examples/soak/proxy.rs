@@ -1,4 +1,4 @@
-//! A TCP proxy that does to connections what networks do.
+//! A TCP proxy that injects network faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,26 +16,26 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::tally::Tally;
 
 const BUFFER: usize = 4096;
-/// A direction of a connection is left alone for so many milliseconds before its next fault.
+/// The interval between faults in each direction of a connection.
 const CALM_MILLIS: std::ops::Range<u64> = 200..20_000;
-/// Around the times after which a server gives up on a peer.
+/// The duration of a stall. The range spans the server's peer timeouts.
 const STALL_MILLIS: std::ops::Range<u64> = 100..12_000;
 const DRIP_MILLIS: std::ops::Range<u64> = 1..60;
-/// A fault strikes amid the next bytes, or after this time in silence.
+/// A due fault splits the next read, or is injected after this long without data.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// What happens to one direction of a connection.
+/// A fault in one direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Both ends lose the connection. What was under way is lost.
+    /// Closes both ends and drops the bytes in transit.
     Cut,
-    /// Both ends lose it by a reset, behind bytes that they may not have read.
+    /// Resets both ends, which may discard bytes that they have not read yet.
     Reset,
-    /// Nothing goes on for a while.
+    /// Pauses forwarding.
     Stall,
-    /// Bytes come one by one.
+    /// Forwards one byte at a time.
     Drip,
-    /// The direction ends; the other one goes on.
+    /// Closes this direction and leaves the other open.
     HalfClose,
 }
 
@@ -53,7 +53,7 @@ impl Fault {
     }
 }
 
-/// The names of all kinds of faults.
+/// Returns the name of every fault kind.
 pub(crate) fn faults() -> [&'static str; 5] {
     Fault::ALL.map(Fault::name)
 }
@@ -63,7 +63,7 @@ pub(crate) struct Proxy {
     has_faults: watch::Sender<bool>,
 }
 
-/// What all connections know.
+/// State shared by all proxied connections.
 struct Shared {
     server: SocketAddr,
     faults: Arc<Tally>,
@@ -71,7 +71,8 @@ struct Shared {
 }
 
 impl Proxy {
-    /// Begins to carry connections to the server, without faults at first. They are counted in `faults`.
+    /// Starts forwarding connections to `server`, with faults disabled. Injected faults are counted in
+    /// `faults`.
     pub(crate) async fn start(server: SocketAddr, mut chance: Rng, faults: Arc<Tally>) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
@@ -97,13 +98,13 @@ impl Proxy {
         self.address
     }
 
-    /// Begins with faults, or ends them: stalls are over then.
+    /// Enables or disables faults. Disabling them also ends the current stalls.
     pub(crate) fn set_faults(&self, has_faults: bool) {
         self.has_faults.send_replace(has_faults);
     }
 }
 
-/// A connection is over, in both directions.
+/// The reason for closing both directions of a connection.
 enum Over {
     Lost,
     Reset,
@@ -130,7 +131,7 @@ impl Shared {
         };
         if let Err(Over::Reset) = end {
             for stream in [&client, &server] {
-                // One that is gone already needs no reset.
+                // This fails only if the connection is already closed.
                 let _ = socket::reset_at_close(stream);
             }
         }
@@ -140,7 +141,7 @@ impl Shared {
         *self.has_faults.borrow()
     }
 
-    /// One direction, until it ends.
+    /// Forwards one direction until it closes.
     async fn pass(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut chance: Rng) -> Result<(), Over> {
         let mut space = [0; BUFFER];
         loop {
@@ -171,7 +172,7 @@ impl Shared {
                 Fault::Stall => {
                     let stall = Duration::from_millis(chance.u64(STALL_MILLIS));
                     let mut has_faults = self.has_faults.clone();
-                    // Whichever comes first.
+                    // The stall ends early if faults are disabled.
                     let _ = timeout(stall, has_faults.wait_for(|has_faults| !has_faults)).await;
                     to.write_all(after).await?;
                 }

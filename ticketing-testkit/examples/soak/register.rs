@@ -1,4 +1,4 @@
-//! What the locks protect: it sees from outside whether they do.
+//! The resource that the locks protect, which checks mutual exclusion independently of the server.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ticketing_tokio::{Instant, Token, now};
 
-/// One register for each key. It takes nothing with a token lower than the latest, as whatever a lock protects should
-/// (`FI-6`), and knows more than that: a ticket that is valid is the only one, and is never refused.
+/// One fenced register per key. Each checks that tokens increase (`FI-6`), that at most one ticket is valid
+/// at a time, and that a valid ticket is never fenced off.
 pub(crate) struct Registers {
     keys: Vec<Mutex<Register>>,
     overstay: Duration,
@@ -16,26 +16,26 @@ pub(crate) struct Registers {
 #[derive(Default)]
 struct Register {
     latest: Option<Token>,
-    /// Who is inside, and until when that is its right.
+    /// The current holder's token and expiry.
     inside: Option<(Token, Instant)>,
 }
 
-/// What a ticket was let do.
+/// The result of accessing a register with a ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Access {
     Granted,
-    /// The ticket is not valid any more, which its holder could know.
+    /// The ticket has expired according to its own `valid_until`.
     Late,
 }
 
-/// What must never be.
+/// A violation of mutual exclusion or token order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Violation {
-    /// Two tickets of one key are valid at once.
+    /// Two tickets for one key are valid concurrently.
     Overlap { key: usize, inside: Token, entering: Token },
-    /// A ticket has a token that is not above that of an earlier one.
+    /// A ticket's token is not greater than an earlier ticket's.
     Order { key: usize, latest: Token, entering: Token },
-    /// A later ticket has been there, while this one is valid.
+    /// A newer ticket accessed the register while this one was still valid.
     Overtaken { key: usize, latest: Token, valid: Token },
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Violation {
 }
 
 impl Registers {
-    /// With an `overstay` tickets are taken for valid that much longer than they are.
+    /// Creates registers that treat each ticket as valid for `overstay` beyond its expiry.
     pub(crate) fn new(keys: usize, overstay: Duration) -> Self {
         Self { keys: (0..keys).map(|_| Mutex::default()).collect(), overstay }
     }
@@ -81,13 +81,14 @@ impl Registers {
         })
     }
 
-    /// To be called before the ticket is released.
+    /// Records that the holder is done. Call this before releasing the ticket.
     pub(crate) fn leave(&self, key: usize, token: Token) {
         let mut register = self.keys[key].lock().unwrap_or_else(PoisonError::into_inner);
         register.inside.take_if(|&mut (inside, _)| inside == token);
     }
 
-    /// The look at the clock and the access are one step, so that whoever is granted it was valid at that moment.
+    /// Reads the clock and accesses the register under one lock, so a granted access was valid at that
+    /// instant.
     fn with(
         &self,
         key: usize,

@@ -1,4 +1,4 @@
-//! Counts by name.
+//! Named counters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ impl Tally {
         self.lock().values().sum()
     }
 
-    /// Those of the names that were never counted.
+    /// Returns the `names` that were never counted.
     pub(crate) fn missing<'a>(&self, names: &[&'a str]) -> Vec<&'a str> {
         let counts = self.lock();
         names.iter().copied().filter(|name| !counts.contains_key(name)).collect()

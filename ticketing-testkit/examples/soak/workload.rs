@@ -1,4 +1,4 @@
-//! What the clients do, and what is asked of the outcomes.
+//! The clients' workload, and the checks on its outcomes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use tokio::time::{sleep, timeout};
 use crate::register::{Access, Registers};
 use crate::tally::Tally;
 
-/// How much later than promised a call may end: the machine may be busy with other things.
+/// The time by which a call may exceed its deadline, to allow for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// In seconds.
+/// The longest lease that a worker requests, in seconds.
 pub(crate) const LONGEST_LEASE: u64 = 6;
-/// One key of so many is hot: these are asked for as often as all others together.
+/// One key in this many is hot. Half of all acquires choose among the hot keys only.
 const COLD_KEYS_PER_HOT_KEY: usize = 16;
 const MIN_WORK_BUDGET: Duration = Duration::from_millis(100);
-/// What an acquire without a wait has (`CA-6`), and a release (`CR-1`).
+/// The deadline of a zero-wait acquire (`CA-6`) and of a release (`CR-1`).
 const TRANSPORT: Duration = Duration::from_secs(5);
 const THINK_MILLIS: std::ops::Range<u64> = 0..400;
 const WORK_MILLIS: std::ops::Range<u64> = 0..20;
 const CANCEL_MILLIS: std::ops::Range<u64> = 0..1000;
 
-/// What must have occurred, or the run shows little.
+/// The outcomes that every run must produce.
 pub(crate) const OUTCOMES: [&str; 7] =
     ["granted", "timed out", "busy", "indeterminate", "cancelled", "released", "dropped"];
-/// What must have occurred besides if the run was long.
+/// The additional outcomes that a long run must produce.
 pub(crate) const RARE_OUTCOMES: [&str; 4] = ["insufficient lease", "not held", "unconfirmed", "outlived"];
 
 pub(crate) struct World {
@@ -41,7 +41,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The registers judge tickets as if they were valid for `overstay` longer.
+    /// Creates the shared state. The registers treat tickets as valid for `overstay` beyond their expiry.
     pub(crate) fn new(keys: usize, overstay: Duration) -> Self {
         Self {
             registers: Registers::new(keys, overstay),
@@ -61,7 +61,7 @@ impl World {
         self.violations.load(Ordering::Relaxed)
     }
 
-    /// Has everybody finish what is under way.
+    /// Tells the workers to stop after their current operation.
     pub(crate) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
@@ -86,7 +86,7 @@ pub(crate) fn key_name(key: usize) -> String {
     format!("soak-{key}")
 }
 
-/// Takes one lock after the other until the world ends.
+/// Acquires and releases random keys until [`World::end`] is called.
 pub(crate) async fn work(world: Arc<World>, client: Client, mut chance: Rng) {
     while !world.is_over.load(Ordering::Relaxed) {
         let key = world.pick(&mut chance);
@@ -140,7 +140,7 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
     }
 }
 
-/// Uses a ticket in one way or another. Whatever it is used for happens at the register, which judges.
+/// Uses a ticket at its register, then releases it, drops it or lets it expire first.
 async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
     let (token, valid_until) = (ticket.token(), ticket.valid_until());
     if !world.access(world.registers.enter(key, token, valid_until)) {
@@ -182,7 +182,7 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
     world.outcomes.count(outcome);
 }
 
-/// Shows that a client is of use once there are no faults: it gets a lock that nobody else wants.
+/// Checks that a client can acquire an uncontended lock while faults are disabled.
 pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: usize) {
     let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(PATIENCE).lease(2 * PATIENCE);
     match client.acquire(&format!("alone-{number}"), options).await {
@@ -191,8 +191,8 @@ pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: us
     }
 }
 
-/// Shows that a key has neither a hold nor a waiter once everybody has finished and all leases are over: it is
-/// granted at once, and after its release it is free again.
+/// Checks that `key` has no leaked hold or waiter after the workload: two successive zero-wait acquires must
+/// succeed.
 pub(crate) async fn prove_drained(world: Arc<World>, client: Client, key: usize) {
     for turn in ["before", "after"] {
         match client.acquire(&key_name(key), AcquireOptions::new(MIN_WORK_BUDGET)).await {

@@ -1,4 +1,4 @@
-//! The clients that others have published, as they are, against the servers of Ticketing: what its tests have in common.
+//! Shared helpers for testing the published third-party clients against Ticketing's servers.
 
 mod proxy;
 mod server;
@@ -8,12 +8,12 @@ use std::time::Duration;
 pub use proxy::Proxy;
 pub use server::{Kind, Server, Terms, spawn};
 
-/// What clients must know.
+/// The secret that clients authenticate with.
 pub const SECRET: &str = "the secret of these tests";
-/// What has to come comes within this time, however busy the machine is.
+/// The timeout for expected events, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Makes a test of each of these functions for each server, which is their argument.
+/// Generates one test per server kind for each listed function, which takes the kind as its argument.
 #[macro_export]
 macro_rules! on_each_server {
     ($($case:ident),+ $(,)?) => {

@@ -1,4 +1,4 @@
-//! Between a client and its server, to cut its connections.
+//! A TCP proxy for cutting a client's connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinHandle};
 
-/// Passes on what both sides say.
+/// Forwards traffic in both directions.
 pub struct Proxy {
     pub address: SocketAddr,
     passing: Arc<Mutex<Vec<AbortHandle>>>,
@@ -33,7 +33,7 @@ impl Proxy {
         Self { address, passing, accepting }
     }
 
-    /// Ends the connections that there are. New ones are served.
+    /// Closes all current connections. New ones are still accepted.
     pub fn cut(&self) {
         self.passing.lock().expect("nobody panics").drain(..).for_each(|pass| pass.abort());
     }

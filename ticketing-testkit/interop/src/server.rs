@@ -1,4 +1,4 @@
-//! The servers, behind one face.
+//! A common interface to the server binaries and libraries.
 
 use std::fs;
 use std::io::{self, BufRead as _, BufReader};
@@ -23,10 +23,10 @@ use ticketing_testkit::server::Running;
 use crate::SECRET;
 
 const ANY_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
-/// By how much V3 says `T` early, in milliseconds: a busy machine may need most of it.
+/// How many milliseconds before the end of a wait V3 sends `T`. The margin allows for a busy machine.
 const EARLY: u64 = 900;
 
-/// A server of Ticketing: a program, or a library in this process.
+/// A server implementation: a binary, or a library running in this process.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     Program(Program),
@@ -40,22 +40,22 @@ impl Kind {
     pub const ASYNC_STD: Self = Self::Library(Adapter::AsyncStd);
 }
 
-/// How a server is started.
+/// Server options.
 #[derive(Clone, Copy, Default)]
 pub struct Terms<'a> {
-    /// With it, it is inside TLS.
+    /// Enables TLS with this certificate.
     pub identity: Option<&'a Identity>,
-    /// How many may wait for a key, if that is not as usual.
+    /// Overrides the limit on waiters per key.
     pub waiters_per_key: Option<u32>,
-    /// Where it speaks V3 and T2; else on free ports.
+    /// The V3 and T2 listen addresses. Defaults to free ports.
     pub at: Option<[SocketAddr; 2]>,
 }
 
-/// A server that ends with the test.
+/// A server that stops on drop.
 pub struct Server {
-    /// Where it speaks V3.
+    /// The V3 address.
     pub v3: SocketAddr,
-    /// Where it speaks T2.
+    /// The T2 address.
     pub t2: SocketAddr,
     running: Runs,
     _files: TempDir,
@@ -67,7 +67,7 @@ enum Runs {
 }
 
 impl Server {
-    /// With [`SECRET`].
+    /// Starts a server that requires [`SECRET`].
     pub fn start(kind: Kind, terms: Terms<'_>) -> Self {
         let files = tempfile::tempdir().expect("a directory");
         let [v3, t2] = terms.at.unwrap_or([ANY_PORT; 2]);
@@ -107,7 +107,7 @@ impl Server {
                         running => Some(running.expect("it starts")),
                     }
                 };
-                // Tokio's server starts on a runtime of its own, where no other one may be.
+                // The tokio server creates its own runtime, which cannot be nested in the test's.
                 let running = thread::scope(|scope| scope.spawn(|| without_copies(start)).join());
                 let running = running.expect("it starts");
                 let [v3, t2] = [Wire::V3, Wire::T2].map(|wire| running.address_of(wire));
@@ -116,7 +116,7 @@ impl Server {
         }
     }
 
-    /// Has it shut down in good order.
+    /// Shuts the server down gracefully.
     pub fn stop(self) {
         match self.running {
             Runs::Program(mut process) => {
@@ -133,7 +133,7 @@ impl Server {
     }
 }
 
-/// Starts a server program that listens for V3 and T2, and gives where.
+/// Starts a server binary, and returns it with its V3 and T2 addresses.
 pub fn spawn(command: Command) -> (Ended, [SocketAddr; 2]) {
     let mut process = Ended::spawn(command);
     let mut line = String::new();

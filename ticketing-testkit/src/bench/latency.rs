@@ -1,7 +1,7 @@
-//! How long a request waits for its answer while other connections are loud, deaf, or many, against one on a server
-//! with nothing else to do, in one run: the same for each adapter.
+//! Measures request latency while other connections flood the server, stop reading, or connect in a burst.
 //!
-//! What counts is the ratio of the medians: the slowest of a hundred show what else the machine had to do.
+//! Compare the ratios of the medians to the idle case. The 99th percentile mostly reflects other load on the
+//! machine.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -19,14 +19,14 @@ const REQUESTS: usize = 500;
 const DEAF: usize = 50;
 const BURST: usize = 3000;
 
-/// What is asked for. Its answer has the same length.
+/// The probe request. Its reply has the same length.
 static RELEASE: LazyLock<Vec<u8>> = LazyLock::new(|| release(1, "k"));
-/// Any response will do for a server without a secret; a request is right behind it.
+/// A handshake response followed by the probe request. A server without a secret accepts any response.
 static HELLO: LazyLock<Vec<u8>> = LazyLock::new(|| [&[b'x'; auth::TEXT_LEN][..], b"\n", &RELEASE].concat());
-/// An acquire that is refused at once while the lock is held.
+/// A zero-wait acquire of a held key, which times out immediately.
 static TRY: LazyLock<Vec<u8>> = LazyLock::new(|| acquire(0, 1, 1, "hot"));
 
-/// A server that serves for ever, after it has said where it listens.
+/// A function that sends its server's address and then serves forever.
 pub type Serve = fn(&Sender<SocketAddr>) -> io::Result<()>;
 
 pub fn compare(serve: Serve) -> io::Result<()> {
@@ -74,7 +74,7 @@ fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Takes the challenge, and the answer to the request in `HELLO`.
+/// Reads the challenge and the reply to the request in `HELLO`.
 fn hear_hello(stream: &mut TcpStream) -> io::Result<()> {
     let challenge_len = auth::ALGORITHM.len() + auth::TEXT_LEN + 2;
     stream.read_exact(&mut vec![0; challenge_len + RELEASE.len()])
@@ -92,7 +92,7 @@ fn requests(stream: &mut TcpStream) -> io::Result<Vec<Duration>> {
     (0..REQUESTS).map(request).collect()
 }
 
-/// Writes the same again and again, and reads what is said, until the connection is shut down.
+/// Writes `bytes` repeatedly and discards the replies, until the connection is shut down.
 fn be_loud(stream: TcpStream, bytes: Vec<u8>) -> TcpStream {
     let [mut reader, mut writer] = [(); 2].map(|()| stream.try_clone().expect("a descriptor"));
     thread::spawn(move || while writer.write_all(&bytes).is_ok() {});
@@ -103,7 +103,7 @@ fn be_loud(stream: TcpStream, bytes: Vec<u8>) -> TcpStream {
     stream
 }
 
-/// Writes until nothing more is taken, and reads nothing.
+/// Writes requests until the socket blocks, without reading any reply.
 fn be_deaf(mut stream: TcpStream) -> io::Result<TcpStream> {
     let frames = TRY.repeat(10_000);
     stream.set_write_timeout(Some(Duration::from_millis(50)))?;
@@ -111,13 +111,13 @@ fn be_deaf(mut stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connects so often at once. How long after its connect each had its answer.
+/// Opens `count` connections concurrently. Returns each one's time from connect to first reply.
 fn burst(address: SocketAddr, count: usize) -> io::Result<Vec<Duration>> {
     let begin = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         let start = Instant::now();
-        // In progress.
+        // A non-blocking connect returns `EINPROGRESS`.
         let _ = socket.connect(&address.into());
         socket.set_nonblocking(false)?;
         Ok((start, TcpStream::from(socket)))

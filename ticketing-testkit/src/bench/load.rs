@@ -1,7 +1,7 @@
-//! The generator of load that all measurements share: operations in a closed loop, on one thread.
+//! The single-threaded, closed-loop load generator that the benchmarks share.
 //!
-//! One operation is an acquire and its release of a lock that nobody else wants, with a key of 16 bytes. `C x W` stands
-//! for C connections with W operations in flight on each.
+//! One operation acquires and releases an uncontended 16-byte key. `C x W` means C connections with W
+//! operations in flight on each.
 
 use std::io;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 
 /// A connection to a server.
 pub trait Link: Send + 'static {
-    /// All of these bytes.
+    /// Writes all of `bytes`.
     fn send(&mut self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Some bytes; none at the end of the stream.
+    /// Reads into `space`, and returns 0 at EOF.
     fn receive(&mut self, space: &mut [u8]) -> impl Future<Output = io::Result<usize>> + Send;
 }
 
@@ -36,7 +36,7 @@ impl Link for TcpStream {
     }
 }
 
-/// What was asked for on the command line: which of the shapes, as `64x1`, all by default.
+/// Returns the shapes selected on the command line (such as `64x1`), or all of them by default.
 pub fn wanted_shapes(of: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| is_shape(argument)).collect();
     let is_wanted = |(connections, depth): &(usize, usize)| {
@@ -51,8 +51,8 @@ fn is_shape(argument: &str) -> bool {
         .is_some_and(|(one, other)| one.parse::<usize>().is_ok() && other.parse::<usize>().is_ok())
 }
 
-/// What was asked for on the command line: how many rounds, and how long each is. Without `--bench` it is a test that
-/// the measurement works.
+/// Returns the number and duration of rounds from the command line. Without `--bench`, the defaults give a
+/// quick smoke test.
 pub fn rounds() -> (usize, Duration) {
     let is_bench = std::env::args().any(|argument| argument == "--bench");
     let mut numbers = std::env::args().skip(1).filter_map(|argument| argument.parse::<f64>().ok());
@@ -61,7 +61,7 @@ pub fn rounds() -> (usize, Duration) {
     (rounds.max(1), span)
 }
 
-/// Keeps these connections busy for this long. Gives how many operations have ended, and in which time.
+/// Generates load for `span`. Returns the number of completed operations and the elapsed time.
 pub async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64, Duration) {
     let is_over = Arc::new(AtomicBool::new(false));
     let mut clients = JoinSet::new();
@@ -75,7 +75,7 @@ pub async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64,
     (counts.into_iter().map(|count| count.expect("a whole run")).sum(), start.elapsed())
 }
 
-/// Comes in without a secret.
+/// Performs the handshake without a secret.
 pub async fn authenticated<L: Link>(mut link: L) -> io::Result<L> {
     let mut challenge = [0; auth::ALGORITHM.len() + 1 + auth::TEXT_LEN + 1];
     let mut len = 0;
@@ -90,7 +90,7 @@ pub async fn authenticated<L: Link>(mut link: L) -> io::Result<L> {
     Ok(link)
 }
 
-/// Keeps `depth` operations in flight until all is over. Gives how many have ended.
+/// Keeps `depth` operations in flight until `is_over` is set. Returns the number completed.
 async fn operate(
     mut link: impl Link,
     client: usize,

@@ -1,4 +1,4 @@
-//! The loads and the comparisons that measurements share.
+//! Load generators and comparisons shared by the benchmarks.
 
 pub mod latency;
 pub mod load;

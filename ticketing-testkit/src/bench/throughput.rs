@@ -1,8 +1,8 @@
-//! Operations a second against the ceiling of the same runtime, in one run: the same load for each adapter.
+//! Compares a server's throughput with the ceiling for its runtime.
 //!
-//! The ceiling is a server that reads and writes the same frames with the same codec, and knows no locks.
-//! Both run on a thread of their own, the clients on another one. The two take turns, and the medians are compared:
-//! what counts is the ratio, for the numbers move from machine to machine.
+//! The ceiling is an echo server that uses the same codec but has no lock table. Each server and the load
+//! generator has its own thread, and the servers alternate. Compare the ratio of the medians, because
+//! absolute rates vary between machines.
 
 use std::fs;
 use std::io;
@@ -17,13 +17,14 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::load;
 
-/// Connections, and operations in flight on each.
+/// The load shapes, as (connections, operations in flight per connection).
 const SHAPES: [(usize, usize); 5] = [(1, 1), (1, 64), (64, 1), (64, 64), (1, 512)];
 
-/// A server that serves for ever, after it has said where it listens.
+/// A function that sends its server's address and then serves forever.
 pub type Serve = fn(&Sender<SocketAddr>) -> io::Result<()>;
 
-/// Arguments: how many rounds, how many seconds each, and which of the shapes, as `64x1`.
+/// Runs the comparison. The command line may give the rounds, the seconds per round, and shapes such as
+/// `64x1`.
 pub fn compare(ours: Serve, ceiling: Serve) {
     let (rounds, span) = load::rounds();
     let (ours, ceiling) = (start("ours", ours), start("ceiling", ceiling));
@@ -44,7 +45,7 @@ pub fn compare(ours: Serve, ceiling: Serve) {
     }
 }
 
-/// A server in a thread of its own.
+/// A server running on a named thread.
 struct Measured {
     name: &'static str,
     address: SocketAddr,
@@ -61,14 +62,14 @@ fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
 }
 
-/// The challenge of a ceiling, which takes any response.
+/// Returns the fixed challenge of the echo server, which accepts any response.
 pub fn challenge() -> Vec<u8> {
     let mut challenge = Vec::new();
     auth::encode_challenge(&[b'x'; auth::TEXT_LEN], &mut challenge);
     challenge
 }
 
-/// Answers as a ceiling does: each acquire has its lock, each release ends one.
+/// Encodes the echo server's replies to `input`: every acquire and release succeeds.
 pub fn answer(
     decoder: &mut Decoder<FromClient>,
     mut input: &[u8],
@@ -89,7 +90,7 @@ pub fn answer(
     Ok(())
 }
 
-/// Operations a second, and the server's CPU time for a request in microseconds.
+/// Returns the operations per second, and the server's CPU time per request in microseconds.
 fn measure(server: &Measured, connections: usize, depth: usize, span: Duration) -> (f64, f64) {
     runtime().block_on(async {
         let mut links = Vec::new();
@@ -110,7 +111,7 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     load::authenticated(stream).await
 }
 
-/// How long the thread with this name was on a processor; zero where the system does not say.
+/// Returns the CPU time of the named thread, or zero if the OS does not report it.
 fn cpu_time(thread: &str) -> Duration {
     let read = || {
         let threads = fs::read_dir("/proc/self/task").ok()?;
@@ -123,7 +124,7 @@ fn cpu_time(thread: &str) -> Duration {
     read().unwrap_or_default()
 }
 
-/// Of each of the two.
+/// Returns the median of each component separately.
 fn median(mut measured: Vec<(f64, f64)>) -> (f64, f64) {
     let middle = measured.len() / 2;
     measured.sort_by(|one, other| one.0.total_cmp(&other.0));

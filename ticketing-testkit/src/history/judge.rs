@@ -1,4 +1,4 @@
-//! The judgement.
+//! The history checker.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -7,62 +7,62 @@ use super::{Operation, Outcome};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A history that a right service can have made.
+/// The summary of a valid history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Judged {
     pub operations: usize,
     pub grants: usize,
 }
 
-/// What no right service does.
+/// Behaviour that a correct lock service cannot produce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
     pub fault: Fault,
-    /// The operations that show it, the earlier one first.
+    /// The operations that demonstrate the violation, earliest first.
     pub evidence: Vec<Operation>,
 }
 
-/// Of which kind a violation is.
+/// The kind of a violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Two grants have one token.
+    /// Two grants have the same token.
     TokenTwice,
-    /// A grant has a smaller token than one that was over before it was asked for.
+    /// A grant has a smaller token than one that completed before it was requested.
     TokenNotRisen,
-    /// A key was granted while an earlier hold had neither been released nor run out.
+    /// A key was granted while an earlier hold was neither released nor expired.
     HeldTwice,
-    /// A hold was over before its lease, and nobody had released it.
+    /// A hold ended before its lease expired, without a release.
     EndedEarly,
-    /// One hold was ended by two releases, one after the other.
+    /// Two non-overlapping releases both ended the same hold.
     ReleasedTwice,
-    /// A release ended a hold that did not exist yet, or that nobody got.
+    /// A release ended a hold that had not been granted.
     NeverGranted,
-    /// An acquire timed out, and nobody can have held the key meanwhile.
+    /// An acquire timed out although the key cannot have been held during it.
     TimedOutAlone,
 }
 
-/// A grant with the earliest moment at which it can have happened.
+/// A grant and its earliest possible linearization point.
 #[derive(Clone, Copy)]
 struct Placed<'a> {
     grant: &'a Operation,
     at: u64,
 }
 
-/// A hold: from when it can have begun, when it can have ended at the earliest, and at the latest, if that is known.
+/// A hold's grant, and bounds on when it ended. `latest_end` is `u64::MAX` if unknown.
 struct Hold<'a> {
     grant: Placed<'a>,
     earliest_end: u64,
     latest_end: u64,
 }
 
-/// Whether a right lock service can have answered like this. It takes the time that sorting takes.
+/// Checks that a correct lock service could have produced `history`, in O(n log n) time.
 ///
 /// # Errors
-/// The first thing that no right service does.
+/// Returns the first violation found.
 pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
     let mut releases: HashMap<u64, Vec<&Operation>> = HashMap::new();
     let mut grants = Vec::new();
-    // From when on somebody may have got a key without knowing.
+    // The earliest indeterminate acquire of each key. From then on, the key may have an unobserved hold.
     let mut unknown: HashMap<&str, &Operation> = HashMap::new();
     for operation in history {
         match operation.outcome {
@@ -105,7 +105,7 @@ pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
         last = Some((token, placed));
     }
 
-    // What is left names tokens that nobody knows to have got.
+    // The remaining releases have tokens of no observed grant.
     for release in releases.into_values().flatten() {
         let may_be = unknown.get(&*release.key).is_some_and(|unknown| unknown.began <= release.ended);
         if matches!(release.outcome, Outcome::Released { .. }) && !may_be {
@@ -115,7 +115,7 @@ pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
     for late in history.iter().filter(|operation| operation.outcome == Outcome::TimedOut) {
         let may_be = unknown.get(&*late.key).is_some_and(|unknown| unknown.began <= late.ended);
         let of_key = holds.get(&*late.key).map_or(&[][..], Vec::as_slice);
-        // Holds follow each other, so the last one that has begun by then is the one that has ended last.
+        // A key's holds do not overlap, so only the last one that began by then matters.
         let begun = of_key.partition_point(|hold| hold.grant.at <= late.ended);
         let is_held = begun > 0 && of_key[begun - 1].latest_end >= late.began;
         if !may_be && !is_held {
@@ -125,7 +125,7 @@ pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
     Ok(Judged { operations: history.len(), grants: grants.len() })
 }
 
-/// A hold with all releases of its token.
+/// Bounds the end of a hold using all releases of its token.
 fn hold<'a>(grant: Placed<'a>, lease: u64, releases: &[&Operation]) -> Result<Hold<'a>, Violation> {
     let is_confirmed = |release: &&&Operation| matches!(release.outcome, Outcome::Released { .. });
     let at = |release: &Operation| release.began.max(grant.at);
@@ -143,7 +143,7 @@ fn hold<'a>(grant: Placed<'a>, lease: u64, releases: &[&Operation]) -> Result<Ho
                 (at(first), first.ended)
             }
             None => {
-                // The clocks of two hosts may differ by a thousandth (`CD-3`).
+                // Allow for 0.1% of clock drift between hosts (`CD-3`).
                 let run_out = grant.at + lease * (SECOND - SECOND / 1000);
                 let unconfirmed =
                     releases.iter().filter(|release| matches!(release.outcome, Outcome::Unconfirmed { .. }));

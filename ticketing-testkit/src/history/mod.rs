@@ -1,20 +1,19 @@
-//! What clients have seen of a lock service, and whether a right one can have done that.
+//! A linearizability checker for client histories of a lock service.
 //!
-//! A history is a list of [operations](Operation), each with the time of its call and of its return by one clock, or a file
-//! with one of them as JSON in each line:
+//! A history is a list of [operations](Operation), each with its call and return times on one shared clock. A
+//! history file has one JSON operation per line, in any order:
 //!
 //! ```text
-//! {"client":3,"key":"k","began":1200,"ended":1900,"outcome":"granted","lease":30,"token":17}
-//! {"client":3,"key":"k","began":2500,"ended":2700,"outcome":"released","token":17}
+//! @@
 //! ```
 //!
-//! It has to be whole for its keys: who leaves out a release, or an acquire that has ended without an answer, makes a right
-//! service look wrong. The order of the lines means nothing.
+//! The history must be complete for its keys. Omitting a release or an indeterminate acquire can make a
+//! correct service look wrong.
 //!
-//! [`judge`] looks for a moment within each operation at which it can have happened, so that all of them together are what a
-//! lock does whose holds end by their release or by time. Checkers for objects of any kind search for an order among all that there
-//! are, in time that grows exponentially, and none that was found knows of states that change by themselves. Here the tokens tell
-//! the order, of all keys together, so one pass along them takes the earliest moment for each.
+//! [`judge`] finds a linearization point within each operation such that the sequence is valid for locks that
+//! end by release or expiry. General checkers search all orders, which takes exponential time, and typically
+//! do not model expiry. Here the tokens order the grants of all keys, so one pass can assign each its
+//! earliest possible point.
 
 mod judge;
 #[cfg(test)]
@@ -26,44 +25,46 @@ use serde::{Deserialize, Serialize};
 
 pub use self::judge::{Fault, Judged, Violation, judge};
 
-/// A call of a client, from its beginning to its end.
+/// One client call, from invocation to completion.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who called: for the evidence alone.
+    /// The caller, used only in violation reports.
     pub client: u64,
     pub key: String,
-    /// When it was called, in nanoseconds, by a clock that is the same for the whole history. No byte had left before.
+    /// The call time in nanoseconds on the history's shared clock, read before any byte was sent.
     pub began: u64,
-    /// When the client knew the outcome, or gave it up.
+    /// The time at which the client learned the outcome or gave up.
     pub ended: u64,
     #[serde(flatten)]
     pub outcome: Outcome,
 }
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
-    /// An acquire got the lock, for so many seconds.
+    /// An acquire was granted with a lease in seconds.
     Granted { lease: u64, token: u64 },
-    /// The service has told an acquire that the key was held by others for as long as it was to wait.
+    /// The service reported that the key was held by others for the whole wait.
     TimedOut,
-    /// An acquire got nothing for another reason, for certain: it was turned away, or its time was over before it was sent.
+    /// An acquire definitely failed for another reason: it was rejected, or its deadline passed before it was
+    /// sent.
     Refused,
-    /// An acquire may have got the lock, at any time since its call, or not.
+    /// An acquire may have been granted at any time after its call.
     Indeterminate,
     /// A release ended the hold.
     Released { token: u64 },
-    /// The hold was over before the release. Who has sent a release twice does not know that: it may have been the first one.
+    /// The hold had ended before the release. Do not use this for a retried release, whose first attempt may
+    /// have ended the hold.
     NotHeld { token: u64 },
-    /// A release may have ended the hold, at any time since its call, or not.
+    /// A release may have ended the hold at any time after its call.
     Unconfirmed { token: u64 },
 }
 
-/// Reads a history, one operation in each line.
+/// Reads a history with one JSON operation per line.
 ///
 /// # Errors
-/// What can't be read, with its line.
+/// Returns I/O errors, and parse errors with their line number.
 pub fn read(from: impl BufRead) -> io::Result<Vec<Operation>> {
     let parse = |(number, line): (usize, io::Result<String>)| {
         serde_json::from_str(&line?)

@@ -1,10 +1,11 @@
-//! Histories that a right service can have made, each beside one that differs in little and that none can have made.
+//! Pairs of nearly identical histories, of which one is valid and the other is not.
 
 use super::{Fault, Operation, Outcome, judge, read};
 
 const MILLI: u64 = 1_000_000;
 
-/// Operations as `KEY BEGAN..ENDED OUTCOME`, times in milliseconds; leases are of 10 s.
+/// Parses comma-separated `KEY BEGAN..ENDED OUTCOME` operations. Times are in milliseconds, and leases are 10
+/// s.
 fn history(text: &str) -> Vec<Operation> {
     let operation = |(client, line): (usize, &str)| {
         let mut words = line.split_whitespace();
@@ -30,7 +31,7 @@ fn history(text: &str) -> Vec<Operation> {
 #[test]
 fn what_a_right_service_does_is_told_from_what_none_does() {
     let cases = [
-        // A key is free at the release, or at the lease's end, less a thousandth.
+        // A key becomes free at its release, or at the end of its lease minus 0.1%.
         (
             "k 0..9 granted 1, k 10..20 released 1, k 0..10 granted 2",
             "k 0..9 granted 1, k 10..20 released 1, k 0..9 granted 2",
@@ -46,26 +47,26 @@ fn what_a_right_service_does_is_told_from_what_none_does() {
             "k 0..9 granted 1, k 30..40 unconfirmed 1, k 20..29 granted 2",
             Fault::HeldTwice,
         ),
-        // A release that takes effect shows that the hold was not over.
+        // A successful release proves that the hold had not expired.
         (
             "k 0..9 granted 1, k 20000..20005 released 1, k 10..20000 granted 2",
             "k 0..9 granted 1, k 20000..20005 released 1, k 10..19999 granted 2",
             Fault::HeldTwice,
         ),
-        // The third one is free only when the second one can have been granted and released.
+        // The third grant must follow the earliest possible grant and release of the second.
         (
             "k 0..9 granted 1, k 10..20 released 1, k 5..30 granted 2, k 0..30 released 2, k 0..10 granted 3",
             "k 0..9 granted 1, k 10..20 released 1, k 5..30 granted 2, k 0..30 released 2, k 0..9 granted 3",
             Fault::HeldTwice,
         ),
-        // Tokens rise over all keys, for those that did not ask at one time.
+        // Tokens increase across all keys for acquires that do not overlap.
         (
             "a 10..20 granted 1, b 0..10 granted 2",
             "a 11..20 granted 1, b 0..10 granted 2",
             Fault::TokenNotRisen,
         ),
         ("a 0..9 granted 1, b 0..9 granted 2", "a 0..9 granted 1, b 0..9 granted 1", Fault::TokenTwice),
-        // Somebody else may have ended it, and then nobody has lost anything.
+        // An unconfirmed release may explain an early end.
         (
             "k 0..9 granted 1, k 10..30 unconfirmed 1, k 20..25 not-held 1",
             "k 0..9 granted 1, k 26..30 unconfirmed 1, k 20..25 not-held 1",
@@ -81,7 +82,7 @@ fn what_a_right_service_does_is_told_from_what_none_does() {
             "k 0..9 granted 1, k 10..20 released 1, k 21..30 released 1",
             Fault::ReleasedTwice,
         ),
-        // Who never knew of a grant may learn of it late.
+        // An indeterminate acquire may explain the release of an unknown token.
         (
             "k 0..9 indeterminate, k 20..30 released 7",
             "j 0..9 indeterminate, k 20..30 released 7",
@@ -92,7 +93,7 @@ fn what_a_right_service_does_is_told_from_what_none_does() {
             "k 10..20 granted 1, k 0..9 released 1",
             Fault::NeverGranted,
         ),
-        // A lock that nobody has is not refused.
+        // An acquire cannot time out on a free key.
         (
             "k 0..9 granted 1, k 10..20 released 1, k 20..25 timed-out",
             "k 0..9 granted 1, k 10..20 released 1, k 21..25 timed-out",
@@ -106,7 +107,7 @@ fn what_a_right_service_does_is_told_from_what_none_does() {
         ),
     ];
     for (right, wrong, fault) in cases {
-        // The order of the lines means nothing.
+        // The result must not depend on the order of the operations.
         let judged = |text| {
             let mut history = history(text);
             let forwards = judge(&history);

@@ -1,4 +1,4 @@
-//! Three nodes, and the clients that know them all: whoever leads, they find it, and no lock is lost.
+//! The published clients find the leader of a three-node cluster and keep their locks across failovers.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -11,17 +11,19 @@ use ticketing_interop::{PATIENCE, SECRET, spawn};
 use ticketing_testkit::openssl::Ended;
 use ticketing_testkit::programs::Program;
 
-/// Longer than all of it takes.
+/// Longer than the whole test.
 const LEASE: Duration = Duration::from_secs(250);
-/// Of what is soon released. A node that ends may have granted a lock and not said so: then it is free again after this.
+/// The lease of short-lived locks. If a killed node's grant is never delivered, the key is free again after
+/// this time.
 const SHORT: Duration = Duration::from_secs(20);
 const BUDGET: Duration = Duration::from_secs(1);
-/// While there is no leader, calls end without a lock.
+/// The wait of each attempt. Attempts fail while there is no leader.
 const WAIT: Duration = Duration::from_secs(5);
 
 struct Cluster {
     files: TempDir,
-    /// Each node has an address of its own, so that its ports are free: other tests use 127.0.0.1.
+    /// Each node has its own loopback address, so its fixed ports do not collide with other tests on
+    /// 127.0.0.1.
     hosts: [Ipv4Addr; 3],
     fingerprint: [u8; 32],
     nodes: Vec<Option<Ended>>,
@@ -32,7 +34,8 @@ impl Cluster {
         let files = tempfile::tempdir().unwrap();
         let [.., high, low] = std::process::id().to_be_bytes();
         let hosts = [41, 42, 43].map(|second| Ipv4Addr::new(127, second, high, low.max(1)));
-        // On a busy machine, too, a node leads until it is ended: else a release may have no answer and an effect.
+        // The long election timeout prevents spurious elections on a busy machine, which could make a release
+        // indeterminate.
         let mut file =
             "cluster = \"tests\"\nsecret-file = \"peers.secret\"\nelection-timeout = 20\n".to_owned();
         let mut named = "ticketing cluster tests\n".to_owned();
@@ -47,7 +50,7 @@ impl Cluster {
             fs::write(files.path().join(name), text).unwrap();
         }
         let mut cluster = Self { files, hosts, fingerprint: Sha256::digest(named).into(), nodes: Vec::new() };
-        // They are founded together.
+        // Start the nodes concurrently, because they bootstrap together.
         cluster.nodes = thread::scope(|scope| {
             let starting = [0, 1, 2].map(|at| {
                 scope.spawn({
@@ -74,7 +77,7 @@ impl Cluster {
     }
 }
 
-/// Asks until there is an answer that is one.
+/// Retries `ask` until it succeeds.
 async fn persist<T, E: std::fmt::Debug>(mut ask: impl AsyncFnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
@@ -115,14 +118,14 @@ async fn each_node_may_be_lost() {
         assert!(ticket.token() > last, "{} after {last}", ticket.token());
         last = ticket.token();
         assert!(ticket.release().await.unwrap());
-        // What was granted before is held all the while, for clients of both wires.
+        // The earlier holds still exclude clients of both protocols.
         let refused = v3.acquire("held-over-t2", Duration::from_secs(1), LEASE, BUDGET).await;
         assert!(refused.is_err());
         let refused = t2.acquire("held", Duration::from_secs(1), LEASE).await;
         assert!(refused.is_err());
         cluster.nodes[at] = Some(cluster.node(at));
     }
-    // After 2 s the client asks once more, and its first try may have released it by then.
+    // The client retries after 2 s, by which time its first attempt may have released the lock.
     let begun = Instant::now();
     let is_released = held.release().await.unwrap() == published_0_4::ReleaseOutcome::Released;
     assert!(is_released || begun.elapsed() >= Duration::from_secs(2));

@@ -72,7 +72,7 @@ async fn it_asks_again_while_a_queue_is_full(kind: Kind) {
         let broker = broker.clone();
         patient.spawn(async move { broker.acquire("k", FOR_EVER, LEASE).await?.release().await });
     }
-    // It may come before them, and has the place in the queue then.
+    // This acquire may take the only queue slot first, and then times out instead.
     let refused = broker.acquire("k", BRIEF, LEASE).await;
     assert!(matches!(refused, Err(TicketError::Busy | TicketError::Timeout)), "{refused:?}");
     assert!(held.release().await.unwrap());
@@ -81,7 +81,7 @@ async fn it_asks_again_while_a_queue_is_full(kind: Kind) {
     }
 }
 
-/// It never learns why.
+/// This client reports the refusal only as a timeout.
 async fn its_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.t2.to_string()];
@@ -101,7 +101,7 @@ async fn it_lives_through_a_restart(kind: Kind) {
         let broker = broker.clone();
         async move { broker.acquire("k", FOR_EVER, LEASE).await }
     });
-    // It ends without a word.
+    // Stop the server without a graceful shutdown.
     tokio::task::spawn_blocking(|| drop(server)).await.unwrap();
     let _server = Server::start(kind, terms);
     let ticket = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap();
@@ -109,7 +109,7 @@ async fn it_lives_through_a_restart(kind: Kind) {
     assert!(ticket.release().await.unwrap());
 }
 
-/// An acquire that it sends again is the same one: it does not wait behind itself, be its first grant lost or not.
+/// A resent acquire is recognised as the same request, so it does not wait behind its own lost grant.
 async fn it_keeps_its_place_when_its_connection_is_lost(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.t2).await;

@@ -56,7 +56,8 @@ async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
     assert_eq!(next.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-/// Where `T` comes at the end of the wait, the client closes the connection, with all that is under way on it.
+/// If `T` arrived only at the end of the wait, this client would close the connection and fail its other
+/// calls.
 async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
     for _ in 0..5 {
         let (_server, broker) = start(kind).await;
@@ -70,7 +71,7 @@ async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
             calls.spawn(async move { broker.acquire("k", wait, LEASE, BUDGET).await });
         }
         let hasty = hasty.join_all().await;
-        // On a machine that is late itself the client gives up before it has read the answer.
+        // On a busy machine, the client may give up before it reads the reply.
         if hasty.iter().any(|result| matches!(result, Err(TicketError::Indeterminate))) {
             continue;
         }
@@ -104,17 +105,18 @@ async fn it_is_told_that_a_queue_is_full(kind: Kind) {
 async fn what_it_has_no_use_for_is_free_again(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
-    // Not all of the lease is left when the grant arrives.
+    // The work budget equals the lease, so the grant is unusable when it arrives.
     let late = broker.acquire("late", PATIENCE, LEASE, LEASE).await;
     assert!(matches!(late, Err(TicketError::InsufficientLease)), "{:?}", late.err());
     broker.acquire("late", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
-    // Nobody listens to the answer any more.
+    // Abandon a waiting acquire.
     let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
     let given_up = broker.acquire("k", PATIENCE, LEASE, BUDGET);
     assert!(timeout(Duration::from_millis(300), given_up).await.is_err());
-    // The client ends the connection of what was given up, in its own time: before the server knows, a grant would
-    // be lost there. The one place in the queue is free again when another request has waited in it in vain.
+    // The client closes the abandoned acquire's connection asynchronously, and a grant sent before the server
+    // notices would be lost. Once another acquire times out in the only queue slot, the abandoned waiter is
+    // gone.
     loop {
         match broker.acquire("k", Duration::from_secs(1), LEASE, BUDGET).await {
             Err(TicketError::Timeout) => break,
@@ -146,18 +148,18 @@ async fn it_lives_through_a_restart(kind: Kind) {
             let broker = broker.clone();
             async move { broker.acquire("k", Duration::from_secs(250), LEASE, BUDGET).await }
         });
-        // Time for it to come there.
+        // Give the acquire time to reach the server.
         sleep(Duration::from_millis(200)).await;
         tokio::task::spawn_blocking(|| server.stop()).await.unwrap();
         let _server = Server::start(kind, terms);
         match waiting.await.unwrap() {
-            // It was told that nothing had been done, and asked again.
+            // The server reported that the acquire was not executed, and the client retried.
             Ok(ticket) => {
                 assert_eq!(old.release().await.unwrap(), ReleaseOutcome::AlreadyGoneOrNotCurrent);
                 assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
                 return;
             }
-            // It was still on its way when the server ended.
+            // The acquire was still in transit when the server stopped.
             Err(error) => assert!(matches!(error, TicketError::Indeterminate), "{error:?}"),
         }
     }
@@ -173,7 +175,7 @@ async fn it_learns_that_an_answer_is_lost(kind: Kind) {
         let broker = broker.clone();
         async move { broker.acquire("k", PATIENCE, LEASE, BUDGET).await.err() }
     });
-    // An acquire that was not sent yet is sent later.
+    // Repeat the cut, because an acquire that was still unsent moves to the next connection.
     let lost = loop {
         proxy.cut();
         if let Ok(lost) = timeout(Duration::from_millis(200), &mut waiting).await {

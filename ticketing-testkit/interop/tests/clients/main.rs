@@ -1,4 +1,4 @@
-//! Each published client against each server: every outcome that its callers can meet.
+//! Tests every outcome of each published client against each server.
 
 mod cluster;
 mod crate_0_3;
@@ -14,7 +14,7 @@ use ticketing_testkit::certificates::{Authority, Identity};
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("an authority"));
 static IDENTITY: LazyLock<Identity> = LazyLock::new(|| AUTHORITY.identity(&["127.0.0.1"]));
 
-/// An authority as a file, which clients read.
+/// Writes a CA certificate to a temporary file for clients to read.
 fn trusted(authority: &Authority) -> (TempDir, PathBuf) {
     let files = tempfile::tempdir().expect("a directory");
     let path = files.path().join("authority");

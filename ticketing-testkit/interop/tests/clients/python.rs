@@ -1,4 +1,4 @@
-//! The Python package `ticketing` 0.3.0, which speaks T2: `outcomes.py` has what it goes through.
+//! The Python package `ticketing` 0.3.0, which speaks T2. The test cases are in `outcomes.py`.
 
 use std::process::Command;
 
