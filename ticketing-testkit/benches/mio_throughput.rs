@@ -1,4 +1,4 @@
-//! Compares the mio server's throughput with that of a lock-free echo server on mio.
+//! Compares the mio server's throughput with that of an echo server on mio.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench mio_throughput -- [ROUNDS [SECONDS]] [CxW...]

@@ -67,7 +67,7 @@ fn serve(library: &str, files: Option<ServerFiles>) -> io::Result<()> {
         }
         "tokio" => serve_async::<Tokio>(library, config),
         "async-std" => serve_async::<AsyncIo>(library, config),
-        other => Err(io::Error::other(format!("no library is called {other}"))),
+        other => Err(io::Error::other(format!("unknown library: {other}"))),
     }
 }
 

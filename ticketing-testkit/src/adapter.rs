@@ -34,7 +34,7 @@ impl FromStr for Adapter {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let named = Self::ALL.into_iter().find(|adapter| adapter.name() == name);
-        named.ok_or_else(|| format!("no adapter is called {name}; there are tokio, mio and async-std"))
+        named.ok_or_else(|| format!("unknown adapter {name}; expected tokio, mio or async-std"))
     }
 }
 

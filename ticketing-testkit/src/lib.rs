@@ -1,7 +1,7 @@
 //! Shared code for the workspace's tests, benchmarks and conformance shims.
 //!
 //! This unpublished crate depends on every adapter, so a test can pair any client with any server.
-#![expect(missing_docs, reason = "nobody uses it but the tests of this workspace")]
+#![expect(missing_docs, reason = "used only by this workspace's tests")]
 
 pub mod adapter;
 pub mod bench;

@@ -34,7 +34,7 @@ impl Server {
             // Drain the remaining output so that the process never blocks.
             io::copy(&mut out, &mut io::sink())
         });
-        let address = address.recv_timeout(Duration::from_secs(60)).expect("it says where it serves");
+        let address = address.recv_timeout(Duration::from_secs(60)).expect("openssl prints its address");
         Self { address, _process: process }
     }
 }

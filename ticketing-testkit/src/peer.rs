@@ -114,7 +114,7 @@ impl Peer {
             {
                 token
             }
-            other => panic!("no grant of {expected_key} for {expected_owner}, but {other:?}"),
+            other => panic!("expected a grant of {expected_key} to {expected_owner}, got {other:?}"),
         }
     }
 
@@ -186,7 +186,7 @@ impl Peer {
                 false
             }
             read => {
-                let len = read.expect("nothing is said");
+                let len = read.expect("input before the timeout");
                 self.decoder.push(&space[..len]);
                 len > 0
             }

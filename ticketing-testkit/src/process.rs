@@ -24,8 +24,8 @@ pub fn asked() -> Option<String> {
 /// Returns a command that runs only `test`, as generated in `module` for `adapter` by
 /// [`on_each_adapter`](crate::on_each_adapter). In the child, [`asked`] returns `what`.
 pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Command {
-    let (_, module) = module.split_once("::").expect("a module below the program's");
-    let mut command = Command::new(env::current_exe().expect("the system knows it"));
+    let (_, module) = module.split_once("::").expect("a path below the crate root");
+    let mut command = Command::new(env::current_exe().expect("the path of the test binary"));
     command.args(["--exact", &format!("{module}::on_{}::{test}", adapter.name().replace('-', "_"))]);
     command
         .args(["--nocapture", "--include-ignored"])
@@ -41,12 +41,12 @@ pub struct Process(pub Child);
 
 impl Process {
     pub fn start(mut command: Command) -> Self {
-        Self(command.spawn().expect("it can be started"))
+        Self(command.spawn().expect("the process starts"))
     }
 
     /// Takes the child's stdout as lines.
     pub fn lines(&mut self) -> Lines<BufReader<ChildStdout>> {
-        BufReader::new(self.0.stdout.take().expect("nobody has it yet")).lines()
+        BufReader::new(self.0.stdout.take().expect("stdout is piped and not yet taken")).lines()
     }
 
     /// Sends SIGSTOP and waits until the process has stopped.
@@ -64,11 +64,11 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.0.id()).expect("a pid")), signal).expect("it is there");
+        kill(Pid::from_raw(i32::try_from(self.0.id()).expect("a pid")), signal).expect("the process exists");
     }
 
     fn state(&self) -> Option<char> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).expect("it is there");
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).expect("the process exists");
         stat.rsplit(')').next()?.trim_start().chars().next()
     }
 }

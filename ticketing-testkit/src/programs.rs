@@ -51,10 +51,13 @@ impl Program {
 /// Builds the binaries, which Cargo provides only to the tests of their own package. Selecting an example too gives
 /// every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
-    let own = env::current_exe().expect("the system knows it");
+    let own = env::current_exe().expect("the path of the test binary");
     // The test binary is at `target/PROFILE/deps/NAME`.
-    let profile =
-        own.ancestors().nth(2).and_then(|dir| dir.file_name()?.to_str()).expect("Cargo has built it");
+    let profile = own
+        .ancestors()
+        .nth(2)
+        .and_then(|dir| dir.file_name()?.to_str())
+        .expect("a path in Cargo's target directory");
     let profile = if profile == "debug" { "dev" } else { profile };
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format=json", "--profile", profile]);
@@ -69,7 +72,7 @@ fn build() -> Vec<Value> {
         }
     }
     cargo.current_dir(env!("CARGO_MANIFEST_DIR")).stderr(Stdio::inherit());
-    let output = cargo.output().expect("Cargo is there");
-    assert!(output.status.success(), "the programs can't be built");
+    let output = cargo.output().expect("cargo runs");
+    assert!(output.status.success(), "failed to build the binaries");
     output.stdout.split(|&byte| byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect()
 }

@@ -154,7 +154,7 @@ fn limits(workers: usize) -> Limits {
 }
 
 fn make_tls() -> (ServerTls, ClientTls) {
-    let authority = Authority::new("the authority of a soak");
+    let authority = Authority::new("soak test CA");
     (authority.identity(&["127.0.0.1"]).server(system_time()), authority.trust(system_time()))
 }
 

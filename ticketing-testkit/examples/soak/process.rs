@@ -8,7 +8,7 @@ pub(crate) fn resident_kib() -> io::Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let number = line.and_then(|line| line.trim().strip_suffix(" kB")).and_then(|text| text.parse().ok());
-    number.ok_or_else(|| io::Error::other("/proc/self/status does not tell VmRSS"))
+    number.ok_or_else(|| io::Error::other("/proc/self/status has no VmRSS field"))
 }
 
 /// Returns the number of open file descriptors.

@@ -72,7 +72,7 @@ pub async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64,
     tokio::time::sleep(span).await;
     is_over.store(true, Ordering::Relaxed);
     let counts = clients.join_all().await;
-    (counts.into_iter().map(|count| count.expect("a whole run")).sum(), start.elapsed())
+    (counts.into_iter().map(|count| count.expect("the load completes without errors")).sum(), start.elapsed())
 }
 
 /// Performs the handshake without a secret.
@@ -130,7 +130,7 @@ async fn operate(
                         acquire(slot.map_err(io::Error::other)?, key, &mut output);
                     }
                 }
-                other => return Err(io::Error::other(format!("the reply {other:?}"))),
+                other => return Err(io::Error::other(format!("unexpected reply {other:?}"))),
             }
         }
     }

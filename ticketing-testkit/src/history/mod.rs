@@ -4,7 +4,8 @@
 //! history file has one JSON operation per line, in any order:
 //!
 //! ```text
-//! @@
+//! {"client":3,"key":"k","began":1200,"ended":1900,"outcome":"granted","lease":30,"token":17}
+//! {"client":3,"key":"k","began":2500,"ended":2700,"outcome":"released","token":17}
 //! ```
 //!
 //! The history must be complete for its keys. Omitting a release or an indeterminate acquire can make a

@@ -21,7 +21,7 @@ fn history(text: &str) -> Vec<Operation> {
             "released" => Outcome::Released { token },
             "not-held" => Outcome::NotHeld { token },
             "unconfirmed" => Outcome::Unconfirmed { token },
-            other => panic!("{other:?} is no outcome"),
+            other => panic!("unknown outcome {other:?}"),
         };
         Operation { client: client as u64, key, began: time(began), ended: time(ended), outcome }
     };
@@ -29,7 +29,7 @@ fn history(text: &str) -> Vec<Operation> {
 }
 
 #[test]
-fn what_a_right_service_does_is_told_from_what_none_does() {
+fn valid_and_invalid_histories_are_distinguished() {
     let cases = [
         // A key becomes free at its release, or at the end of its lease minus 0.1%.
         (
@@ -124,7 +124,7 @@ fn what_a_right_service_does_is_told_from_what_none_does() {
 }
 
 #[test]
-fn a_file_has_an_operation_in_each_line_and_a_violation_shows_them() {
+fn json_lines_round_trip_and_violations_list_their_evidence() {
     let file = r#"{"client":3,"key":"k","began":1000000,"ended":2000000,"outcome":"granted","lease":30,"token":17}
 {"client":3,"key":"k","began":3000000,"ended":4000000,"outcome":"released","token":17}
 {"client":4,"key":"k","began":5000000,"ended":6000000,"outcome":"timed_out"}"#;

@@ -89,7 +89,7 @@ async fn persist<T, E: std::fmt::Debug>(mut ask: impl AsyncFnMut() -> Result<T, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_node_may_be_lost() {
+async fn locks_survive_the_loss_of_each_node() {
     let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let identity_fingerprint = cluster.fingerprint;
     let v3 = published_0_4::TicketBroker::builder().addrs(cluster.addresses(5226)).token(SECRET);

@@ -12,13 +12,13 @@ use tokio::time::timeout;
 use super::{AUTHORITY, IDENTITY, trusted};
 
 on_each_server! {
-    it_is_granted_locks_and_gives_them_back,
-    it_waits_as_long_as_it_says,
-    it_asks_again_while_a_queue_is_full,
-    its_wrong_secret_is_refused,
-    it_lives_through_a_restart,
-    it_keeps_its_place_when_its_connection_is_lost,
-    it_speaks_inside_tls,
+    acquires_and_releases,
+    honours_the_wait,
+    retries_while_the_queue_is_full,
+    a_wrong_secret_is_refused,
+    survives_a_restart,
+    keeps_its_place_after_a_disconnect,
+    connects_over_tls,
 }
 
 const LEASE: Duration = Duration::from_secs(250);
@@ -37,7 +37,7 @@ async fn start(kind: Kind) -> (Server, TicketBroker) {
     (server, broker)
 }
 
-async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
+async fn acquires_and_releases(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let first = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
     let other = broker.acquire("other", PATIENCE, LEASE).await.unwrap();
@@ -49,7 +49,7 @@ async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
     assert!(next.release().await.unwrap());
 }
 
-async fn it_waits_as_long_as_it_says(kind: Kind) {
+async fn honours_the_wait(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let held = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
     let mut patient = tokio::spawn({
@@ -63,7 +63,7 @@ async fn it_waits_as_long_as_it_says(kind: Kind) {
     assert!(patient.await.unwrap().unwrap().release().await.unwrap());
 }
 
-async fn it_asks_again_while_a_queue_is_full(kind: Kind) {
+async fn retries_while_the_queue_is_full(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.t2).await;
     let held = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
@@ -82,7 +82,7 @@ async fn it_asks_again_while_a_queue_is_full(kind: Kind) {
 }
 
 /// This client reports the refusal only as a timeout.
-async fn its_wrong_secret_is_refused(kind: Kind) {
+async fn a_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.t2.to_string()];
     let broker =
@@ -91,7 +91,7 @@ async fn its_wrong_secret_is_refused(kind: Kind) {
     assert!(matches!(refused, Err(TicketError::Timeout)), "{refused:?}");
 }
 
-async fn it_lives_through_a_restart(kind: Kind) {
+async fn survives_a_restart(kind: Kind) {
     let ports = [Port::reserve(), Port::reserve()];
     let terms = Terms { at: Some(ports.each_ref().map(Port::address)), ..Terms::default() };
     let server = Server::start(kind, terms);
@@ -110,7 +110,7 @@ async fn it_lives_through_a_restart(kind: Kind) {
 }
 
 /// A resent acquire is recognised as the same request, so it does not wait behind its own lost grant.
-async fn it_keeps_its_place_when_its_connection_is_lost(kind: Kind) {
+async fn keeps_its_place_after_a_disconnect(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.t2).await;
     let [holder, broker] = [connect(server.t2).await, connect(proxy.address).await];
@@ -126,7 +126,7 @@ async fn it_keeps_its_place_when_its_connection_is_lost(kind: Kind) {
     }
 }
 
-async fn it_speaks_inside_tls(kind: Kind) {
+async fn connects_over_tls(kind: Kind) {
     let server = Server::start(kind, Terms { identity: Some(&IDENTITY), ..Terms::default() });
     let (_files, path) = trusted(&AUTHORITY);
     let broker = TicketBroker::builder().addrs([server.t2.to_string()]).token(SECRET);

@@ -13,16 +13,16 @@ use tokio::time::{sleep, timeout};
 use super::{AUTHORITY, IDENTITY, trusted};
 
 on_each_server! {
-    it_is_granted_locks_and_gives_them_back,
-    its_timeouts_leave_other_calls_alone,
-    it_is_told_that_a_queue_is_full,
-    what_it_has_no_use_for_is_free_again,
-    its_wrong_secret_is_refused,
-    it_lives_through_a_restart,
-    it_learns_that_an_answer_is_lost,
-    it_releases_over_another_connection,
-    it_locks_several_keys_together,
-    it_speaks_inside_tls,
+    acquires_and_releases,
+    a_timeout_does_not_affect_other_calls,
+    a_full_queue_is_reported,
+    unwanted_grants_are_released,
+    a_wrong_secret_is_refused,
+    survives_a_restart,
+    a_lost_reply_is_indeterminate,
+    releases_on_another_connection,
+    acquires_several_keys_atomically,
+    connects_over_tls,
 }
 
 const LEASE: Duration = Duration::from_secs(250);
@@ -40,7 +40,7 @@ async fn start(kind: Kind) -> (Server, TicketBroker) {
     (server, broker)
 }
 
-async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
+async fn acquires_and_releases(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let first = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
     let other = broker.acquire("other", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -58,7 +58,7 @@ async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
 
 /// If `T` arrived only at the end of the wait, this client would close the connection and fail its other
 /// calls.
-async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
+async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
     for _ in 0..5 {
         let (_server, broker) = start(kind).await;
         let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -87,7 +87,7 @@ async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
     panic!("it never reads an answer in time");
 }
 
-async fn it_is_told_that_a_queue_is_full(kind: Kind) {
+async fn a_full_queue_is_reported(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
     let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -102,7 +102,7 @@ async fn it_is_told_that_a_queue_is_full(kind: Kind) {
     waiting.join_next().await.unwrap().unwrap().unwrap().release().await.unwrap();
 }
 
-async fn what_it_has_no_use_for_is_free_again(kind: Kind) {
+async fn unwanted_grants_are_released(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
     // The work budget equals the lease, so the grant is unusable when it arrives.
@@ -128,7 +128,7 @@ async fn what_it_has_no_use_for_is_free_again(kind: Kind) {
     broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
-async fn its_wrong_secret_is_refused(kind: Kind) {
+async fn a_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.v3.to_string()];
     let broker =
@@ -137,7 +137,7 @@ async fn its_wrong_secret_is_refused(kind: Kind) {
     assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
 }
 
-async fn it_lives_through_a_restart(kind: Kind) {
+async fn survives_a_restart(kind: Kind) {
     let ports = [Port::reserve(), Port::reserve()];
     let terms = Terms { at: Some(ports.each_ref().map(Port::address)), ..Terms::default() };
     for _ in 0..5 {
@@ -166,7 +166,7 @@ async fn it_lives_through_a_restart(kind: Kind) {
     panic!("it is never told");
 }
 
-async fn it_learns_that_an_answer_is_lost(kind: Kind) {
+async fn a_lost_reply_is_indeterminate(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let [holder, broker] = [connect(server.v3).await, connect(proxy.address).await];
@@ -187,7 +187,7 @@ async fn it_learns_that_an_answer_is_lost(kind: Kind) {
     holder.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
-async fn it_releases_over_another_connection(kind: Kind) {
+async fn releases_on_another_connection(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let broker = connect(proxy.address).await;
@@ -196,7 +196,7 @@ async fn it_releases_over_another_connection(kind: Kind) {
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-async fn it_locks_several_keys_together(kind: Kind) {
+async fn acquires_several_keys_atomically(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let first = broker.acquire_set(&["b", "a", "b"], PATIENCE, LEASE, BUDGET).await.unwrap();
     assert_eq!(first.keys().collect::<Vec<_>>(), ["a", "b"]);
@@ -217,7 +217,7 @@ async fn it_locks_several_keys_together(kind: Kind) {
     assert_eq!(second.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-async fn it_speaks_inside_tls(kind: Kind) {
+async fn connects_over_tls(kind: Kind) {
     let server = Server::start(kind, Terms { identity: Some(&IDENTITY), ..Terms::default() });
     let connect = |authority: &Authority| {
         let (_files, path) = trusted(authority);

@@ -7,15 +7,15 @@ use ticketing_interop::{Kind, SECRET, Server, Terms, on_each_server};
 use super::{AUTHORITY, IDENTITY, trusted};
 
 on_each_server! {
-    its_blocking_and_its_async_calls_end_as_they_should,
-    it_speaks_inside_tls,
+    blocking_and_async_calls_return_the_expected_outcomes,
+    connects_over_tls,
 }
 
-async fn its_blocking_and_its_async_calls_end_as_they_should(kind: Kind) {
+async fn blocking_and_async_calls_return_the_expected_outcomes(kind: Kind) {
     run(&Server::start(kind, Terms::default()), &[]);
 }
 
-async fn it_speaks_inside_tls(kind: Kind) {
+async fn connects_over_tls(kind: Kind) {
     let (_files, path) = trusted(&AUTHORITY);
     let server = Server::start(kind, Terms { identity: Some(&IDENTITY), ..Terms::default() });
     run(&server, &[path.to_str().unwrap()]);
