@@ -1,4 +1,5 @@
-//! What loud and deaf connections do to the others, on one thread. It is a program of its own, as it is loud.
+//! Fairness of a single-threaded server when some connections flood it or stop reading. This is a separate
+//! test binary because it saturates the CPU.
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
@@ -18,10 +19,10 @@ on_each_adapter! {
     saturated_connections_do_not_stall,
 }
 
-/// A connection that writes the same bytes again and again, and reads what is said.
+/// A connection that repeatedly writes the same bytes and discards the replies.
 struct Loud {
     is_over: Arc<AtomicBool>,
-    /// How often it has written them.
+    /// The number of completed writes.
     written: Arc<AtomicUsize>,
     threads: [JoinHandle<()>; 2],
 }
@@ -60,7 +61,7 @@ fn loud_connections_starve_nobody(adapter: Adapter) {
     let loud = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Loud::start(&server, bytes));
     let written = || loud.each_ref().map(|one| one.written.load(Ordering::Relaxed));
 
-    // Whoever were starved would never be answered.
+    // A starved connection would never get its reply.
     let (mut holder, mut waiter, mut quiet) = (server.peer(), server.peer(), server.peer());
     let before = written();
     for round in 1..=2 {
@@ -97,12 +98,12 @@ fn deaf_connections_delay_nobody(adapter: Adapter) {
     }
 }
 
-/// N17: both directions are full, on many connections, and each goes on.
+/// N17: many connections keep making progress while both directions are full.
 fn saturated_connections_do_not_stall(adapter: Adapter) {
     const CONNECTIONS: usize = 50;
     const ENOUGH: usize = 200_000;
     let server = Running::start(adapter);
-    // As many of them as have read enough. All go on until all have.
+    // The number of connections that have read `ENOUGH`. All continue until every one has.
     let satisfied = AtomicUsize::new(0);
     let clients: Vec<Peer> = (0..CONNECTIONS).map(|_| server.peer()).collect();
     thread::scope(|scope| {
@@ -112,7 +113,7 @@ fn saturated_connections_do_not_stall(adapter: Adapter) {
             let (mut reader, mut writer) = (client.stream.try_clone().unwrap(), client.stream);
             scope.spawn(move || {
                 let frames = release(1, "saturated").repeat(100);
-                // It fails when its reader is done.
+                // The write fails once the reader shuts the socket down.
                 while writer.write_all(&frames).is_ok() {}
             });
             scope.spawn(move || {

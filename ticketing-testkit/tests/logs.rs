@@ -1,4 +1,4 @@
-//! What is logged, how often, and what never is. The log is the process's, so the tests take turns.
+//! Log contents, rate limits and redaction. The subscriber is global, so the tests run one at a time.
 
 use std::io;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -23,7 +23,7 @@ on_each_adapter! {
 
 const SECRET: &str = "correct-horse-battery";
 
-/// A log that can be read.
+/// An in-memory log.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -109,7 +109,7 @@ fn faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adap
         responses.push(String::from_utf8(wrong).unwrap().trim_end().to_owned());
     }
     let seconds = start.elapsed().as_secs() + 1;
-    // A key that would move the cursor, and many frames that are refused.
+    // Send a key with terminal control characters, then many invalid frames.
     let mut client = Peer::connect(address);
     let nonce = client.challenge();
     let good = response(&Secret::new(SECRET.as_bytes()), &nonce);
@@ -129,7 +129,7 @@ fn faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adap
     assert!(strangers.iter().any(|stranger| failures[0].contains(stranger)), "{text}");
     assert!(failures.len() as u64 <= 10 * (seconds + 1), "{} lines in {seconds} s", failures.len());
     assert!(!text.contains(SECRET) && !text.contains('\u{1b}') && !text.contains('\u{202e}'), "{text}");
-    // Keys are told where each lock is, and nowhere else.
+    // Keys appear only in the debug-level lines about individual locks.
     let with_key: Vec<&str> = text.lines().filter(|line| line.contains("evil")).collect();
     assert!(!with_key.is_empty() && with_key.iter().all(|line| line.contains(" DEBUG ")), "{text}");
     assert!(with_key[0].contains(r#"key="evil\u{1b}[2J\r\u{2028}\u{202e}""#), "{text}");

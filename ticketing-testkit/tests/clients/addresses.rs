@@ -1,4 +1,4 @@
-//! Names, and addresses that can't be reached.
+//! Name resolution and unreachable addresses.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -31,7 +31,7 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// C13: `::1` refuses.
+/// C13: `::1` refuses the connection.
 async fn a_refused_address_is_followed_by_the_next_one(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let addresses = [SocketAddr::from((Ipv6Addr::LOCALHOST, server.port())), local(server.port())];
@@ -46,7 +46,7 @@ async fn a_refused_address_is_followed_by_the_next_one(adapter: Adapter) {
     drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
 }
 
-/// C13: an address that takes no notice has 3 s.
+/// C13: an unresponsive address is given 3 s.
 #[cfg(target_os = "linux")]
 async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
@@ -62,7 +62,8 @@ async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
     assert_took(began, Duration::from_millis(2900));
 }
 
-/// An address that answers no SYN: its queue is full, and nobody accepts. For as long as the sockets are kept.
+/// Returns an address that drops SYNs because its accept queue is full. It does so until the sockets are
+/// dropped.
 #[cfg(target_os = "linux")]
 fn black_hole() -> (SocketAddr, Vec<Socket>) {
     let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
@@ -73,14 +74,14 @@ fn black_hole() -> (SocketAddr, Vec<Socket>) {
     for _ in 0..3 {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         socket.set_nonblocking(true).expect("a socket");
-        // In progress; one or two of them get through.
+        // The connect is non-blocking. One or two of these fill the queue.
         let _ = socket.connect(&address);
         sockets.push(socket);
     }
     (address.as_socket().expect("it is IPv4"), sockets)
 }
 
-/// A proxy without a server behind it, and a node that does not lead.
+/// The first address is a proxy without a backend, or a node that is not the leader.
 async fn an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one(adapter: Adapter) {
     for does_greet in [false, true] {
         let (useless, server) = (Scripted::bind(adapter).await, Automatic::start(adapter).await);
@@ -134,7 +135,7 @@ async fn names_are_resolved_anew_at_each_connect(adapter: Adapter) {
     let peers = (old.accept_greeted().await, old.accept_greeted().await);
     let _late = old;
     drop(peers);
-    // An acquire that goes out before the client has noticed would be lost with its connection.
+    // Wait for the client to notice, or the acquire could be lost on a closed connection.
     soon(async {
         while client.is_ready() {
             tokio::task::yield_now().await;

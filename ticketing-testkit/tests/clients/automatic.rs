@@ -1,4 +1,4 @@
-//! A server that grants whatever is asked, and keeps a ledger of it.
+//! A mock server that grants every acquire and records it in a ledger.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,23 +12,23 @@ use tokio::task::JoinSet;
 
 use super::scripted::{Peer, Scripted, key_of};
 
-/// What the server did.
+/// A record of the server's activity.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Ledger {
-    /// Connections that are open now.
+    /// The number of open connections.
     pub(crate) open: usize,
     pub(crate) acquires: usize,
     pub(crate) releases: usize,
-    /// Granted and not released yet.
+    /// The key of each token that is granted and not yet released.
     pub(crate) live: BTreeMap<u64, String>,
 }
 
-/// How long it takes for something, by a number that is another one each time.
+/// Returns the delay of a challenge or reply, given a number that differs for each.
 pub(crate) type Pace = fn(u64) -> Duration;
 
 #[derive(Clone)]
 pub(crate) struct Automatic {
-    /// Whose clients it makes.
+    /// The adapter that `client` uses.
     adapter: Adapter,
     port: u16,
     ledger: Arc<Mutex<Ledger>>,
@@ -36,12 +36,12 @@ pub(crate) struct Automatic {
 }
 
 impl Automatic {
-    /// Serves at once.
+    /// Starts a server without delays.
     pub(crate) async fn start(adapter: Adapter) -> Self {
         Self::start_at(adapter, |_| Duration::ZERO).await
     }
 
-    /// Serves at this pace: each challenge and each reply takes its time.
+    /// Starts a server that delays each challenge and reply by `pace`.
     pub(crate) async fn start_at(adapter: Adapter, pace: Pace) -> Self {
         let scripted = Scripted::bind(adapter).await;
         let server = Self {
@@ -66,12 +66,12 @@ impl Automatic {
         self.ledger.lock().expect("no test panics with it").clone()
     }
 
-    /// It neither reads nor writes until it is told otherwise.
+    /// Suspends or resumes all reading and writing.
     pub(crate) fn freeze(&self, is_frozen: bool) {
         self.frozen.send_replace(is_frozen);
     }
 
-    /// Until the ledger shows it.
+    /// Waits until the ledger satisfies `shows`.
     pub(crate) async fn wait_for(&self, shows: impl Fn(&Ledger) -> bool) {
         while !shows(&self.ledger()) {
             tokio::task::yield_now().await;
@@ -137,7 +137,7 @@ impl Automatic {
     }
 }
 
-/// Counts a connection as open while it is kept.
+/// A guard that counts a connection as open.
 struct Open<'a>(&'a Automatic);
 
 impl<'a> Open<'a> {

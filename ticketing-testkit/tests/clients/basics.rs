@@ -1,4 +1,4 @@
-//! What a client does when nothing goes wrong, and how it is refused.
+//! Basic client behaviour and errors.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -95,14 +95,14 @@ async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
     assert_eq!(soon(waiting).await, Err(ClientClosed));
 }
 
-/// CC-6, CR-3: a grant that has come before the close, and that nobody has fetched, is served by it.
+/// CC-6, CR-3: a grant that arrived before the close can still be claimed, and is released otherwise.
 async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
     for is_fetched in [true, false] {
         let scripted = Scripted::bind(adapter).await;
         let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
         let granted = client.acquire("k", OPTIONS);
         peer.grant_next("k", 7).await;
-        // It has been read once the one behind it has come.
+        // Once the sentinel's grant arrives, the first grant has been read.
         let sentinel = client.acquire("sentinel", OPTIONS);
         peer.grant_next("sentinel", 8).await;
         let releasing = soon(sentinel).await.expect("it is granted").release();
@@ -122,7 +122,7 @@ async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
     }
 }
 
-/// The last handle of a client closes it, and what it left to release goes out first.
+/// Dropping the last handle closes the client after its pending releases are sent.
 async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -138,14 +138,14 @@ async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
     }
 }
 
-/// TR-11: the system probes the client's idle connections.
+/// TR-11
 #[cfg(target_os = "linux")]
 async fn idle_connections_are_probed(adapter: Adapter) {
     const KEEPALIVE: &str = "02:";
     let scripted = Scripted::bind(adapter).await;
     let (_client, _usable, _silent) = scripted.one(scripted.client()).await;
     let remote = format!("0100007F:{:04X}", scripted.port());
-    // The clock of the response's acknowledgement comes first.
+    // The retransmission timer runs first, until the handshake response is acknowledged.
     soon(async {
         loop {
             let table = std::fs::read_to_string("/proc/self/net/tcp").expect("Linux has it");
@@ -163,7 +163,7 @@ async fn idle_connections_are_probed(adapter: Adapter) {
     .await;
 }
 
-/// More than the sockets hold, with the other side not reading yet: short writes, and waiting for room.
+/// Overfills the socket buffers while the server is not reading, which causes short and blocked writes.
 async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     // 4.4 MB, more than Linux buffers for a sender.
     const COUNT: usize = 32_000;
@@ -172,7 +172,7 @@ async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     let key = |number: usize| format!("{number:0>128}");
     let options = OPTIONS.wait(Duration::from_secs(255));
     let acquiring: Vec<_> = (0..COUNT).map(|number| client.acquire(&key(number), options)).collect();
-    // The client's task writes until nothing more fits.
+    // Let the client's task write until the socket blocks.
     for _ in 0..1000 {
         tokio::task::yield_now().await;
     }
@@ -183,7 +183,7 @@ async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     drop(acquiring);
 }
 
-/// CA-12: who says nothing of grace has 1 s, so that an ordinary timeout is a certain one.
+/// CA-12: the default grace makes an ordinary timeout definite.
 async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -194,7 +194,7 @@ async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
     assert_took(began, Duration::from_secs(6));
 }
 
-/// CA-7: the grant came in time, but its caller does not come for it until the deadline is over.
+/// CA-7: the grant arrives in time, but the caller polls it only after the deadline.
 async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -206,7 +206,7 @@ async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
     assert_eq!(soon(slow).await.expect_err("too late"), AcquireError::Indeterminate);
 }
 
-/// What the server had sent before it broke the connection is used (`CA-9`).
+/// `CA-9`
 async fn answers_before_a_reset_are_used(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;

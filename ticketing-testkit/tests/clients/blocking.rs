@@ -1,4 +1,4 @@
-//! The calls of `ticketing-mio` that block.
+//! The blocking API of `ticketing-mio`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use ticketing_mio::{
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
-/// A client of a server that ends with the process.
+/// Returns a client of a server that runs until the process exits.
 fn client() -> Client {
     let config = ServerConfig::new(Secret::default(), fresh_tokens().expect("a clock"));
     let server = Server::bind("127.0.0.1:0", config).expect("loopback is there");
@@ -48,7 +48,7 @@ fn a_ticket_that_is_dropped_is_released() {
     let held = client.acquire("k", AcquireOptions::new(Duration::ZERO)).expect_err("it is held");
     assert_eq!(held, AcquireError::Timeout { unreached: None });
     drop(ticket);
-    // Its lease of 30 s outlasts this one's wait.
+    // The 30 s lease is longer than this wait, so only a release can free the key in time.
     drop(client.acquire("k", OPTIONS).expect("it is free"));
 }
 

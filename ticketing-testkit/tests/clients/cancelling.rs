@@ -1,4 +1,4 @@
-//! Acquires whose callers go away.
+//! Cancelled acquires.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ on_each_adapter! {
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(60));
 
-/// Numbers that follow no pattern, the same in each run.
+/// A deterministic pseudo-random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -58,13 +58,13 @@ async fn a_cancelled_acquire_leaves_its_connection_to_the_next_one(adapter: Adap
     assert!(ledger.live.is_empty(), "ghosts are held: {:?}", ledger.live);
 }
 
-/// A future that was granted and is dropped instead of polled gives the lock back.
+/// Dropping a future whose grant has arrived releases the lock.
 async fn a_grant_that_nobody_comes_for_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let granted = client.acquire("k", OPTIONS);
     peer.grant_next("k", 7).await;
-    // Its grant has been read once the one behind it has come.
+    // Once the sentinel's grant arrives, the first grant has been read.
     let sentinel = client.acquire("sentinel", OPTIONS);
     peer.grant_next("sentinel", 8).await;
     let _held = soon(sentinel).await.expect("it is granted");
@@ -75,7 +75,7 @@ async fn a_grant_that_nobody_comes_for_is_released(adapter: Adapter) {
 /// C18
 async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapter) {
     const CLIENTS: usize = 20;
-    // Every challenge and some replies take a while: cancels fall before, between and behind them.
+    // Delay challenges and some replies, so that cancels fall before, between and after them.
     let pace = |number: u64| match number {
         0..1000 => Duration::from_millis(number % 4),
         _ => Duration::from_millis(u64::from((number / 1000).is_multiple_of(10))),
@@ -91,7 +91,7 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
                 for _ in 0..dice.below(40) {
                     tokio::task::yield_now().await;
                 }
-                // Some are cancelled once they may have been sent, and some not at all.
+                // Cancel some acquires after they may have been sent, and let others complete.
                 match dice.below(10) {
                     0 => tokio::time::sleep(Duration::from_millis(1)).await,
                     1..4 => std::future::pending().await,
@@ -102,13 +102,14 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
                 outcome = acquiring => drop(outcome.expect("it is granted")),
                 () = cancelled => {}
             }
-            // Two; one of the client before may come out of the backlog only now, and then ends.
+            // A client has two connections. One from the previous client may be accepted late, and then
+            // closes.
             soon(server.wait_for(|ledger| ledger.open <= 2)).await;
         }
         soon(client.close()).await;
         soon(server.wait_for(|ledger| ledger.open == 0)).await;
     }
-    // The client's task ends with it, and the server's with its connections.
+    // Both the client's task and the server's connection tasks must exit.
     soon(async {
         while Handle::current().metrics().num_alive_tasks() > tasks {
             tokio::task::yield_now().await;
@@ -120,19 +121,19 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
     assert!(ledger.live.is_empty(), "{:?}", ledger.live);
 }
 
-/// OP-7: a server that was frozen executes what it finds when it goes on. The write of a grant has to fail then, for that is
-/// taken back: nobody would release it.
+/// OP-7: a frozen server executes its buffered requests when it resumes. Its write of the grant must fail so
+/// that it revokes the grant, which no client would release.
 async fn nothing_is_granted_over_a_connection_that_was_given_up(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut frozen, mut other) = scripted.one(scripted.client()).await;
-    // Long enough for a busy machine to send it.
+    // The wait is long enough for a busy machine to send the request.
     let options = OPTIONS.wait(Duration::from_secs(5)).response_grace(Duration::ZERO);
     let overdue = client.acquire("k", options);
     let asked = frozen.next().await.expect("an acquire");
-    // Otherwise it would be made anew, too.
+    // Complete this handshake, or the client would replace this connection too.
     other.greet().await;
     assert_eq!(soon(overdue).await.expect_err("no answer"), AcquireError::Indeterminate);
-    // It is made when the overdue one is closed.
+    // The client reconnects once it has closed the overdue connection.
     let _next = scripted.accept().await;
     frozen.try_grant(&asked, 7).await.expect_err("nobody is there");
 }

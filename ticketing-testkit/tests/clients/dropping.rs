@@ -1,4 +1,4 @@
-//! Tickets and clients that are dropped wherever they may be.
+//! Dropping tickets and clients in any context.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -60,7 +60,7 @@ async fn a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics(adapt
     peer.confirm_next("aborted", 4).await;
 }
 
-/// C20: the server does not answer, so whatever waited for it would wait for 5 s, a release's time.
+/// C20: the server does not reply, so a destructor that waited would take the 5 s release timeout.
 async fn destructors_wait_for_nothing(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -74,7 +74,7 @@ async fn destructors_wait_for_nothing(adapter: Adapter) {
     drop(ticket);
     drop(client);
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    // And nothing was lost by that.
+    // Every lock is still released.
     peer.confirm_next("forgotten", 2).await;
     peer.confirm_next("k", 1).await;
     peer.grant(&asked, 3).await;

@@ -1,4 +1,4 @@
-//! A client of `ticketing-mio` in somebody else's loop.
+//! A `ticketing-mio` client embedded in an application's event loop.
 
 use std::io::{self, Write as _};
 use std::net::TcpListener;
@@ -17,7 +17,7 @@ use ticketing_testkit::peer::{PATIENCE, Peer};
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
-/// The loop, with a client in it.
+/// An event loop that drives an embedded client.
 struct Its(Loop);
 
 impl Its {
@@ -26,7 +26,7 @@ impl Its {
         builder.embed(self.0.poll.registry(), 5..7, Arc::clone(&self.0.waker)).unwrap()
     }
 
-    /// Goes round until something has come.
+    /// Runs the loop until `claim` returns a value.
     fn until<T>(&mut self, connections: &mut EmbeddedClient, mut claim: impl FnMut() -> Option<T>) -> T {
         let start = Instant::now();
         loop {
@@ -45,7 +45,7 @@ impl Its {
     }
 }
 
-/// The address of a server that ends with the process.
+/// Returns the address of a server that runs until the process exits.
 fn server() -> String {
     let server =
         Server::bind("127.0.0.1:0", ServerConfig::new(Secret::default(), fresh_tokens().unwrap())).unwrap();
@@ -62,12 +62,12 @@ fn what_begins_is_claimed_when_the_loop_has_brought_it() {
     assert!(first.claim().is_none(), "the loop has not begun");
     let ticket = its.until(&mut connections, || first.claim()).expect("it is granted");
     assert!(second.claim().is_none(), "it waits");
-    // The loop's poll may stand still while the host sleeps, and the deadline does not.
+    // The poll timeout is capped because it may stop during a host suspend, while the deadline does not.
     assert!(connections.next_timeout().unwrap() <= Duration::from_secs(1));
     let mut releasing = ticket.begin_release();
     assert_eq!(its.until(&mut connections, || releasing.claim()), Ok(Released::Released));
     let ticket = its.until(&mut connections, || second.claim()).expect("its turn has come");
-    // Dropped, it goes out with the next turns: a third one is granted long before the lease ends.
+    // The next turns release the dropped ticket, so the third acquire succeeds long before the lease expires.
     drop(ticket);
     let mut third = client.begin("k", OPTIONS);
     drop(its.until(&mut connections, || third.claim()).expect("it is free"));
@@ -77,7 +77,7 @@ fn what_begins_is_claimed_when_the_loop_has_brought_it() {
     }
 }
 
-/// Blocking calls of other threads wake the loop.
+/// Blocking calls from other threads wake the loop.
 #[test]
 fn other_threads_may_block_on_it() {
     let mut its = Its(Loop::start());
@@ -97,7 +97,7 @@ fn other_threads_may_block_on_it() {
     blocking.join().unwrap();
 }
 
-/// C03: nobody is left to send anything; the tickets are still dropped in peace.
+/// C03: with the loop gone, nothing can be sent, but dropping a ticket is still safe.
 #[test]
 fn tickets_outlive_their_loop() {
     let mut its = Its(Loop::start());
@@ -116,11 +116,11 @@ fn tickets_outlive_their_loop() {
         AcquireError::Closed
     );
     client.close();
-    // Such as a release's answer, for 5 s.
+    // Waiting for a release's reply would take 5 s.
     assert!(start.elapsed() < Duration::from_secs(5), "nothing waits for what can't come");
 }
 
-/// CR-3: as a program does that ends with its loop.
+/// CR-3: models a program that exits together with its loop.
 #[test]
 fn a_ticket_that_is_dropped_just_before_its_loop_ends_is_released() {
     let mut its = Its(Loop::start());
@@ -136,7 +136,7 @@ fn a_ticket_that_is_dropped_just_before_its_loop_ends_is_released() {
     drop(take());
 }
 
-/// OP-7: nobody is left to release what is granted.
+/// OP-7: the server's write must fail, because no client is left to release a grant.
 #[test]
 fn an_acquire_that_its_loop_leaves_behind_can_not_be_granted() {
     let mut its = Its(Loop::start());

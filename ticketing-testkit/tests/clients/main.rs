@@ -1,7 +1,7 @@
-//! Clients over real sockets: what only they can show of a system, its clocks and its threads, and of calls that nobody
-//! polls or claims. What a server gets to see of the protocol is the conformance suite's.
+//! Client tests over real sockets, covering what depends on the OS, clocks, threads and dropped futures. The
+//! conformance suite covers the behaviour that a server can observe.
 //!
-//! Time is real here, as the sockets are. That something does not happen is shown by what comes instead of it.
+//! These tests use real time. To show that an event does not happen, they check which event comes next.
 
 mod addresses;
 mod automatic;

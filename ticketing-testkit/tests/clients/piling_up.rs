@@ -1,4 +1,4 @@
-//! C16: what piles up while the server is frozen, and what becomes of it.
+//! C16: a client's pending work stays bounded while the server is frozen.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1))
     .wait(Duration::from_secs(255))
     .lease(Duration::from_secs(250));
 
-/// As many as are in flight may have been sent; the others leave nothing behind.
+/// At most `max_in_flight` acquires are sent, and the rest are dropped.
 async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
     const IN_FLIGHT: usize = 64;
     let server = Automatic::start(adapter).await;
@@ -34,18 +34,18 @@ async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
         tokio::task::yield_now().await;
         drop(acquiring);
     }
-    // The client's second connection, and the server's end of it, may have begun since.
+    // Allow for the tasks of the client's second connection, which may have opened since.
     assert!(Handle::current().metrics().num_alive_tasks() < tasks + 8, "an acquire costs no task");
     server.freeze(false);
     soon(client.close()).await;
     let ledger = server.ledger();
     assert!(ledger.acquires <= IN_FLIGHT, "{} were sent", ledger.acquires);
-    // What is not answered within a second is sent over the other connection, too.
+    // A release that is unanswered for 1 s is also sent on the other connection.
     assert!(ledger.releases >= ledger.acquires);
     assert!(ledger.live.is_empty());
 }
 
-/// 512 releases wait for the thaw; the others are given up, and counted.
+/// The client queues 512 releases until the server resumes, and counts the rest as overflowed.
 async fn dropped_tickets_do_not_pile_up(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let client = server.client().max_in_flight(COUNT).build().expect("a good configuration");

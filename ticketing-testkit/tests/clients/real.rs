@@ -1,4 +1,4 @@
-//! The client against our own server.
+//! Clients against the real server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,8 +30,8 @@ fn client(adapter: Adapter, server: &Running) -> Client {
     Client::builder(adapter).address(server.address().to_string()).build().expect("a good configuration")
 }
 
-/// C01, with grants that depend on what became of the cancelled ones: the cancelled acquire and the next one are for
-/// one key, so a ghost that is not released is in the next one's way for longer than it waits.
+/// C01: each round uses the same key twice, so a cancelled acquire whose grant is not released blocks the
+/// next one beyond its wait.
 fn a_ghost_does_not_keep_its_lock(adapter: Adapter) {
     let server = Running::start(adapter);
     on_two_threads(async {
@@ -48,7 +48,7 @@ fn a_ghost_does_not_keep_its_lock(adapter: Adapter) {
     });
 }
 
-/// One holder at a time, and tokens rise in the order of the grants.
+/// The lock has one holder at a time, and tokens increase in grant order.
 fn many_tasks_take_turns(adapter: Adapter) {
     let server = Running::start(adapter);
     on_two_threads(async {
@@ -61,7 +61,7 @@ fn many_tasks_take_turns(adapter: Adapter) {
                 for _ in 0..20 {
                     let ticket = soon(client.acquire("shared", OPTIONS)).await.expect("its turn comes");
                     let token = ticket.token().value();
-                    // An even number while it is held, so that two holders would be seen.
+                    // The value is odd while the lock is held, which reveals a second holder.
                     let before = latest.swap(2 * token + 1, Ordering::SeqCst);
                     assert!(before.is_multiple_of(2) && before < 2 * token, "{before} {token}");
                     tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Tickets and clients on tokio whose runtime ends before them.
+//! Tokio tickets and clients that outlive their runtime.
 
 use std::cell::RefCell;
 use std::sync::mpsc;
@@ -19,7 +19,7 @@ thread_local! {
     static KEPT: RefCell<Option<Ticket>> = const { RefCell::new(None) };
 }
 
-/// A server, a client on a runtime of its own, and the server's side of its connection.
+/// Returns a scripted server and a client on separate runtimes, and the server's end of their connection.
 fn apart() -> (Runtime, Scripted, Runtime, Client, Peer) {
     let server = single_threaded();
     let scripted = server.block_on(Scripted::bind(Adapter::Tokio));
@@ -30,7 +30,7 @@ fn apart() -> (Runtime, Scripted, Runtime, Client, Peer) {
     (server, scripted, runtime, client, peer)
 }
 
-/// C03: the client's runtime is gone, so nobody is left to send anything; the tickets are still dropped in peace.
+/// C03: with the client's runtime gone, nothing can be sent, but dropping a ticket is still safe.
 #[test]
 fn tickets_outlive_their_runtime() {
     let (server, _scripted, runtime, client, mut peer) = apart();
@@ -39,7 +39,7 @@ fn tickets_outlive_their_runtime() {
     let kept = take("kept", 4);
     let sent = client.acquire("sent", OPTIONS);
     server.block_on(peer.next()).expect("it is sent");
-    // Held by a task that ends with the runtime.
+    // This ticket is dropped during the runtime's shutdown.
     runtime.spawn(async move {
         let _held = inside;
         std::future::pending::<()>().await;
@@ -54,10 +54,11 @@ fn tickets_outlive_their_runtime() {
     assert_eq!(late.expect_err("there is nobody to send it"), AcquireError::Closed);
     server.block_on(client.close());
     assert!(!client.is_ready());
-    // Such as a release's answer, for 5 s.
+    // Waiting for a release's reply would take 5 s.
     assert!(began.elapsed() < Duration::from_secs(5), "nothing waits for what can't come");
     thread::spawn(move || KEPT.set(Some(kept))).join().expect("no panic");
-    // What can't be sent is counted once its 5 s are over: of the release nobody waits any more either.
+    // Each unsent release is counted after its 5 s timeout, including the explicit one that has no caller
+    // left.
     while client.stats().compensations_expired < 4 {
         assert!(began.elapsed() < Duration::from_secs(30), "{:?}", client.stats());
         thread::sleep(Duration::from_millis(20));
@@ -65,7 +66,7 @@ fn tickets_outlive_their_runtime() {
     assert_eq!(client.stats().compensations_expired, 4);
 }
 
-/// C03, C20: everything is on one thread, that ends with a ticket in its hands.
+/// C03, C20: a thread exits while it owns both the runtime and a ticket.
 #[test]
 fn a_thread_may_end_with_its_runtime_and_its_tickets() {
     let ending = thread::spawn(|| {
@@ -75,14 +76,14 @@ fn a_thread_may_end_with_its_runtime_and_its_tickets() {
             let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
             granted(&client, &mut peer, "k", 1).await
         });
-        // Destroyed after tokio's own thread-local state, which was there first.
+        // The ticket's destructor runs at thread exit, along with those of tokio's thread-locals.
         KEPT.set(Some(ticket));
         drop(runtime);
     });
     ending.join().expect("no panic");
 }
 
-/// CR-3: as a program does that returns early from its main function.
+/// CR-3: models a program that returns early from `main`.
 #[test]
 fn a_ticket_that_is_dropped_as_its_runtime_ends_is_released() {
     let (sender, builder) = mpsc::channel();
@@ -103,7 +104,7 @@ fn a_ticket_that_is_dropped_as_its_runtime_ends_is_released() {
     serving.join().expect("the release comes");
 }
 
-/// OP-7: nobody is left to release what is granted.
+/// OP-7: the server's write must fail, because no client is left to release a grant.
 #[test]
 fn an_acquire_that_its_runtime_leaves_behind_can_not_be_granted() {
     let (server, _scripted, runtime, client, mut peer) = apart();

@@ -1,4 +1,4 @@
-//! A server that does what a test tells it, frame by frame.
+//! A mock server that a test scripts frame by frame.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,17 +11,17 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// Whatever a test waits for comes within this time, or the test fails.
+/// The timeout for events that a test expects.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
 
-/// Gives up on what does not come.
+/// Awaits `what`, and panics after `PATIENCE`.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
     timeout(PATIENCE, what).await.expect("it comes in time")
 }
 
-/// That it lasted so long since then, and no wait of another kind on top of it: the machine may be busy.
+/// Asserts that `wanted` has elapsed since `began`, with 10 s of slack for a busy machine.
 pub(crate) fn assert_took(began: Instant, wanted: Duration) {
     let took = began.elapsed();
     assert!((wanted..wanted + Duration::from_secs(10)).contains(&took), "{took:?} instead of {wanted:?}");
@@ -32,9 +32,9 @@ pub(crate) fn key_of(asked: &Request) -> &str {
     str::from_utf8(key).expect("the tests' keys are UTF-8")
 }
 
-/// A server that does what a test tells it, frame by frame.
+/// The scripted server's listener.
 pub(crate) struct Scripted {
-    /// Whose clients it makes.
+    /// The adapter that `client` uses.
     adapter: Adapter,
     listener: TcpListener,
 }
@@ -43,12 +43,12 @@ impl Scripted {
     pub(crate) async fn bind(adapter: Adapter) -> Self {
         let port = Port::reserve();
         let listener = TcpListener::bind(port.address()).await.expect("it is free");
-        // Clients knock for a while more when their test is over: the port is never another test's.
+        // Clients keep reconnecting briefly after their test ends, so never let another test reuse the port.
         std::mem::forget(port);
         Self { adapter, listener }
     }
 
-    /// With little room for what is not read yet.
+    /// Binds with a small receive buffer.
     pub(crate) async fn bind_narrow(adapter: Adapter) -> Self {
         let scripted = Self::bind(adapter).await;
         socket2::SockRef::from(&scripted.listener).set_recv_buffer_size(65_536).expect("it is bound");
@@ -63,7 +63,7 @@ impl Scripted {
         Client::builder(self.adapter).address(format!("127.0.0.1:{}", self.port()))
     }
 
-    /// The next connection, before the challenge.
+    /// Accepts the next connection without sending a challenge.
     pub(crate) async fn accept(&self) -> Peer {
         soon(self.accept_ever()).await
     }
@@ -74,14 +74,15 @@ impl Scripted {
         Peer { stream, decoder: Decoder::default() }
     }
 
-    /// The next connection, past its handshake.
+    /// Accepts the next connection and completes its handshake.
     pub(crate) async fn accept_greeted(&self) -> Peer {
         let mut peer = self.accept().await;
         peer.greet().await;
         peer
     }
 
-    /// A client of one usable connection: the other one waits for its challenge for as long as it is kept.
+    /// Builds a client with exactly one usable connection. Returns the client, that connection, and the other
+    /// one, which gets no challenge.
     pub(crate) async fn one(&self, client: ClientBuilder) -> (Client, Peer, Peer) {
         let client = client.build().expect("a good configuration");
         let usable = self.accept_greeted().await;
@@ -118,7 +119,7 @@ impl Peer {
         self.stream.write_all(bytes).await
     }
 
-    /// The next request; `None` at the end of the stream, a reset included.
+    /// Reads the next request, or returns `None` at EOF or on a reset.
     pub(crate) async fn next(&mut self) -> Option<Request> {
         soon(self.next_ever()).await
     }
@@ -152,7 +153,7 @@ impl Peer {
         self.grant(&asked, token).await;
     }
 
-    /// Reads the release of this very token and confirms it.
+    /// Reads a release of this key and token, and confirms it.
     pub(crate) async fn confirm_next(&mut self, key: &str, token: u64) {
         let asked = self.next().await.expect("a release");
         assert_eq!(asked, Request::Release { token, key: key.into() });

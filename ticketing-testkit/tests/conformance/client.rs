@@ -1,4 +1,4 @@
-//! What the conformance suite says of an adapter's client, by way of its shim on threads of this process.
+//! Runs the conformance suite against each adapter's client, with the shim on a thread of this process.
 
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::client::{Shim, Suite};
@@ -15,7 +15,7 @@ on_each_adapter! {
     the_client_passes_what_takes_a_minute,
 }
 
-/// How many cases run at once besides the slow ones.
+/// The number of concurrent cases, excluding slow ones.
 const AT_ONCE: usize = 64;
 
 fn the_client_passes_every_case(adapter: Adapter) {
@@ -40,7 +40,7 @@ fn passes(adapter: Adapter, selection: Selection) {
     assert!(report.is_success(), "{}", report::text(&report));
     let has_passed = |case: &CaseReport| match &case.outcome {
         Outcome::Passed => true,
-        // Who connects to an address that is silent, only Linux says.
+        // Only Linux lets the suite observe connection attempts to an unresponsive address.
         Outcome::NotRun(_) => {
             case.info.id == "client/connections/3-s-for-an-address" && !cfg!(target_os = "linux")
         }

@@ -1,4 +1,4 @@
-//! What the conformance suite says of an adapter's server and client.
+//! Runs the conformance suite against each adapter's server and client.
 
 mod client;
 mod extension;

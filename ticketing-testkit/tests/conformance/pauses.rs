@@ -1,4 +1,4 @@
-//! What a client does that was stopped and goes on: a process of its own, as only a whole process can be.
+//! A client that is paused and resumed. It runs in a child process, because SIGSTOP stops every thread.
 
 use std::io::{self, Write as _};
 use std::net::TcpListener;
@@ -15,7 +15,8 @@ on_each_adapter! {
     what_had_come_during_a_pause_is_used,
 }
 
-/// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that had come are used, however late it is by then.
+/// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that arrived during the pause are processed before any
+/// timeout.
 fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
     // The test re-executes itself to run the shim in a process that it can suspend.
     if process::asked().is_some() {
@@ -38,7 +39,7 @@ fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
     shim.stop();
     greeted.say(&Reply::TimedOut { owner, key });
     other.challenge_client();
-    // More than the wait, and more than the 10 s of the handshake.
+    // Exceed both the wait and the 10 s handshake timeout.
     thread::sleep(Duration::from_secs(11));
     shim.go_on();
     let answer = shim.lines().map(Result::unwrap).find(|line| line.contains(r#""id":2"#)).unwrap();

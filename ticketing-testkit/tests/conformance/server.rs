@@ -1,4 +1,4 @@
-//! The conformance suite against a server of each flavour, plain and inside TLS, with a secret and without.
+//! Runs the conformance suite against each server flavour, with and without TLS and a secret.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -32,7 +32,7 @@ on_each_adapter! {
 const SECRET: &[u8] = b"the secret of this test";
 const ANY_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
-/// Limits of which one gate closes before the other: that of all acquires, or that of waiters.
+/// Returns small limits. The arguments determine whether the acquire or the waiter gate closes first.
 fn small(acquires: u32, waiters: u32) -> limits::Limits {
     limits::Limits {
         connections: 250,
@@ -45,7 +45,7 @@ fn small(acquires: u32, waiters: u32) -> limits::Limits {
     }
 }
 
-/// As an operator states them to the suite.
+/// Converts server limits to the form that the suite takes.
 fn as_stated(limits: &limits::Limits) -> Limits {
     Limits {
         keys: Some(limits.keys),
@@ -84,7 +84,7 @@ fn judge_plain(
     let mut config = config(secret);
     config.limits = limits.unwrap_or_default();
     config.listen = [Wire::V3, Wire::T2].map(|wire| (wire, ANY_PORT)).to_vec();
-    // A busy machine may need some of the time that the suite leaves.
+    // Leave a margin for a busy machine.
     config.wires.v3_early_timeout = Duration::from_millis(500);
     let server = start(flavour, config);
     let [address, v3, t2] = [server.address(), server.address_of(Wire::V3), server.address_of(Wire::T2)];

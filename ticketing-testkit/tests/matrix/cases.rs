@@ -1,4 +1,4 @@
-//! What is true of each client with each server.
+//! Behaviour common to every client and server pair.
 
 use std::io::{Read as _, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use super::clients::{Client, Ticket};
 use super::raw::Raw;
 use super::{OPTIONS, Pair, SECOND, secured_servers, with_each};
 
-/// Asks again for as long as the request went out to a server that is no more: nobody can say what became of it.
+/// Acquires, retrying while the result is indeterminate because the request went to the previous server.
 fn acquire_anew(client: &Client) -> Ticket {
     loop {
         match client.acquire("k", OPTIONS) {
@@ -39,7 +39,7 @@ fn a_lock_is_acquired_and_released_and_its_tokens_rise() {
     });
 }
 
-/// Clients of all kinds at one server and one lock.
+/// Clients of every adapter contend for one lock.
 #[test]
 fn never_two_hold_a_lock_and_all_get_their_turns() {
     with_each(secured_servers(), |(kind, security)| {

@@ -1,4 +1,4 @@
-//! Certificates and secrets that change while the server runs.
+//! Reloading certificates and secrets while the server runs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,10 +25,10 @@ use super::{AUTHORITY, OPTIONS, Pair, Security, eventually, trust, with_each};
 const SECRET: &str = Security::TlsAndSecret.secret();
 const LONG: Duration = Duration::from_secs(250);
 
-/// The certificate that a client has verified last.
+/// The last certificate that a client verified.
 type Seen = Arc<Mutex<Vec<u8>>>;
 
-/// Verifies as every client does, and remembers which certificate it was.
+/// A verifier that performs the standard checks and records the certificate.
 #[derive(Debug)]
 struct Witness {
     verifier: Arc<WebPkiServerVerifier>,
@@ -72,7 +72,7 @@ impl ServerCertVerifier for Witness {
     }
 }
 
-/// A client's TLS, with its sessions.
+/// Returns a client configuration with its own session cache, and the last certificate that it verified.
 fn witness() -> (ClientTls, Seen) {
     let provider = Arc::new(ring::default_provider());
     let verifier =
@@ -88,7 +88,7 @@ fn witness() -> (ClientTls, Seen) {
     (ClientTls::new(Arc::new(config)), seen)
 }
 
-/// Raises its flag when it is dropped.
+/// A guard that sets its flag on drop.
 struct Raise<'a>(&'a AtomicBool);
 
 impl Drop for Raise<'_> {
@@ -97,8 +97,8 @@ impl Drop for Raise<'_> {
     }
 }
 
-/// Clients that connect anew for each operation, and remember sessions: each sees every certificate, and no acquire
-/// fails.
+/// The clients reconnect for every operation and cache TLS sessions. Each must see every new certificate, and
+/// no acquire may fail.
 #[test]
 fn certificates_change_while_clients_reconnect() {
     for kind in ServerKind::all() {
@@ -109,7 +109,7 @@ fn certificates_change_while_clients_reconnect() {
 #[test]
 #[ignore = "saturates the CPU with TLS handshakes"]
 fn certificates_change_under_load() {
-    // One by one: each of them is load enough.
+    // Test one server at a time, because each saturates the CPU.
     for kind in ServerKind::all() {
         with_each(vec![kind], |kind| change_certificates(kind, 64, 10));
     }
@@ -142,7 +142,7 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
                 }
             }));
         }
-        // Also when a change is not seen, or the scope would never end.
+        // Stop the clients even on a panic, or the scope would never return.
         let _end = Raise(is_over);
         for _ in 0..changes {
             let next = AUTHORITY.identity(&["127.0.0.1"]);
@@ -154,7 +154,7 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
             });
         }
     });
-    // The one connection that was there before all this lives on.
+    // The connections from before the reloads are still open.
     assert_eq!(held.release(), Ok(Released::Released));
     assert_eq!(holder.failed_sessions(), 0);
 }
@@ -180,7 +180,8 @@ fn a_new_token_is_asked_of_new_connections_only() {
     });
 }
 
-/// From plain text to TLS and back, for new connections. Programs don't: without files at their start they read none.
+/// Switches new connections from plaintext to TLS and back. The binaries are excluded because they reload
+/// only the files that they started with.
 #[test]
 fn tls_itself_can_be_turned_on_and_off() {
     let is_one =

@@ -1,4 +1,4 @@
-//! The clients, with calls that block.
+//! Blocking wrappers around each adapter's client.
 
 use std::net::SocketAddr;
 
@@ -30,12 +30,12 @@ impl Client {
         self.0.last_failure()
     }
 
-    /// How many connections could carry requests until now.
+    /// Returns the number of connections that have become usable.
     pub(crate) fn sessions(&self) -> u64 {
         self.0.stats().sessions
     }
 
-    /// How many connections failed after they could carry requests.
+    /// Returns the number of connections that failed after becoming usable.
     pub(crate) fn failed_sessions(&self) -> u64 {
         self.0.stats().failed_sessions
     }

@@ -1,4 +1,4 @@
-//! OpenSSL's client at each server, and each client at OpenSSL's server.
+//! OpenSSL's client against each server, and each client against OpenSSL's server.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -16,7 +16,7 @@ use super::refusals::tls_fault;
 use super::servers::ServerKind;
 use super::{AUTHORITY, IDENTITY, OPTIONS, SECOND, Security, trust, with_each};
 
-/// What OpenSSL reads from files.
+/// A temporary directory for OpenSSL's PEM files.
 struct Files(TempDir);
 
 impl Files {
@@ -64,7 +64,7 @@ fn a_server_of_openssl_with_a_wrong_certificate_is_refused_with_its_reason() {
         (Authority::new("other").identity(&names), Some(TlsError::UnknownIssuer)),
         (AUTHORITY.identity(&["locks.example"]), Some(TlsError::WrongName)),
         (AUTHORITY.expired(&names), Some(TlsError::Expired)),
-        // With a right one it comes as far as the challenge, which such a server does not send.
+        // With a valid certificate, the client waits for a challenge that OpenSSL never sends.
         (AUTHORITY.identity(&names), None),
     ];
     with_each(Adapter::ALL.to_vec(), |kind| {

@@ -1,7 +1,6 @@
-//! Each client against each server: what one adapter writes, each other one understands.
+//! Interoperability of every client with every server.
 //!
-//! A case is written once and runs with every client, every server and every way to secure the connection between
-//! them.
+//! Each case runs for all combinations of client, server and connection security.
 #![cfg(unix)]
 
 mod cases;
@@ -31,17 +30,17 @@ use ticketing_testkit::programs::Program;
 use clients::Client;
 use servers::{Server, ServerKind, Terms};
 
-/// How long anything may take that should be quick.
+/// The timeout for operations that should be quick.
 const PATIENCE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
 const OPTIONS: AcquireOptions = AcquireOptions::new(SECOND).wait(PATIENCE);
 
-/// The authority that clients trust.
+/// The CA that clients trust.
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("own"));
-/// What servers show.
+/// The servers' certificate and key.
 static IDENTITY: LazyLock<Identity> = LazyLock::new(|| AUTHORITY.identity(&["127.0.0.1"]));
 
-/// How the connections of a client and its server are secured.
+/// The security settings of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Security {
     Plain,
@@ -57,7 +56,7 @@ impl Security {
         matches!(self, Self::Tls | Self::TlsAndSecret)
     }
 
-    /// What the server wants to be known, and the client knows.
+    /// Returns the secret that the client and server share.
     const fn secret(self) -> &'static str {
         match self {
             Self::Plain | Self::Tls => "",
@@ -74,12 +73,12 @@ impl Security {
     }
 }
 
-/// A client's TLS.
+/// Returns a client TLS configuration that trusts `AUTHORITY`.
 fn trust() -> ClientTls {
     AUTHORITY.trust(system_time())
 }
 
-/// One combination.
+/// A combination of client, server and security settings.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
     client: Adapter,
@@ -118,7 +117,7 @@ impl Pair {
     }
 }
 
-/// Each server with each way to secure connections.
+/// Returns every combination of server and security settings.
 fn secured_servers() -> Vec<(ServerKind, Security)> {
     let of_server = |server| Security::ALL.map(|security| (server, security));
     ServerKind::all().into_iter().flat_map(of_server).collect()
@@ -142,7 +141,7 @@ fn with_each<P: std::fmt::Debug + Copy + Send>(of: Vec<P>, case: impl Fn(P) + Sy
     assert!(failed.is_empty(), "with {failed:?}");
 }
 
-/// Waits until something is so.
+/// Polls until the condition holds, and panics after `PATIENCE`.
 fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {

@@ -1,4 +1,4 @@
-//! A peer that speaks bytes, in plain text or inside TLS.
+//! A raw byte stream to a server, with or without TLS.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -34,7 +34,7 @@ impl Raw {
         Self::Tls(Box::new(StreamOwned::new(connection, stream)))
     }
 
-    /// One that has said what the server wants to be known.
+    /// Connects and answers the challenge.
     pub(crate) fn authenticated(address: SocketAddr, security: Security) -> Self {
         let mut peer = Self::connect(address, security);
         let mut challenge = [0; 51];
@@ -44,7 +44,7 @@ impl Raw {
         peer
     }
 
-    /// What it wrote has an end; it goes on reading.
+    /// Half-closes the connection, sending `close_notify` first if it uses TLS.
     pub(crate) fn shut_down_writing(&mut self) {
         let stream = match self {
             Self::Plain(stream) => stream,
@@ -89,7 +89,7 @@ pub(crate) fn tcp(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// The authority that clients trust, as rustls has it.
+/// Returns a root store that contains `AUTHORITY`.
 pub(crate) fn roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(AUTHORITY.pem().as_bytes()).expect("PEM")).expect("a root");

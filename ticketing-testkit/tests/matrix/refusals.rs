@@ -1,4 +1,4 @@
-//! Who is refused, and what is said then.
+//! Rejected secrets and certificates, and the errors that clients report.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,13 +20,13 @@ fn a_wrong_secret_is_refused_and_said() {
             assert_eq!(client.acquire("k", OPTIONS).err(), Some(AcquireError::Auth));
             assert_eq!(client.last_failure(), Some(Failure::Auth));
         }
-        // Nobody else suffers from it.
+        // Other clients are not affected.
         assert!(pair.connect(&server).acquire("k", OPTIONS).is_ok());
     });
 }
 
-/// How the client's acquire fails for want of TLS. The client says so before anybody asks for a lock; an acquire ends at
-/// its own deadline, and a busy machine may take longer than that to come to the fault.
+/// Returns the TLS error with which the client's acquires fail, and checks that `last_failure` reports it
+/// first. Retries on a timeout, because a busy machine may not finish the handshake within one wait.
 pub(crate) fn tls_fault(client: &Client) -> TlsError {
     let start = Instant::now();
     while !matches!(client.last_failure(), Some(Failure::Tls(_))) && start.elapsed() < PATIENCE {

@@ -1,4 +1,4 @@
-//! The servers, behind one face.
+//! A common interface to the server libraries and binaries.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
@@ -26,11 +26,11 @@ pub(crate) enum ServerKind {
     Program(Program),
 }
 
-/// What a server asks of its clients, and shows them.
+/// A server's secret and certificate.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms<'a> {
     pub(crate) secret: &'a str,
-    /// Without one it is not inside TLS.
+    /// Enables TLS with this certificate.
     pub(crate) identity: Option<&'a Identity>,
 }
 
@@ -43,7 +43,7 @@ impl Terms<'_> {
         self.identity.map(|identity| identity.server(system_time()))
     }
 
-    /// The flags of a program, which has all of it in files.
+    /// Writes the secret and certificate to `dir`, and returns the flags that name those files.
     fn written(self, dir: &Path) -> io::Result<Vec<String>> {
         let mut files = Vec::new();
         if !self.secret.is_empty() {
@@ -66,7 +66,7 @@ impl ServerKind {
         Adapter::ALL.map(Self::Library).into_iter().chain(Program::ALL.map(Self::Program)).collect()
     }
 
-    /// On a free port.
+    /// Starts a server on a free port.
     pub(crate) fn start(self, terms: Terms<'_>) -> Server {
         self.start_at(([127, 0, 0, 1], 0).into(), terms).expect("a port is free")
     }
@@ -103,7 +103,7 @@ fn start(program: Program, address: SocketAddr, terms: Terms<'_>) -> io::Result<
     Ok(Server { address, body: Body::Process { child, files } })
 }
 
-/// A server that ends with the test.
+/// A server that stops on drop.
 pub(crate) struct Server {
     address: SocketAddr,
     body: Body,
@@ -119,14 +119,15 @@ impl Server {
         self.address
     }
 
-    /// Waits until the log of a program has these words. The libraries' logs have tests of their own.
+    /// Waits until a binary's log contains `words`. Does nothing for a library, whose logging `tests/logs.rs`
+    /// covers.
     pub(crate) fn logs(&self, words: &str) {
         let Body::Process { files, .. } = &self.body else { return };
         let log = || fs::read_to_string(files.path().join("log")).expect("UTF-8");
         eventually(words, || log().contains(words));
     }
 
-    /// Has it ask for another secret of clients that come, and show them another certificate.
+    /// Reloads the secret and certificate, which apply to new connections.
     pub(crate) fn change(&self, terms: Terms<'_>) {
         match &self.body {
             Body::Thread(server) => server.handle.reload(terms.tls(), terms.secret()),
@@ -137,7 +138,7 @@ impl Server {
         }
     }
 
-    /// Ends it as its operator would, and waits until it has ended.
+    /// Shuts the server down gracefully and waits for it to exit.
     pub(crate) fn end(self) {
         match self.body {
             Body::Thread(server) => {
@@ -151,7 +152,7 @@ impl Server {
         }
     }
 
-    /// Ends it at once.
+    /// Stops the server immediately.
     pub(crate) fn kill(self) {
         drop(self);
     }

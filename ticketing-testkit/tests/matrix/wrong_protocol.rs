@@ -1,4 +1,4 @@
-//! Silence, other protocols, and the end, at ports with and without TLS.
+//! Silent peers, foreign protocols and shutdown, on ports with and without TLS.
 
 use std::io::{ErrorKind, Read, Write as _};
 use std::thread;
@@ -12,11 +12,11 @@ use super::refusals::tls_fault;
 use super::servers::ServerKind;
 use super::{OPTIONS, Pair, SECOND, Security, trust, with_each};
 
-/// How long a connection has for its handshake (`TR-7`).
+/// The handshake timeout (`TR-7`).
 const HANDSHAKE: Duration = Duration::from_secs(10);
 const ALERT: u8 = 21;
 
-/// All that comes until the end, which is an end of stream or a reset.
+/// Reads until EOF or a reset.
 fn rest(stream: &mut impl Read) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Err(error) = stream.read_to_end(&mut bytes) {
@@ -25,8 +25,8 @@ fn rest(stream: &mut impl Read) -> Vec<u8> {
     bytes
 }
 
-/// N04, N06: those that say nothing are in nobody's way, and are closed after 10 s. So is a client in plain text,
-/// which waits for the server to speak; its acquire ends at its own deadline.
+/// N04, N06: silent connections do not block others, and are closed after 10 s. A plaintext client is silent
+/// too, because it waits for the challenge, so its acquire times out.
 #[test]
 #[ignore = "waits for the 10 s handshake timeout"]
 fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
@@ -41,14 +41,14 @@ fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
         for mut stream in silent {
             assert_eq!(rest(&mut stream), b"", "no word in plain text");
         }
-        // It began to count when it accepted them, which may have been a little later.
+        // The timeout starts at the accept, which is after `began`.
         assert!(began.elapsed() >= HANDSHAKE, "{:?}", began.elapsed());
         drop(ticket);
         server.logs("not authenticated within 10 s");
     });
 }
 
-/// N06: what is no TLS is answered with an alert and closed.
+/// N06: input that is not TLS gets an alert, and the connection is closed.
 #[test]
 fn other_protocols_are_closed_and_logged() {
     with_each(ServerKind::all(), |kind| {
@@ -63,7 +63,7 @@ fn other_protocols_are_closed_and_logged() {
     });
 }
 
-/// N06: a client inside TLS sees that the server is not, and its acquire ends at its own deadline.
+/// N06
 #[test]
 fn a_client_inside_tls_sees_a_server_that_is_not() {
     with_each(Pair::with(|security| security == Security::Plain), |pair| {
@@ -73,7 +73,7 @@ fn a_client_inside_tls_sees_a_server_that_is_not() {
     });
 }
 
-/// N06: a ClientHello at the plain port ends as what it is there, a wrong first line.
+/// N06: a plaintext port treats a ClientHello as an invalid handshake line.
 #[test]
 fn tls_at_a_plain_port_is_told_so_in_plain_text() {
     with_each(ServerKind::all(), |kind| {
@@ -89,8 +89,8 @@ fn tls_at_a_plain_port_is_told_so_in_plain_text() {
     });
 }
 
-/// N12: those inside the TLS handshake, and those behind it who are not authenticated, don't hold up the end;
-/// whoever waits is told, inside TLS.
+/// N12: connections that are in the TLS handshake or unauthenticated do not delay a shutdown. Authenticated
+/// peers are notified over TLS.
 #[test]
 fn a_shutdown_waits_for_nobody_inside_a_handshake() {
     with_each(ServerKind::all(), |kind| {
@@ -101,7 +101,7 @@ fn a_shutdown_waits_for_nobody_inside_a_handshake() {
         let mut behind = Raw::connect(server.address(), Security::Tls);
         behind.read_exact(&mut [0; 51]).expect("the challenge");
         let mut peer = Raw::authenticated(server.address(), Security::Tls);
-        // A release of what is not held shows that it is authenticated.
+        // A reply to any request shows that the peer is authenticated.
         peer.write_all(b"R\0\0\0\0\0\0\0\x01k\n").expect("it is open");
         let mut reply = [0; 11];
         peer.read_exact(&mut reply).expect("a reply");

@@ -1,4 +1,4 @@
-//! What connections cost: this process counts what it allocates.
+//! Memory use of connections, measured by a counting global allocator.
 #![cfg(target_os = "linux")]
 
 mod runtimes;
@@ -27,24 +27,25 @@ struct Counting;
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
-/// The tests take turns: each counts all that the process allocates.
+/// Serializes the tests, because the counters cover the whole process.
 static TURN: Mutex<()> = Mutex::new(());
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: everything is left to the system's allocator.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let live = LIVE.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
         PEAK.fetch_max(live, Ordering::Relaxed);
-        // SAFETY: the caller keeps the contract, which is the same one.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: as above.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `System` allocated
+        // `pointer`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -59,10 +60,10 @@ fn live() -> usize {
 
 const CONNECTIONS: usize = 1000;
 
-/// Bytes for each of many connections that a server holds. The clients allocate nothing.
+/// Returns the server's bytes per open connection. The clients do not allocate.
 fn cost(address: SocketAddr, talk: fn(&mut TcpStream)) -> usize {
     let mut clients = Vec::with_capacity(CONNECTIONS);
-    // What the first connections bring about stays out of it.
+    // The first connections absorb one-time allocations.
     let mut first: [TcpStream; 2] = std::array::from_fn(|_| TcpStream::connect(address).unwrap());
     first.iter_mut().for_each(talk);
     let before = live();
@@ -74,7 +75,7 @@ fn cost(address: SocketAddr, talk: fn(&mut TcpStream)) -> usize {
     (live() - before) / CONNECTIONS
 }
 
-/// The handshake, 64 acquires of one lock in one write, and all of their replies.
+/// Performs the handshake, sends 64 acquires of one key in a single write, and reads their replies.
 fn burst(client: &mut TcpStream) {
     let mut challenge = [0; 51];
     client.read_exact(&mut challenge).unwrap();
@@ -84,7 +85,7 @@ fn burst(client: &mut TcpStream) {
         acquire.copy_from_slice(b"A\0\x01\0\0\0\0\0\0\0\x01hold\n");
     }
     client.write_all(&output).unwrap();
-    // `T`, the owner, the key, LF; for the first one of all `A`, with a token.
+    // Each `T` is 14 bytes. The very first reply may be an `A`, which adds an 8-byte token.
     let mut replies = [0; 64 * 14];
     client.read_exact(&mut replies).unwrap();
     if replies[0] == b'A' {
@@ -104,7 +105,7 @@ fn a_quiet_connection_costs_at_most_1_kib_beyond_the_runtimes_own(adapter: Adapt
     assert!(all - own <= 1024, "{all} bytes, of which the runtime's own are {own}");
 }
 
-/// Writes 100 MB of one byte, or as much as the server takes.
+/// Writes 100 MB of `byte`, or until the server closes the connection.
 fn flood(client: &Peer, byte: u8) -> thread::JoinHandle<()> {
     let mut writer = client.stream.try_clone().unwrap();
     thread::spawn(move || {
@@ -117,7 +118,7 @@ fn flood(client: &Peer, byte: u8) -> thread::JoinHandle<()> {
     })
 }
 
-/// How far memory rises above what it was meanwhile.
+/// Runs `of`, and returns the peak memory growth during it along with its result.
 fn rise<R>(of: impl FnOnce() -> R) -> (usize, R) {
     let before = live();
     PEAK.store(before, Ordering::Relaxed);
@@ -168,7 +169,7 @@ fn replies_that_nobody_reads_take_a_bounded_space(adapter: Adapter) {
     deaf.sentinel("in");
     let (rise, ()) = rise(|| {
         deaf.stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
-        // Much more than what the system keeps for both sides.
+        // This is far more than both kernel socket buffers can hold.
         let refused = (0..10_000).find_map(|_| deaf.stream.write_all(&frames).err());
         assert_eq!(refused.expect("the server goes on reading").kind(), io::ErrorKind::WouldBlock);
     });

@@ -1,4 +1,4 @@
-//! What a runtime itself needs for a task with a connection.
+//! Measures each runtime's own memory overhead for a task with a connection.
 
 use std::io::Read as _;
 use std::net::TcpListener;
@@ -34,7 +34,7 @@ fn tokios_own() -> usize {
                     let (mut stream, _) = listener.accept().await.unwrap();
                     tokio::spawn(async move {
                         tokio::io::AsyncWriteExt::write_all(&mut stream, b"x").await.unwrap();
-                        // It may say so although there is nothing.
+                        // Readiness may be spurious.
                         while stream.readable().await.is_ok() && stream.try_read(&mut [0]).is_err() {}
                     });
                 }
@@ -68,7 +68,7 @@ fn async_stds_own() -> usize {
         });
         let own = cost(address, |client| client.read_exact(&mut [0]).unwrap());
         drop(stop);
-        // It looks whether it is over after each.
+        // The accept loop checks for the stop signal only after a connection.
         std::net::TcpStream::connect(address).unwrap();
         own
     })

@@ -1,4 +1,4 @@
-//! How much of what was granted to a peer that reads nothing is held when it is closed for that.
+//! Revocation of grants to a peer that stops reading and is disconnected for it.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -20,7 +20,8 @@ on_each_adapter! {
 
 const KEYS: u64 = 40;
 
-/// So many bytes for `client` are in the system of `server` and not acknowledged; `None` when the connection is gone.
+/// Returns the unacknowledged bytes in the server's send queue to `client`, or `None` if the connection is
+/// closed.
 fn unacknowledged(server: SocketAddr, client: &Peer) -> Option<u64> {
     let port = |address: SocketAddr| format!(":{:04X}", address.port());
     let ends = [port(server), port(client.stream.local_addr().unwrap())];
@@ -32,10 +33,11 @@ fn unacknowledged(server: SocketAddr, client: &Peer) -> Option<u64> {
     u64::from_str_radix(line[4].split_once(':').unwrap().0, 16).ok()
 }
 
-/// Whether something stays unacknowledged for longer than the 2 s of `AD-6`, be it closed for that or not yet.
+/// Returns whether output stays unacknowledged for longer than the 2 s of `AD-6`. A closed connection counts
+/// as stalled.
 fn is_stalled(server: SocketAddr, client: &Peer) -> bool {
     let (start, mut looks) = (Instant::now(), 0);
-    // A busy machine may pause for all of that time, and have seen nothing.
+    // Require several polls, because a busy machine may pause for the whole 3 s.
     while start.elapsed() < Duration::from_secs(3) || looks < 5 {
         thread::sleep(Duration::from_millis(100));
         if start.elapsed() > Duration::from_millis(500) {
@@ -48,7 +50,8 @@ fn is_stalled(server: SocketAddr, client: &Peer) -> bool {
     true
 }
 
-/// How many of 40 keys are still held after they were granted to a peer that takes nothing any more since `begin`.
+/// Grants `KEYS` keys to a peer that stalled in `begin`. Returns how many are still held after its connection
+/// closes.
 fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize {
     let key = |number: u64| format!("{name}-{number}");
     let mut holder = server.peer();
@@ -78,22 +81,22 @@ fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize 
     (1..=KEYS).filter(is_held).count()
 }
 
-/// `AD-6`, `OP-7`: what the system has taken may have been read, and stays. It takes little, and nothing more once the
-/// peer's machine has been silent for 2 s.
+/// `AD-6`, `OP-7`: a grant that the kernel accepted may have been read, so it cannot be revoked. The server
+/// must therefore keep the kernel's queue small, and stop writing after 2 s without an acknowledgement.
 fn what_is_granted_to_a_peer_that_takes_nothing_is_withdrawn_when_it_is_closed(adapter: Adapter) {
     let servers = Running::of_each_flavour(adapter, config);
     thread::scope(|scope| {
         for server in &servers {
-            // The system could keep all of this, and the grants as well.
+            // A default kernel buffer could hold all these replies and the grants.
             let flood = move |deaf: &mut Peer| {
                 deaf.send(&release(9, "xxx").repeat(4000));
-                // A busy machine takes its time to answer all of it.
+                // A busy machine may need time to produce enough replies.
                 let start = Instant::now();
                 while !is_stalled(server.address(), deaf) {
                     assert!(start.elapsed() < PATIENCE, "the peer takes everything");
                 }
             };
-            // It has next to nothing to keep.
+            // Stall the connection with as little queued output as possible.
             let hint = move |deaf: &mut Peer| {
                 while !is_stalled(server.address(), deaf) {
                     deaf.send(&release(9, "xxx").repeat(20));

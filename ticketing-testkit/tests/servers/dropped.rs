@@ -1,4 +1,4 @@
-//! What becomes of a server on tokio whose future is dropped.
+//! Dropping the future of a tokio server.
 
 use std::net::TcpStream;
 
@@ -19,7 +19,7 @@ fn a_server_that_is_dropped_leaves_nobody_behind() {
         serving.abort();
         assert!(serving.await.unwrap_err().is_cancelled());
         let mut rest = Vec::new();
-        // The end of the stream, or a reset: the connection's task is no more.
+        // The connection's task is gone, so this ends with EOF or a reset.
         let _ = stream.read_to_end(&mut rest).await;
         address
     });

@@ -1,4 +1,4 @@
-//! A server of `ticketing-mio` in somebody else's loop.
+//! A `ticketing-mio` server embedded in an application's event loop.
 
 use std::io::{self, Read as _};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn go_round(its: &mut Loop, servers: &mut [EmbeddedServer]) {
     }
 }
 
-/// Each has tokens of its own, and both get all events.
+/// Each server has its own range of mio tokens, and both receive all events.
 #[test]
 fn two_servers_share_a_loop() {
     let mut its = Loop::start();
@@ -39,7 +39,7 @@ fn two_servers_share_a_loop() {
     });
     let asking = thread::spawn(move || {
         let mut clients = addresses.map(|address| Peer::authenticated(address, &Secret::default()));
-        // The same key, and nothing in common.
+        // The servers grant the same key independently.
         for client in &mut clients {
             client.take(0, 60, 1, "k");
         }
@@ -101,7 +101,7 @@ fn a_record_that_has_failed_does_not_keep_the_loop_awake() {
     }
     let (_client, said) = asking.join().unwrap();
     assert_eq!(said, Said::Reply(Reply::Busy { owner: 1, key: "k".into() }));
-    // Until it may try again.
+    // Wait until a retry is allowed.
     thread::sleep(Duration::from_millis(1100));
     servers[0].turn();
     assert_ne!(servers[0].next_timeout(), Some(Duration::ZERO));

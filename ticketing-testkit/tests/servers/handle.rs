@@ -1,4 +1,4 @@
-//! The one handle of a server: its end, new credentials, and what can be seen of it.
+//! The server handle: shutdown, reload and statistics.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -19,7 +19,7 @@ on_each_adapter! {
     no_lock_is_broken_in_a_server_that_has_ended,
 }
 
-/// Waits for what has to come.
+/// Polls until the condition holds, and panics after `PATIENCE`.
 #[track_caller]
 fn eventually(what: &str, is_so: impl Fn() -> bool) {
     let start = Instant::now();
@@ -59,7 +59,7 @@ fn a_handle_shows_changes_and_ends_a_server(adapter: Adapter) {
         assert_eq!((seen.granted_at_once, seen.released, seen.not_held), (1, 1, 1));
         assert_eq!((seen.holds.count(), seen.waits.count()), (1, 0));
         assert_eq!((seen.accepted, seen.handshake_failures_of(HandshakeFailure::WrongSecret)), (3, 1));
-        // Of three responses two were right; an acquire and two releases.
+        // Two accepted handshake responses, one acquire and two releases.
         assert_eq!(seen.frames_in, 2 + 3);
         assert_eq!(handle.usage().keys.used, 0);
 
@@ -77,7 +77,7 @@ fn a_handle_shows_changes_and_ends_a_server(adapter: Adapter) {
     }
 }
 
-/// Its next life may know the lock already, and would go on with it.
+/// The hold may already be persisted, in which case a restart would restore it.
 fn no_lock_is_broken_in_a_server_that_has_ended(adapter: Adapter) {
     for server in Running::of_each_flavour(adapter, config) {
         let mut peer = server.peer();

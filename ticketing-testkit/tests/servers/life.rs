@@ -1,4 +1,4 @@
-//! From bind to the end: addresses, bursts, descriptors, tokens, shutdown.
+//! The server's lifecycle: binding, connection bursts, descriptor limits, token reservation and shutdown.
 
 use std::fs;
 use std::io::{self, BufRead as _, Read as _, Write as _};
@@ -58,7 +58,7 @@ fn ipv4_and_ipv6_are_listened_on_together_and_apart(adapter: Adapter) {
     let only_v6 = start(&[(Ipv6Addr::UNSPECIFIED, port).into()]).unwrap();
     greet(v6(port));
     assert!(is_refused(v4(port)), "[::] takes IPv6 only");
-    // The other half of the same port is free for another server.
+    // Another server can bind the same port on IPv4.
     let only_v4 = start(&[(Ipv4Addr::UNSPECIFIED, port).into()]).unwrap();
     greet(v4(port));
     drop((only_v4, only_v6));
@@ -88,7 +88,7 @@ fn a_port_is_free_for_the_next_server_and_never_for_two(adapter: Adapter) {
     assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     assert!(error.to_string().contains(&address.to_string()), "{error}");
     client.sentinel("not affected");
-    // The server closes first, so that its side lingers in the system.
+    // The server closes first, so its side of the connection lingers in the kernel.
     server.handle.shut_down();
     client.hear_all();
     server.join().unwrap();
@@ -107,20 +107,21 @@ fn what_cannot_be_served_is_refused_at_bind(adapter: Adapter) {
 
 /// N03
 fn three_thousand_connects_at_once_are_all_accepted_and_answered(adapter: Adapter) {
-    // One adapter after the other: each is to meet 3000 at once, and no more.
+    // Test one adapter at a time, so that only 3000 connections are open.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let server = Running::with(adapter, limited(|limits| limits.unauthenticated = 4000));
     let connect = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.set_nonblocking(true).unwrap();
-        // In progress.
+        // A non-blocking connect returns `EINPROGRESS`.
         let _ = socket.connect(&server.address().into());
         socket.set_nonblocking(false).unwrap();
         TcpStream::from(socket)
     };
     let mut clients: Vec<TcpStream> = (0..3000).map(connect).collect();
-    // Without a secret any response will do. Sent right away, it keeps everyone's 10 s for the handshake out of this.
+    // A server without a secret accepts any response. Sending it immediately avoids the 10 s handshake
+    // timeout.
     let said = [&[b'x'; 43][..], b"\n", &release(1, "k")].concat();
     for stream in &mut clients {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -133,7 +134,7 @@ fn three_thousand_connects_at_once_are_all_accepted_and_answered(adapter: Adapte
     }
 }
 
-/// N09, `TR-1`, `TR-11`: what the system does for a quiet connection of the server's.
+/// N09, `TR-1`, `TR-11`
 #[cfg(target_os = "linux")]
 fn a_quiet_connection_is_probed_after_a_minute(adapter: Adapter) {
     let server = Running::start(adapter);
@@ -146,11 +147,11 @@ fn a_quiet_connection_is_probed_after_a_minute(adapter: Adapter) {
         let mut rows = table.lines().map(|line| line.split_ascii_whitespace().collect::<Vec<_>>());
         let is_port = |field: &str, port| field.ends_with(&format!(":{port:04X}"));
         let row = rows.find(|row| is_port(row[1], ours) && is_port(row[2], theirs)).expect("it is connected");
-        // The kind of timer that runs, and when it is due, in hundredths of a second.
+        // The active timer's kind, and its remaining time in hundredths of a second.
         let (kind, due) = row[5].split_once(':').unwrap();
         if kind == "02" {
             let due = u64::from_str_radix(due, 16).unwrap();
-            // By default the system would begin after two hours.
+            // The kernel's default is two hours.
             return assert!((2000..=6000).contains(&due), "keepalive after {due} hundredths");
         }
         assert!(start.elapsed() < PATIENCE, "timer {kind}");
@@ -181,9 +182,9 @@ fn a_shutdown_waits_for_nobody_who_is_quiet(adapter: Adapter) {
 
         let start = Instant::now();
         server.handle.shut_down();
-        // All of them are read only when the server has gone.
+        // No peer reads until the server has exited.
         server.join().unwrap();
-        // Not only when waits and leases are over.
+        // The shutdown must not last until the waits and leases expire.
         assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
         let last_word = Said::error("not_active");
         for client in waiters.iter_mut().chain(&mut quiet).chain([&mut holder, &mut half]) {
@@ -195,7 +196,7 @@ fn a_shutdown_waits_for_nobody_who_is_quiet(adapter: Adapter) {
     }
 }
 
-/// Writes until the server does not read any more.
+/// Writes until the server stops reading.
 fn write_until_full(client: &mut Peer, bytes: &[u8]) {
     client.stream.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
     let refused = client.stream.write_all(bytes).expect_err("the server goes on reading");
@@ -215,7 +216,7 @@ fn the_second_shutdown_ends_all_at_once(adapter: Adapter) {
         server.join().unwrap();
         start.elapsed()
     });
-    // The first one alone would flush what nobody reads for 5 s, every time.
+    // With only the first call, the server would spend 5 s flushing unread output on every attempt.
     assert!(tries.min() < Some(Duration::from_secs(5)));
 }
 
@@ -231,7 +232,7 @@ fn releases_that_have_come_before_the_shutdown_are_executed_and_acquires_are_not
     let mut said = client.hear_all();
     assert!(said.pop().is_some_and(|last| last.is_end()));
     let last = [Said::error("not_active")];
-    // Whether it had come is a matter of luck; that nobody is granted anything is not.
+    // The release races with the shutdown, but no acquire may be granted either way.
     let released = Said::released(token, "k");
     assert!(said == last || (said[0] == released && said[1..] == last), "{said:?}");
 }
@@ -277,14 +278,14 @@ fn tokens_of_a_fresh_server_start_at_the_time() {
     assert_ne!(fresh_tokens().unwrap().next, fresh_tokens().unwrap().next);
 }
 
-/// N01: the server of the next test, in a process of its own with 64 descriptors.
+/// Runs the server for the N01 test in a child process that is limited to 64 file descriptors.
 #[cfg(target_os = "linux")]
 fn descriptors_child(adapter: Adapter) {
     setrlimit(Resource::RLIMIT_NOFILE, 64, 64).unwrap();
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let server = Running::with(adapter, limited(|limits: &mut Limits| limits.connections = 10_000));
     println!("\nlistening on {}", server.address());
-    // Until the parent kills it or is no more.
+    // Block until the parent kills this process or exits.
     assert_eq!(io::stdin().read(&mut [0]).unwrap(), 0);
 }
 
@@ -326,11 +327,11 @@ fn a_server_without_descriptors_waits_and_serves_those_it_has(adapter: Adapter) 
     let before = cpu(process.0.id());
     thread::sleep(Duration::from_secs(2));
     let used = cpu(process.0.id()) - before;
-    // It tries again some twenty times. One that never rests would need all of it.
+    // The server retries about twenty times. A busy loop would use the full 2 s.
     assert!(used < Duration::from_secs(1), "{used:?} of CPU in 2 s");
     clients[0].sentinel("served all the while");
 
-    // Some leave: those who came later are let in.
+    // Closing some connections lets the later ones be accepted.
     let mut late = clients.split_off(190);
     clients.drain(1..180);
     for client in &mut late {

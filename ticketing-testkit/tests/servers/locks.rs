@@ -1,4 +1,4 @@
-//! Who gets a lock when others leave just then.
+//! Races between releases and disconnecting waiters.
 
 use ticketing_conformance::wire::Reply;
 use ticketing_testkit::adapter::Adapter;
@@ -38,7 +38,7 @@ fn a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released(adapter: 
                 leave(first);
             }
         }
-        // Where the first one had the lock before it left, it is free when its 2 s are over.
+        // If the first waiter was granted before it left, the key is free after its 2 s lease.
         for _ in 0..ROUNDS {
             let said = seconds.hear();
             assert!(matches!(said, Said::Reply(Reply::Acquired { .. })), "{said:?}");

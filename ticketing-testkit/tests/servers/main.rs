@@ -1,5 +1,5 @@
-//! Servers over real sockets: what only they can show of a system, its clocks and its threads. What a peer gets to see
-//! of the protocol is the conformance suite's.
+//! Server tests over real sockets, covering what depends on the OS, clocks and threads. The conformance suite
+//! covers the behaviour that a peer can observe.
 
 #[cfg(target_os = "linux")]
 mod deaf;

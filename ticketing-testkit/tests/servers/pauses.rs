@@ -1,4 +1,4 @@
-//! What a server does that was stopped and goes on: a process of its own, as only a whole process can be.
+//! A server that is paused and resumed. It runs in a child process, because SIGSTOP stops every thread.
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -35,14 +35,14 @@ fn serve_in_child(adapter: Adapter, flavour: &str) {
     serve().unwrap();
 }
 
-/// A server in a process of its own.
+/// A server in a child process.
 struct Server {
     process: Process,
     address: SocketAddr,
 }
 
 impl Server {
-    /// `flavour` is the place of one among the adapter's.
+    /// Starts a server. `flavour` is an index into the adapter's flavours.
     fn start(adapter: Adapter, flavour: usize) -> Self {
         // Any test that calls `with_each_flavour` can be the child's entry point.
         let test = "releases_of_a_client_that_is_gone_are_executed";
@@ -50,7 +50,7 @@ impl Server {
         let mut process = Process::start(command);
         let mut lines = process.lines().map(Result::unwrap);
         let address = lines.find_map(|line| Some(line.split_once(ADDRESS)?.1.parse().unwrap())).unwrap();
-        // What it still says is read, so that it need not wait for that.
+        // Drain the remaining output so that the child never blocks.
         thread::spawn(move || lines.for_each(drop));
         Self { process, address }
     }
@@ -59,7 +59,7 @@ impl Server {
         Peer::authenticated(self.address, &Secret::default())
     }
 
-    /// Stops it, does something, and lets it go on.
+    /// Stops the process, runs `meanwhile`, and resumes it.
     fn pause(&mut self, meanwhile: impl FnOnce(&mut Child)) {
         self.process.stop();
         meanwhile(&mut self.process.0);
@@ -67,7 +67,7 @@ impl Server {
     }
 }
 
-/// Each flavour at once: it is only waited for.
+/// Runs `test` on all flavours concurrently, since the tests mostly wait.
 fn with_each_flavour(adapter: Adapter, test: impl Fn(Server) + Sync) {
     if let Some(flavour) = process::asked() {
         return serve_in_child(adapter, &flavour);
@@ -88,7 +88,7 @@ fn what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not(adapter: Adap
         let request = acquire(0, 5, 1, "k");
         let [mut whole, mut part] = [(); 2].map(|()| {
             let mut client = server.peer();
-            // Its answer shows that what is behind it was read.
+            // The release's reply shows that the partial frame after it was read.
             client.send(&[&release(9, "x"), &request[..5]].concat());
             assert_eq!(client.hear(), Said::not_held(9, "x"));
             client
@@ -99,7 +99,7 @@ fn what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not(adapter: Adap
             whole.send(&request[5..]);
             part.send(&request[5..8]);
             stranger.send(&response(&config().secret, &nonce));
-            // More than the 10 s of the handshake.
+            // Exceed the 10 s handshake timeout.
             thread::sleep(Duration::from_secs(11));
         });
         whole.granted(1, "k");
@@ -108,14 +108,14 @@ fn what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not(adapter: Adap
     });
 }
 
-/// Of each client in these tests. Their releases are more than one turn reads.
+/// The number of locks per client. Releasing them takes more input than the server reads in one turn.
 const LOCKS: u64 = 3000;
 
 fn key(number: u64) -> String {
     format!("key-{number}")
 }
 
-/// A client that holds all locks, their tokens, and what releases them.
+/// Acquires `LOCKS` keys. Returns the client, the tokens and the encoded releases.
 fn holder(server: &Server) -> (Peer, Vec<u64>, Vec<u8>) {
     let mut client = server.peer();
     client.send(&(1..=LOCKS).flat_map(|number| acquire(0, 250, number, key(number))).collect::<Vec<_>>());
@@ -124,7 +124,7 @@ fn holder(server: &Server) -> (Peer, Vec<u64>, Vec<u8>) {
     (client, tokens, releases)
 }
 
-/// `TR-10`: the first answer is refused, and there is more to read.
+/// `TR-10`: the server keeps reading after the write of its first reply fails.
 fn releases_of_a_client_that_is_gone_are_executed(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let (mut client, _, releases) = holder(&server);
@@ -157,7 +157,7 @@ fn releases_that_had_come_before_a_shutdown_are_executed(adapter: Adapter) {
     });
 }
 
-/// `OP-7`: the request is read and executed, and its answer can't be written.
+/// `OP-7`: the server executes the acquire but cannot write the reply.
 fn what_a_client_asked_for_that_reset_its_connection_is_free(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let mut client = server.peer();

@@ -1,4 +1,4 @@
-//! What TLS adds to a connection.
+//! The latency that TLS adds to a new connection.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +17,7 @@ on_each_adapter! {
     the_challenge_waits_for_nothing_but_the_tls_handshake,
 }
 
-/// A system that was told of more to come would keep the end of the TLS handshake back for 200 ms.
+/// A corked socket would delay the end of the TLS handshake by 200 ms.
 fn the_challenge_waits_for_nothing_but_the_tls_handshake(adapter: Adapter) {
     let authority = Authority::new("an authority");
     let tls = authority.trust(Arc::new(DefaultTimeProvider));
@@ -35,7 +35,7 @@ fn the_challenge_waits_for_nothing_but_the_tls_handshake(adapter: Adapter) {
             assert!(line.starts_with("sha256 "), "{line}");
             begun.elapsed()
         };
-        // On a busy machine some take long, but not all.
+        // On a busy machine some attempts are slow, so one fast attempt is enough.
         let span = (0..30).map(|_| greet()).find(|&span| span < Duration::from_millis(150));
         assert!(span.is_some(), "{flavour:?}: each challenge is late");
     }

@@ -1,4 +1,4 @@
-//! Each server listens for clients of other wires, besides or alone.
+//! Listening for the V3 and T2 protocol variants.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
