@@ -14,8 +14,8 @@ use ticketing_testkit::peer::{PATIENCE, Peer, acquire, release};
 use ticketing_testkit::server::Running;
 
 on_each_adapter! {
-    loud_connections_starve_nobody,
-    deaf_connections_delay_nobody,
+    flooding_connections_do_not_starve_others,
+    non_reading_connections_do_not_delay_others,
     saturated_connections_do_not_stall,
 }
 
@@ -55,7 +55,7 @@ impl Loud {
 }
 
 /// R03, L18, EX-2
-fn loud_connections_starve_nobody(adapter: Adapter) {
+fn flooding_connections_do_not_starve_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let frames = (1..=2000).flat_map(|owner| acquire(0, 1, owner, "hot")).collect();
     let loud = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Loud::start(&server, bytes));
@@ -82,7 +82,7 @@ fn loud_connections_starve_nobody(adapter: Adapter) {
 }
 
 /// R01
-fn deaf_connections_delay_nobody(adapter: Adapter) {
+fn non_reading_connections_do_not_delay_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut holder = server.peer();
     holder.take(0, 250, 1, "hot");

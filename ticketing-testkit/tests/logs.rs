@@ -18,7 +18,7 @@ use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
     a_client_logs_once_why_no_server_is_available,
-    faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets,
+    errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets,
 }
 
 const SECRET: &str = "correct-horse-battery";
@@ -86,7 +86,7 @@ fn assert_logs_once(adapter: Adapter, address: &str, cause: &str) {
 }
 
 /// A11, R12
-fn faults_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adapter: Adapter) {
+fn errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adapter: Adapter) {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     LOG.0.lock().unwrap().clear();
     let mut config = config();

@@ -17,11 +17,11 @@ use super::scripted::{Scripted, assert_took, soon};
 
 on_each_adapter! {
     async
-    a_refused_address_is_followed_by_the_next_one,
+    a_refused_address_falls_back_to_the_next,
     #[cfg(target_os = "linux")] a_black_hole_leaves_time_for_the_next_address,
-    an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one,
+    an_address_that_accepts_but_does_not_serve_falls_back_to_the_next,
     a_hanging_lookup_does_not_outlive_the_deadline,
-    names_are_resolved_anew_at_each_connect,
+    names_are_resolved_again_for_each_connect,
     a_name_without_addresses_is_a_failure,
 }
 
@@ -32,7 +32,7 @@ fn local(port: u16) -> SocketAddr {
 }
 
 /// C13: `::1` refuses the connection.
-async fn a_refused_address_is_followed_by_the_next_one(adapter: Adapter) {
+async fn a_refused_address_falls_back_to_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let addresses = [SocketAddr::from((Ipv6Addr::LOCALHOST, server.port())), local(server.port())];
     let client = Client::builder(adapter)
@@ -82,7 +82,7 @@ fn black_hole() -> (SocketAddr, Vec<Socket>) {
 }
 
 /// The first address is a proxy without a backend, or a node that is not the leader.
-async fn an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one(adapter: Adapter) {
+async fn an_address_that_accepts_but_does_not_serve_falls_back_to_the_next(adapter: Adapter) {
     for does_greet in [false, true] {
         let (useless, server) = (Scripted::bind(adapter).await, Automatic::start(adapter).await);
         let addresses = [local(useless.port()), local(server.port())];
@@ -117,7 +117,7 @@ async fn a_hanging_lookup_does_not_outlive_the_deadline(adapter: Adapter) {
 }
 
 /// CC-4
-async fn names_are_resolved_anew_at_each_connect(adapter: Adapter) {
+async fn names_are_resolved_again_for_each_connect(adapter: Adapter) {
     let (old, new) = (Scripted::bind(adapter).await, Automatic::start(adapter).await);
     let lookups = Arc::new(AtomicUsize::new(0));
     let (old_port, new_port) = (old.port(), new.port());

@@ -14,22 +14,22 @@ use super::scripted::{Scripted, assert_took, key_of, soon};
 
 on_each_adapter! {
     async
-    a_ticket_tells_how_long_it_can_be_vouched_for,
-    a_refused_secret_is_told,
-    waiting_for_readiness_ends_with_a_connection_or_with_the_client,
-    a_client_that_reaches_nobody_says_so,
-    closing_serves_a_grant_that_nobody_has_fetched,
-    dropping_the_last_handle_ends_the_client,
-    #[cfg(target_os = "linux")] idle_connections_are_probed,
+    a_ticket_reports_its_remaining_validity,
+    a_refused_secret_is_reported,
+    wait_ready_completes_on_connect_or_close,
+    a_connect_error_is_reported,
+    close_handles_an_unclaimed_grant,
+    dropping_the_last_handle_closes_the_client,
+    #[cfg(target_os = "linux")] idle_connections_use_tcp_keepalive,
     requests_that_fill_the_socket_arrive_whole_and_once,
-    an_acquire_has_a_second_of_grace,
-    a_grant_that_is_fetched_too_late_is_released,
-    answers_before_a_reset_are_used,
+    the_default_response_grace_is_one_second,
+    a_grant_claimed_after_the_deadline_is_released,
+    replies_before_a_reset_are_processed,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
-async fn a_ticket_tells_how_long_it_can_be_vouched_for(adapter: Adapter) {
+async fn a_ticket_reports_its_remaining_validity(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let client = server.client().build().expect("a good configuration");
     let begin = ticketing_host::clock::now();
@@ -37,12 +37,12 @@ async fn a_ticket_tells_how_long_it_can_be_vouched_for(adapter: Adapter) {
     let vouched = Duration::from_millis(99_900);
     assert!(ticket.remaining() <= vouched);
     assert!(ticket.valid_until() >= begin + vouched);
-    let at = ticket.valid_until_estimate().duration_since(SystemTime::now()).expect("it is to come");
+    let at = ticket.valid_until_estimate().duration_since(SystemTime::now()).expect("a future time");
     assert!(at.abs_diff(ticket.remaining()) < Duration::from_secs(10), "{at:?}");
 }
 
 /// `AU-2`, `CC-3`
-async fn a_refused_secret_is_told(adapter: Adapter) {
+async fn a_refused_secret_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let client = scripted.client().secret(Secret::new(*b"wrong")).build().expect("a good configuration");
     let acquiring = client.acquire("k", OPTIONS);
@@ -57,7 +57,7 @@ async fn a_refused_secret_is_told(adapter: Adapter) {
     );
 }
 
-async fn waiting_for_readiness_ends_with_a_connection_or_with_the_client(adapter: Adapter) {
+async fn wait_ready_completes_on_connect_or_close(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let client = scripted.client().build().expect("a good configuration");
     let mut peer = scripted.accept().await;
@@ -70,7 +70,7 @@ async fn waiting_for_readiness_ends_with_a_connection_or_with_the_client(adapter
     assert_eq!(peer.next().await, None, "the connection is closed");
 }
 
-async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
+async fn a_connect_error_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, port) = (scripted.client(), scripted.port());
     drop(scripted);
@@ -84,7 +84,7 @@ async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
     let error =
         soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("nobody is there");
     assert_eq!(client.last_failure(), Some(Failure::Lost));
-    let said = client.connect_error().expect("the system refused");
+    let said = client.connect_error().expect("a connect error");
     let unreached = error.unreached().expect("nobody was reached");
     assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&said), Some(Failure::Lost)));
     assert!(error.to_string().contains(&*said), "{error}");
@@ -96,7 +96,7 @@ async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
 }
 
 /// CC-6, CR-3: a grant that arrived before the close can still be claimed, and is released otherwise.
-async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
+async fn close_handles_an_unclaimed_grant(adapter: Adapter) {
     for is_fetched in [true, false] {
         let scripted = Scripted::bind(adapter).await;
         let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -107,7 +107,7 @@ async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
         peer.grant_next("sentinel", 8).await;
         let releasing = soon(sentinel).await.expect("it is granted").release();
         peer.confirm_next("sentinel", 8).await;
-        assert_eq!(soon(releasing).await, Ok(Released::Released), "no release holds the close up");
+        assert_eq!(soon(releasing).await, Ok(Released::Released), "no pending release delays the close");
         let closing = client.close();
         if is_fetched {
             let releasing = soon(granted).await.expect("it was granted").release();
@@ -123,7 +123,7 @@ async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
 }
 
 /// Dropping the last handle closes the client after its pending releases are sent.
-async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
+async fn dropping_the_last_handle_closes_the_client(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let acquiring = client.clone().acquire("k", OPTIONS);
@@ -140,7 +140,7 @@ async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
 
 /// TR-11
 #[cfg(target_os = "linux")]
-async fn idle_connections_are_probed(adapter: Adapter) {
+async fn idle_connections_use_tcp_keepalive(adapter: Adapter) {
     const KEEPALIVE: &str = "02:";
     let scripted = Scripted::bind(adapter).await;
     let (_client, _usable, _silent) = scripted.one(scripted.client()).await;
@@ -184,7 +184,7 @@ async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
 }
 
 /// CA-12: the default grace makes an ordinary timeout definite.
-async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
+async fn the_default_response_grace_is_one_second(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let began = Instant::now();
@@ -195,7 +195,7 @@ async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
 }
 
 /// CA-7: the grant arrives in time, but the caller polls it only after the deadline.
-async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
+async fn a_grant_claimed_after_the_deadline_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let began = Instant::now();
@@ -207,7 +207,7 @@ async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
 }
 
 /// `CA-9`
-async fn answers_before_a_reset_are_used(adapter: Adapter) {
+async fn replies_before_a_reset_are_processed(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let answered = client.acquire("answered", OPTIONS);

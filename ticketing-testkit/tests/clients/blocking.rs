@@ -21,7 +21,7 @@ fn client() -> Client {
 }
 
 #[test]
-fn threads_take_turns_and_tokens_rise() {
+fn threads_exclude_each_other_and_tokens_increase() {
     let client = client();
     let latest = Arc::new(AtomicU64::new(0));
     let threads: Vec<_> = (0..16)
@@ -32,7 +32,7 @@ fn threads_take_turns_and_tokens_rise() {
                     let ticket = client.acquire("k", OPTIONS).expect("it is granted");
                     let token = ticket.token().value();
                     assert!(latest.swap(token, Ordering::Relaxed) < token);
-                    assert_eq!(latest.load(Ordering::Relaxed), token, "nobody else is here");
+                    assert_eq!(latest.load(Ordering::Relaxed), token, "the lock is exclusive");
                     assert_eq!(ticket.release(), Ok(Released::Released));
                 }
             })
@@ -42,7 +42,7 @@ fn threads_take_turns_and_tokens_rise() {
 }
 
 #[test]
-fn a_ticket_that_is_dropped_is_released() {
+fn a_dropped_ticket_is_released() {
     let client = client();
     let ticket = client.acquire("k", OPTIONS).expect("it is granted");
     let held = client.acquire("k", AcquireOptions::new(Duration::ZERO)).expect_err("it is held");
@@ -53,7 +53,7 @@ fn a_ticket_that_is_dropped_is_released() {
 }
 
 #[test]
-fn closing_wakes_those_who_wait() {
+fn close_wakes_blocked_callers() {
     let client = client();
     let holder = client.acquire("k", OPTIONS).expect("it is granted");
     let waiter = client.begin("k", OPTIONS);

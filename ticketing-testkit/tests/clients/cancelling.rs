@@ -12,10 +12,10 @@ use super::scripted::{Scripted, soon};
 
 on_each_adapter! {
     async
-    a_cancelled_acquire_leaves_its_connection_to_the_next_one,
-    a_grant_that_nobody_comes_for_is_released,
+    a_cancelled_acquire_does_not_affect_the_next,
+    an_unclaimed_grant_is_released,
     cancelling_at_any_point_leaks_neither_sockets_nor_tasks,
-    nothing_is_granted_over_a_connection_that_was_given_up,
+    an_abandoned_connection_rejects_a_late_grant,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(60));
@@ -31,7 +31,7 @@ impl Dice {
 }
 
 /// C01
-async fn a_cancelled_acquire_leaves_its_connection_to_the_next_one(adapter: Adapter) {
+async fn a_cancelled_acquire_does_not_affect_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let client = server.client().build().expect("a good configuration");
     let mut dice = Dice(1);
@@ -55,11 +55,11 @@ async fn a_cancelled_acquire_leaves_its_connection_to_the_next_one(adapter: Adap
     soon(client.close()).await;
     let ledger = server.ledger();
     assert!(ledger.acquires > 1100, "hardly any cancelled acquire was sent: {}", ledger.acquires);
-    assert!(ledger.live.is_empty(), "ghosts are held: {:?}", ledger.live);
+    assert!(ledger.live.is_empty(), "cancelled acquires still hold locks: {:?}", ledger.live);
 }
 
 /// Dropping a future whose grant has arrived releases the lock.
-async fn a_grant_that_nobody_comes_for_is_released(adapter: Adapter) {
+async fn an_unclaimed_grant_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let granted = client.acquire("k", OPTIONS);
@@ -123,7 +123,7 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
 
 /// OP-7: a frozen server executes its buffered requests when it resumes. Its write of the grant must fail so
 /// that it revokes the grant, which no client would release.
-async fn nothing_is_granted_over_a_connection_that_was_given_up(adapter: Adapter) {
+async fn an_abandoned_connection_rejects_a_late_grant(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut frozen, mut other) = scripted.one(scripted.client()).await;
     // The wait is long enough for a busy machine to send the request.

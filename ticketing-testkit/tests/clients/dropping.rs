@@ -14,8 +14,8 @@ use super::scripted::{Peer, Scripted, soon};
 
 on_each_adapter! {
     async
-    a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics,
-    destructors_wait_for_nothing,
+    a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic,
+    destructors_do_not_block,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
@@ -31,7 +31,7 @@ thread_local! {
 }
 
 /// C03
-async fn a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics(adapter: Adapter) {
+async fn a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
 
@@ -61,7 +61,7 @@ async fn a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics(adapt
 }
 
 /// C20: the server does not reply, so a destructor that waited would take the 5 s release timeout.
-async fn destructors_wait_for_nothing(adapter: Adapter) {
+async fn destructors_do_not_block(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let ticket = granted(&client, &mut peer, "k", 1).await;

@@ -55,7 +55,7 @@ fn server() -> String {
 }
 
 #[test]
-fn what_begins_is_claimed_when_the_loop_has_brought_it() {
+fn results_can_be_claimed_after_the_loop_runs() {
     let mut its = Its(Loop::start());
     let (client, mut connections) = its.client(&server());
     let (mut first, mut second) = (client.begin("k", OPTIONS), client.begin("k", OPTIONS));
@@ -66,7 +66,7 @@ fn what_begins_is_claimed_when_the_loop_has_brought_it() {
     assert!(connections.next_timeout().unwrap() <= Duration::from_secs(1));
     let mut releasing = ticket.begin_release();
     assert_eq!(its.until(&mut connections, || releasing.claim()), Ok(Released::Released));
-    let ticket = its.until(&mut connections, || second.claim()).expect("its turn has come");
+    let ticket = its.until(&mut connections, || second.claim()).expect("the waiter is granted");
     // The next turns release the dropped ticket, so the third acquire succeeds long before the lease expires.
     drop(ticket);
     let mut third = client.begin("k", OPTIONS);
@@ -79,7 +79,7 @@ fn what_begins_is_claimed_when_the_loop_has_brought_it() {
 
 /// Blocking calls from other threads wake the loop.
 #[test]
-fn other_threads_may_block_on_it() {
+fn other_threads_can_make_blocking_calls() {
     let mut its = Its(Loop::start());
     let (client, mut connections) = its.client(&server());
     let blocking = thread::spawn(move || {
@@ -117,12 +117,12 @@ fn tickets_outlive_their_loop() {
     );
     client.close();
     // Waiting for a release's reply would take 5 s.
-    assert!(start.elapsed() < Duration::from_secs(5), "nothing waits for what can't come");
+    assert!(start.elapsed() < Duration::from_secs(5), "no call waits for a reply");
 }
 
 /// CR-3: models a program that exits together with its loop.
 #[test]
-fn a_ticket_that_is_dropped_just_before_its_loop_ends_is_released() {
+fn a_ticket_dropped_just_before_its_loop_is_released() {
     let mut its = Its(Loop::start());
     let address = server();
     let mut take = || {
@@ -138,7 +138,7 @@ fn a_ticket_that_is_dropped_just_before_its_loop_ends_is_released() {
 
 /// OP-7: the server's write must fail, because no client is left to release a grant.
 #[test]
-fn an_acquire_that_its_loop_leaves_behind_can_not_be_granted() {
+fn dropping_the_loop_rejects_a_late_grant() {
     let mut its = Its(Loop::start());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (client, mut connections) = its.client(&listener.local_addr().unwrap().to_string());
@@ -155,7 +155,7 @@ fn an_acquire_that_its_loop_leaves_behind_can_not_be_granted() {
 }
 
 #[test]
-fn what_cannot_work_is_refused() {
+fn an_invalid_embedding_is_rejected() {
     let its = Its(Loop::start());
     let embed = |client: ClientBuilder, tokens| {
         let embedded = client.embed(its.0.poll.registry(), tokens, Arc::clone(&its.0.waker));

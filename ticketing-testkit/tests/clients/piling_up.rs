@@ -62,5 +62,5 @@ async fn dropped_tickets_do_not_pile_up(adapter: Adapter) {
     let stats = client.stats();
     assert_eq!((stats.compensations_overflowed, stats.compensations_expired), ((COUNT - 512) as u64, 0));
     assert!(server.ledger().releases >= 512);
-    assert_eq!(server.ledger().live.len(), COUNT - 512, "their leases bound them");
+    assert_eq!(server.ledger().live.len(), COUNT - 512, "the rest are left to expire");
 }

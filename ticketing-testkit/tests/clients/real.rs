@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use super::scripted::soon;
 
 on_each_adapter! {
-    a_ghost_does_not_keep_its_lock,
-    many_tasks_take_turns,
+    a_cancelled_acquire_does_not_keep_its_lock,
+    many_tasks_exclude_each_other,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
@@ -32,7 +32,7 @@ fn client(adapter: Adapter, server: &Running) -> Client {
 
 /// C01: each round uses the same key twice, so a cancelled acquire whose grant is not released blocks the
 /// next one beyond its wait.
-fn a_ghost_does_not_keep_its_lock(adapter: Adapter) {
+fn a_cancelled_acquire_does_not_keep_its_lock(adapter: Adapter) {
     let server = Running::start(adapter);
     on_two_threads(async {
         let client = client(adapter, &server);
@@ -49,7 +49,7 @@ fn a_ghost_does_not_keep_its_lock(adapter: Adapter) {
 }
 
 /// The lock has one holder at a time, and tokens increase in grant order.
-fn many_tasks_take_turns(adapter: Adapter) {
+fn many_tasks_exclude_each_other(adapter: Adapter) {
     let server = Running::start(adapter);
     on_two_threads(async {
         let clients = [client(adapter, &server), client(adapter, &server)];

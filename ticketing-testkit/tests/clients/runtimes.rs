@@ -55,7 +55,7 @@ fn tickets_outlive_their_runtime() {
     server.block_on(client.close());
     assert!(!client.is_ready());
     // Waiting for a release's reply would take 5 s.
-    assert!(began.elapsed() < Duration::from_secs(5), "nothing waits for what can't come");
+    assert!(began.elapsed() < Duration::from_secs(5), "no call waits for a reply");
     thread::spawn(move || KEPT.set(Some(kept))).join().expect("no panic");
     // Each unsent release is counted after its 5 s timeout, including the explicit one that has no caller
     // left.
@@ -68,7 +68,7 @@ fn tickets_outlive_their_runtime() {
 
 /// C03, C20: a thread exits while it owns both the runtime and a ticket.
 #[test]
-fn a_thread_may_end_with_its_runtime_and_its_tickets() {
+fn a_thread_can_exit_with_its_runtime_and_tickets() {
     let ending = thread::spawn(|| {
         let runtime = single_threaded();
         let ticket = runtime.block_on(async {
@@ -85,7 +85,7 @@ fn a_thread_may_end_with_its_runtime_and_its_tickets() {
 
 /// CR-3: models a program that returns early from `main`.
 #[test]
-fn a_ticket_that_is_dropped_as_its_runtime_ends_is_released() {
+fn a_ticket_dropped_just_before_its_runtime_is_released() {
     let (sender, builder) = mpsc::channel();
     let serving = thread::spawn(move || {
         single_threaded().block_on(async {
@@ -106,7 +106,7 @@ fn a_ticket_that_is_dropped_as_its_runtime_ends_is_released() {
 
 /// OP-7: the server's write must fail, because no client is left to release a grant.
 #[test]
-fn an_acquire_that_its_runtime_leaves_behind_can_not_be_granted() {
+fn dropping_the_runtime_rejects_a_late_grant() {
     let (server, _scripted, runtime, client, mut peer) = apart();
     let _sent = client.acquire("k", OPTIONS);
     let asked = server.block_on(peer.next()).expect("an acquire");

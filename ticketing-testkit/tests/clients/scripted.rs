@@ -18,7 +18,7 @@ const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n"
 
 /// Awaits `what`, and panics after `PATIENCE`.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("it comes in time")
+    timeout(PATIENCE, what).await.expect("completion before the timeout")
 }
 
 /// Asserts that `wanted` has elapsed since `began`, with 10 s of slack for a busy machine.
@@ -142,7 +142,7 @@ impl Peer {
     }
 
     pub(crate) async fn try_grant(&mut self, asked: &Request, token: u64) -> io::Result<()> {
-        let Request::Acquire { owner, key, .. } = asked else { panic!("{asked} can't be granted") };
+        let Request::Acquire { owner, key, .. } = asked else { panic!("{asked} is not an acquire") };
         self.try_send(&Reply::Acquired { token, owner: *owner, key: key.clone() }.encode()).await
     }
 

@@ -18,7 +18,7 @@ use super::scripted::soon;
 on_each_adapter! {
     async
     a_holder_follows_the_rotation_of_its_secret_file,
-    a_revoked_secret_is_named_as_the_cause,
+    a_revoked_secret_is_reported_as_the_cause,
 }
 
 fn only(secret: &str) -> Credentials {
@@ -53,7 +53,7 @@ async fn a_holder_follows_the_rotation_of_its_secret_file(adapter: Adapter) {
     soon(waiter).await.unwrap();
 }
 
-async fn a_revoked_secret_is_named_as_the_cause(adapter: Adapter) {
+async fn a_revoked_secret_is_reported_as_the_cause(adapter: Adapter) {
     let (server, client, file) = start(adapter);
     let ticket = soon(client.acquire_with(&["k"], &renewed(6))).await.unwrap();
     let waiter = client.acquire_with(&["k"], &renewed(6));

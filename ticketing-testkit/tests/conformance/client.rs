@@ -12,7 +12,7 @@ on_each_adapter! {
     #[ignore = "waits for 10 s protocol timeouts"]
     the_client_passes_every_case,
     #[ignore = "takes over a minute"]
-    the_client_passes_what_takes_a_minute,
+    the_client_passes_the_long_cases,
 }
 
 /// The number of concurrent cases, excluding slow ones.
@@ -26,7 +26,7 @@ fn the_client_passes_the_quick_cases(adapter: Adapter) {
     passes(adapter, Selection { quick: true, ..Selection::default() });
 }
 
-fn the_client_passes_what_takes_a_minute(adapter: Adapter) {
+fn the_client_passes_the_long_cases(adapter: Adapter) {
     passes(adapter, Selection { prefixes: vec!["client/slow/".into()], long: true, ..Selection::default() });
 }
 

@@ -12,20 +12,24 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::{on_each_adapter, shim};
 
 on_each_adapter! {
-    what_had_come_during_a_pause_is_used,
+    input_received_during_a_pause_is_processed,
 }
 
 /// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that arrived during the pause are processed before any
 /// timeout.
-fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
+fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     // The test re-executes itself to run the shim in a process that it can suspend.
     if process::asked().is_some() {
         return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("all is implemented");
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let mut shim =
-        Process::start(process::command(module_path!(), "what_had_come_during_a_pause_is_used", adapter, ""));
+    let mut shim = Process::start(process::command(
+        module_path!(),
+        "input_received_during_a_pause_is_processed",
+        adapter,
+        "",
+    ));
     let mut commands = shim.0.stdin.take().unwrap();
     writeln!(commands, r#"{{"do":"open","id":1,"addresses":["{address}"]}}"#).unwrap();
     let [mut greeted, mut other] = [(); 2].map(|()| Peer::over(listener.accept().unwrap().0));

@@ -26,7 +26,7 @@ on_each_adapter! {
     #[ignore = "waits for 10 s protocol timeouts"]
     the_server_passes_every_case,
     #[ignore = "takes over a minute"]
-    the_server_passes_what_takes_a_minute,
+    the_server_passes_the_long_cases,
 }
 
 const SECRET: &[u8] = b"the secret of this test";
@@ -105,7 +105,7 @@ fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> 
     let server = start(flavour, config);
     let connector =
         TlsConnector::new(server.address(), "localhost", Some(authority.pem().as_bytes())).unwrap();
-    let suite = Suite::new(connector).subject(format!("{flavour:?} inside TLS")).secret(SECRET);
+    let suite = Suite::new(connector).subject(format!("{flavour:?} over TLS")).secret(SECRET);
     judge(&server, suite.limits(as_stated(&limits)).select(selection))
 }
 
@@ -153,10 +153,10 @@ fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
         *has_passed.entry(case.info.id).or_insert(false) |= case.outcome == Outcome::Passed;
     }
     let never: Vec<_> = has_passed.iter().filter(|(_, has_passed)| !**has_passed).map(|(id, _)| id).collect();
-    assert!(never.is_empty(), "none of the servers was judged by {never:?}");
+    assert!(never.is_empty(), "these cases passed on no server: {never:?}");
 }
 
-fn the_server_passes_what_takes_a_minute(adapter: Adapter) {
+fn the_server_passes_the_long_cases(adapter: Adapter) {
     let selection = Selection { prefixes: vec!["slow/".into()], long: true, ..Selection::default() };
     let report = judge_plain(adapter.flavours()[0], None, b"", selection);
     assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");

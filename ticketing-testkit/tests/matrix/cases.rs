@@ -18,13 +18,13 @@ fn acquire_anew(client: &Client) -> Ticket {
     loop {
         match client.acquire("k", OPTIONS) {
             Err(AcquireError::Indeterminate) => {}
-            other => return other.expect("the next server is found, and knows of no hold"),
+            other => return other.expect("the restarted server grants the key"),
         }
     }
 }
 
 #[test]
-fn a_lock_is_acquired_and_released_and_its_tokens_rise() {
+fn acquire_and_release_yield_increasing_tokens() {
     with_each(Pair::all(), |pair| {
         let (_server, client) = pair.start();
         let mut last = 0;
@@ -41,7 +41,7 @@ fn a_lock_is_acquired_and_released_and_its_tokens_rise() {
 
 /// Clients of every adapter contend for one lock.
 #[test]
-fn never_two_hold_a_lock_and_all_get_their_turns() {
+fn contending_clients_exclude_each_other_and_all_progress() {
     with_each(secured_servers(), |(kind, security)| {
         let server = kind.start(security.terms());
         let (holder, last) = (&AtomicU64::new(0), &AtomicU64::new(0));
@@ -50,11 +50,11 @@ fn never_two_hold_a_lock_and_all_get_their_turns() {
                 let client = Pair { client, server: kind, security }.connect(&server);
                 scope.spawn(move || {
                     for _ in 0..10 {
-                        let ticket = client.acquire("hot", OPTIONS).expect("all get their turns");
+                        let ticket = client.acquire("hot", OPTIONS).expect("every client is granted");
                         assert_eq!(
                             holder.swap(ticket.token(), Ordering::SeqCst),
                             0,
-                            "somebody else holds it"
+                            "the lock has another holder"
                         );
                         assert!(last.swap(ticket.token(), Ordering::SeqCst) < ticket.token());
                         thread::yield_now();
@@ -68,7 +68,7 @@ fn never_two_hold_a_lock_and_all_get_their_turns() {
 }
 
 #[test]
-fn who_waits_in_vain_is_told_so_in_time() {
+fn an_acquire_of_a_held_lock_times_out() {
     with_each(Pair::all(), |pair| {
         let (_server, client) = pair.start();
         let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
@@ -83,7 +83,7 @@ fn who_waits_in_vain_is_told_so_in_time() {
 }
 
 #[test]
-fn what_is_released_or_dropped_goes_to_who_waits() {
+fn a_released_or_dropped_lock_passes_to_the_waiter() {
     with_each(Pair::all(), |pair| {
         let (server, client) = pair.start();
         let waiting = pair.connect(&server);
@@ -121,7 +121,7 @@ fn a_client_outlives_its_server() {
 }
 
 #[test]
-fn a_killed_server_takes_no_lock_along() {
+fn a_killed_server_restarts_without_its_holds() {
     with_each(Pair::all(), |pair| {
         let port = Port::reserve();
         let server = pair.start_at(&port);
@@ -134,7 +134,7 @@ fn a_killed_server_takes_no_lock_along() {
         let released = held.release();
         assert!(
             matches!(released, Ok(Released::NotHeld) | Err(ReleaseError::Unconfirmed)),
-            "nobody knows of it any more: {released:?}"
+            "the restarted server knows the old hold: {released:?}"
         );
         assert_eq!(ticket.release(), Ok(Released::Released));
     });
@@ -142,7 +142,7 @@ fn a_killed_server_takes_no_lock_along() {
 
 /// `TR-9`, `TR-12`
 #[test]
-fn half_a_connection_is_enough_for_what_was_asked() {
+fn a_half_closed_connection_still_gets_its_reply() {
     with_each(secured_servers(), |(kind, security)| {
         let server = kind.start(security.terms());
         let mut peer = Raw::authenticated(server.address(), security);

@@ -160,7 +160,7 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
 }
 
 #[test]
-fn a_new_token_is_asked_of_new_connections_only() {
+fn a_new_secret_applies_only_to_new_connections() {
     with_each(Pair::with(|security| !security.secret().is_empty()), |pair| {
         let (server, before) = pair.start();
         let held = before.acquire("held", OPTIONS.lease(LONG)).expect("it is free");
@@ -183,7 +183,7 @@ fn a_new_token_is_asked_of_new_connections_only() {
 /// Switches new connections from plaintext to TLS and back. The binaries are excluded because they reload
 /// only the files that they started with.
 #[test]
-fn tls_itself_can_be_turned_on_and_off() {
+fn tls_can_be_enabled_and_disabled_by_a_reload() {
     let is_one =
         |pair: &Pair| !matches!(pair.server, ServerKind::Program(_)) && pair.security == Security::Plain;
     with_each(Pair::all().into_iter().filter(is_one).collect(), |pair| {

@@ -33,7 +33,7 @@ impl Files {
 
 #[test]
 #[ignore = "needs openssl"]
-fn the_client_of_openssl_sees_the_certificate_and_the_challenge() {
+fn the_openssl_client_receives_the_certificate_and_challenge() {
     let files = Files::new();
     let authority = files.write("authority", &AUTHORITY.pem());
     let certificate = IDENTITY.certificate.replace("\r\n", "\n");
@@ -58,7 +58,7 @@ fn the_client_of_openssl_sees_the_certificate_and_the_challenge() {
 
 #[test]
 #[ignore = "needs openssl"]
-fn a_server_of_openssl_with_a_wrong_certificate_is_refused_with_its_reason() {
+fn an_openssl_server_with_a_bad_certificate_is_refused_with_the_reason() {
     let names = ["127.0.0.1"];
     let servers = [
         (Authority::new("other").identity(&names), Some(TlsError::UnknownIssuer)),

@@ -12,7 +12,7 @@ use super::servers::Terms;
 use super::{AUTHORITY, IDENTITY, OPTIONS, PATIENCE, Pair, SECOND, Security, trust, with_each};
 
 #[test]
-fn a_wrong_secret_is_refused_and_said() {
+fn a_wrong_secret_is_refused_and_reported() {
     with_each(Pair::with(|security| !security.secret().is_empty()), |pair| {
         let server = pair.server.start(pair.security.terms());
         for secret in ["", "wrong"] {
@@ -40,7 +40,7 @@ pub(crate) fn tls_fault(client: &Client) -> TlsError {
                 return fault;
             }
             Some(AcquireError::Timeout { .. }) if start.elapsed() < PATIENCE => {}
-            other => panic!("no fault of TLS: {other:?}"),
+            other => panic!("expected a TLS error: {other:?}"),
         }
     }
 }
@@ -66,7 +66,7 @@ fn each_wrong_certificate_is_refused_with_its_reason() {
 }
 
 #[test]
-fn other_names_and_expired_ones_are_accepted_by_those_who_say_so() {
+fn a_name_override_or_disabled_verification_accepts_the_certificate() {
     let elsewhere = AUTHORITY.identity(&["locks.example"]);
     let expired = AUTHORITY.expired(&["127.0.0.1"]);
     let anything = || ClientTls::dangerous_without_verification(system_time()).expect("the provider's");

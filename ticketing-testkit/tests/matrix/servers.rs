@@ -97,7 +97,7 @@ fn start(program: Program, address: SocketAddr, terms: Terms<'_>) -> io::Result<
         line.trim_end().strip_prefix(program.name()).and_then(|rest| rest.strip_prefix(": ready on "));
     let Some(address) = ready else {
         child.0.wait()?;
-        panic!("it does not start: {}", fs::read_to_string(log)?);
+        panic!("the server failed to start: {}", fs::read_to_string(log)?);
     };
     let address = address.parse().expect("an address");
     Ok(Server { address, body: Body::Process { child, files } })

@@ -29,7 +29,7 @@ fn rest(stream: &mut impl Read) -> Vec<u8> {
 /// too, because it waits for the challenge, so its acquire times out.
 #[test]
 #[ignore = "waits for the 10 s handshake timeout"]
-fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
+fn silent_connections_do_not_block_others_and_close_after_10_s() {
     with_each(Pair::with(|security| security == Security::Tls), |pair| {
         let (server, good) = pair.start();
         let began = Instant::now();
@@ -39,7 +39,7 @@ fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
         let error = plain.acquire("k", OPTIONS.wait(SECOND)).err();
         assert!(error.as_ref().is_some_and(|error| error.unreached().is_some()), "{error:?}");
         for mut stream in silent {
-            assert_eq!(rest(&mut stream), b"", "no word in plain text");
+            assert_eq!(rest(&mut stream), b"", "the server sends no plaintext");
         }
         // The timeout starts at the accept, which is after `began`.
         assert!(began.elapsed() >= HANDSHAKE, "{:?}", began.elapsed());
@@ -65,7 +65,7 @@ fn other_protocols_are_closed_and_logged() {
 
 /// N06
 #[test]
-fn a_client_inside_tls_sees_a_server_that_is_not() {
+fn a_tls_client_detects_a_plaintext_server() {
     with_each(Pair::with(|security| security == Security::Plain), |pair| {
         let server = pair.server.start(pair.security.terms());
         let client = Client::connect(pair.client, server.address(), "", Some(trust()));
@@ -75,7 +75,7 @@ fn a_client_inside_tls_sees_a_server_that_is_not() {
 
 /// N06: a plaintext port treats a ClientHello as an invalid handshake line.
 #[test]
-fn tls_at_a_plain_port_is_told_so_in_plain_text() {
+fn a_client_hello_on_a_plaintext_port_gets_a_plaintext_error() {
     with_each(ServerKind::all(), |kind| {
         let server = kind.start(Security::Plain.terms());
         let mut stream = tcp(server.address());
@@ -92,7 +92,7 @@ fn tls_at_a_plain_port_is_told_so_in_plain_text() {
 /// N12: connections that are in the TLS handshake or unauthenticated do not delay a shutdown. Authenticated
 /// peers are notified over TLS.
 #[test]
-fn a_shutdown_waits_for_nobody_inside_a_handshake() {
+fn shutdown_does_not_wait_for_handshakes() {
     with_each(ServerKind::all(), |kind| {
         let server = kind.start(Security::Tls.terms());
         let silent: Vec<_> = (0..10).map(|_| tcp(server.address())).collect();
@@ -109,7 +109,11 @@ fn a_shutdown_waits_for_nobody_inside_a_handshake() {
         let hearing = thread::spawn(move || rest(&mut peer));
         let began = Instant::now();
         server.end();
-        assert!(began.elapsed() < HANDSHAKE, "{:?}, by when nobody is inside any more", began.elapsed());
+        assert!(
+            began.elapsed() < HANDSHAKE,
+            "the shutdown took {:?}, as long as the handshake timeout",
+            began.elapsed()
+        );
         assert_eq!(hearing.join().expect("it hears to the end"), b"Enot_active\n");
         drop((silent, half, behind));
     });

@@ -18,9 +18,9 @@ use ticketing_testkit::peer::{Peer, Said, response};
 use ticketing_testkit::server::{Running, config, limited};
 
 on_each_adapter! {
-    a_quiet_connection_costs_at_most_1_kib_beyond_the_runtimes_own,
-    memory_stays_flat_whatever_comes,
-    replies_that_nobody_reads_take_a_bounded_space,
+    an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead,
+    memory_stays_flat_under_a_flood,
+    unread_replies_use_bounded_memory,
 }
 
 struct Counting;
@@ -94,7 +94,7 @@ fn burst(client: &mut TcpStream) {
 }
 
 /// PF-5
-fn a_quiet_connection_costs_at_most_1_kib_beyond_the_runtimes_own(adapter: Adapter) {
+fn an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead(adapter: Adapter) {
     let _turn = turn();
     let own = runtimes::own(adapter);
     let server = Running::with(adapter, config());
@@ -127,7 +127,7 @@ fn rise<R>(of: impl FnOnce() -> R) -> (usize, R) {
 }
 
 /// F04, F09, A08
-fn memory_stays_flat_whatever_comes(adapter: Adapter) {
+fn memory_stays_flat_under_a_flood(adapter: Adapter) {
     let _turn = turn();
     let server = Running::with(adapter, config());
     let mut client = server.peer();
@@ -159,7 +159,7 @@ fn memory_stays_flat_whatever_comes(adapter: Adapter) {
 }
 
 /// R01, `AD-5`
-fn replies_that_nobody_reads_take_a_bounded_space(adapter: Adapter) {
+fn unread_replies_use_bounded_memory(adapter: Adapter) {
     let _turn = turn();
     let server = Running::with(adapter, limited(|limits| limits.acquires_per_connection = u32::MAX));
     let mut holder = server.peer();
@@ -171,7 +171,7 @@ fn replies_that_nobody_reads_take_a_bounded_space(adapter: Adapter) {
         deaf.stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
         // This is far more than both kernel socket buffers can hold.
         let refused = (0..10_000).find_map(|_| deaf.stream.write_all(&frames).err());
-        assert_eq!(refused.expect("the server goes on reading").kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(refused.expect("the server stops reading").kind(), io::ErrorKind::WouldBlock);
     });
     assert!(rise < 500_000, "{rise} bytes");
 }

@@ -15,7 +15,7 @@ use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
     #[ignore = "waits for two 10 s write timeouts: .ci/full slow-tests"]
-    what_is_granted_to_a_peer_that_takes_nothing_is_withdrawn_when_it_is_closed,
+    grants_to_a_stalled_peer_are_revoked_on_close,
 }
 
 const KEYS: u64 = 40;
@@ -83,7 +83,7 @@ fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize 
 
 /// `AD-6`, `OP-7`: a grant that the kernel accepted may have been read, so it cannot be revoked. The server
 /// must therefore keep the kernel's queue small, and stop writing after 2 s without an acknowledgement.
-fn what_is_granted_to_a_peer_that_takes_nothing_is_withdrawn_when_it_is_closed(adapter: Adapter) {
+fn grants_to_a_stalled_peer_are_revoked_on_close(adapter: Adapter) {
     let servers = Running::of_each_flavour(adapter, config);
     thread::scope(|scope| {
         for server in &servers {
@@ -93,7 +93,7 @@ fn what_is_granted_to_a_peer_that_takes_nothing_is_withdrawn_when_it_is_closed(a
                 // A busy machine may need time to produce enough replies.
                 let start = Instant::now();
                 while !is_stalled(server.address(), deaf) {
-                    assert!(start.elapsed() < PATIENCE, "the peer takes everything");
+                    assert!(start.elapsed() < PATIENCE, "the connection never stalls");
                 }
             };
             // Stall the connection with as little queued output as possible.

@@ -8,7 +8,7 @@ use ticketing_tokio::Server;
 use tokio::io::AsyncReadExt as _;
 
 #[test]
-fn a_server_that_is_dropped_leaves_nobody_behind() {
+fn a_dropped_server_closes_its_sockets() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let address = runtime.block_on(async {
         let server = Server::bind("127.0.0.1:0", config()).await.unwrap();

@@ -56,7 +56,7 @@ fn two_servers_share_a_loop() {
 }
 
 #[test]
-fn a_range_that_is_too_small_for_the_limits_is_refused() {
+fn a_token_range_too_small_for_the_limits_is_rejected() {
     let its = Loop::start();
     let embed = |tokens| {
         let server = Server::bind("127.0.0.1:0", limited(|limits| limits.connections = 10)).unwrap();
@@ -82,7 +82,7 @@ impl Record for Full {
 }
 
 #[test]
-fn a_record_that_has_failed_does_not_keep_the_loop_awake() {
+fn a_storage_failure_does_not_cause_a_busy_loop() {
     let mut its = Loop::start();
     let server =
         Server::bind("127.0.0.1:0", config().with_record(Arc::new(Mutex::new(Full)), Duration::ZERO));
@@ -108,7 +108,7 @@ fn a_record_that_has_failed_does_not_keep_the_loop_awake() {
 }
 
 #[test]
-fn a_server_that_is_dropped_leaves_nobody_behind() {
+fn a_dropped_server_closes_its_sockets() {
     let mut its = Loop::start();
     let server = Server::bind("127.0.0.1:0", config()).unwrap();
     let address = server.local_addrs()[0];

@@ -15,8 +15,8 @@ use ticketing_testkit::peer::{PATIENCE, Peer, Said};
 use ticketing_testkit::server::{Prepared, Running, config};
 
 on_each_adapter! {
-    a_handle_shows_changes_and_ends_a_server,
-    no_lock_is_broken_in_a_server_that_has_ended,
+    a_handle_inspects_reloads_and_stops_its_server,
+    a_stopped_server_refuses_to_break_a_hold,
 }
 
 /// Polls until the condition holds, and panics after `PATIENCE`.
@@ -29,14 +29,14 @@ fn eventually(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-fn a_handle_shows_changes_and_ends_a_server(adapter: Adapter) {
-    fn is_shared_by_threads(_: &(impl Clone + Send + Sync + 'static)) {}
+fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
+    fn assert_shareable(_: &(impl Clone + Send + Sync + 'static)) {}
 
     for &flavour in adapter.flavours() {
         let local = SocketAddr::from(([127, 0, 0, 1], 0));
         let Prepared { addresses, handle, serve, .. } = flavour.prepare(&[local], config()).unwrap();
-        is_shared_by_threads(&handle);
-        assert_eq!(handle.readiness(), Err(NotReady::NotServing), "it only listens");
+        assert_shareable(&handle);
+        assert_eq!(handle.readiness(), Err(NotReady::NotServing), "the server is bound but not serving");
         let serving = thread::spawn(serve);
         eventually("the server serves", || handle.readiness() == Ok(()));
 
@@ -51,7 +51,7 @@ fn a_handle_shows_changes_and_ends_a_server(adapter: Adapter) {
         Peer::authenticated(addresses[0], &new).sentinel("with the new secret");
         assert!(
             matches!(first.release(token, "k"), Said::Reply(Reply::Released { .. })),
-            "who is in stays in"
+            "existing connections stay authenticated"
         );
 
         eventually("the others have left", || handle.connections() == 1);
@@ -78,7 +78,7 @@ fn a_handle_shows_changes_and_ends_a_server(adapter: Adapter) {
 }
 
 /// The hold may already be persisted, in which case a restart would restore it.
-fn no_lock_is_broken_in_a_server_that_has_ended(adapter: Adapter) {
+fn a_stopped_server_refuses_to_break_a_hold(adapter: Adapter) {
     for server in Running::of_each_flavour(adapter, config) {
         let mut peer = server.peer();
         let tokens = ["a", "b"].map(|key| Token::new(peer.take(0, 60, 1, key)).unwrap());

@@ -27,16 +27,16 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Running, config, limited};
 
 on_each_adapter! {
-    ipv4_and_ipv6_are_listened_on_together_and_apart,
-    a_port_is_free_for_the_next_server_and_never_for_two,
-    what_cannot_be_served_is_refused_at_bind,
-    three_thousand_connects_at_once_are_all_accepted_and_answered,
-    #[cfg(target_os = "linux")] a_quiet_connection_is_probed_after_a_minute,
-    a_shutdown_waits_for_nobody_who_is_quiet,
-    the_second_shutdown_ends_all_at_once,
-    releases_that_have_come_before_the_shutdown_are_executed_and_acquires_are_not,
-    tokens_are_reserved_before_they_are_used_and_without_them_nothing_is_granted,
-    #[cfg(target_os = "linux")] a_server_without_descriptors_waits_and_serves_those_it_has,
+    ipv4_and_ipv6_can_be_bound_together_or_separately,
+    a_port_can_be_reused_after_shutdown_but_not_shared,
+    bind_rejects_an_invalid_configuration,
+    three_thousand_concurrent_connects_are_all_served,
+    #[cfg(target_os = "linux")] tcp_keepalive_starts_after_a_minute,
+    shutdown_does_not_wait_for_idle_peers,
+    a_second_shutdown_closes_all_connections_immediately,
+    shutdown_executes_received_releases_but_not_acquires,
+    grants_require_reserved_tokens,
+    #[cfg(target_os = "linux")] descriptor_exhaustion_backs_off_and_keeps_existing_connections,
 }
 
 fn tokens(next: u64, last: u64) -> TokenRange {
@@ -44,7 +44,7 @@ fn tokens(next: u64, last: u64) -> TokenRange {
 }
 
 /// N11
-fn ipv4_and_ipv6_are_listened_on_together_and_apart(adapter: Adapter) {
+fn ipv4_and_ipv6_can_be_bound_together_or_separately(adapter: Adapter) {
     let start = |addresses: &[SocketAddr]| Running::on(adapter.flavours()[0], addresses, config());
     let v4 = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let v6 = |port| SocketAddr::from((Ipv6Addr::LOCALHOST, port));
@@ -77,7 +77,7 @@ fn ipv4_and_ipv6_are_listened_on_together_and_apart(adapter: Adapter) {
 }
 
 /// N10
-fn a_port_is_free_for_the_next_server_and_never_for_two(adapter: Adapter) {
+fn a_port_can_be_reused_after_shutdown_but_not_shared(adapter: Adapter) {
     let port = Port::reserve();
     let address = port.address();
     let server = Running::on(adapter.flavours()[0], &[address], config()).unwrap();
@@ -96,7 +96,7 @@ fn a_port_is_free_for_the_next_server_and_never_for_two(adapter: Adapter) {
     again.peer().sentinel("in");
 }
 
-fn what_cannot_be_served_is_refused_at_bind(adapter: Adapter) {
+fn bind_rejects_an_invalid_configuration(adapter: Adapter) {
     let start = |addresses: &[SocketAddr], config| Running::on(adapter.flavours()[0], addresses, config);
     let error = start(&[], config()).err().unwrap();
     assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
@@ -106,7 +106,7 @@ fn what_cannot_be_served_is_refused_at_bind(adapter: Adapter) {
 }
 
 /// N03
-fn three_thousand_connects_at_once_are_all_accepted_and_answered(adapter: Adapter) {
+fn three_thousand_concurrent_connects_are_all_served(adapter: Adapter) {
     // Test one adapter at a time, so that only 3000 connections are open.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,7 +136,7 @@ fn three_thousand_connects_at_once_are_all_accepted_and_answered(adapter: Adapte
 
 /// N09, `TR-1`, `TR-11`
 #[cfg(target_os = "linux")]
-fn a_quiet_connection_is_probed_after_a_minute(adapter: Adapter) {
+fn tcp_keepalive_starts_after_a_minute(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut client = server.peer();
     client.sentinel("in");
@@ -160,7 +160,7 @@ fn a_quiet_connection_is_probed_after_a_minute(adapter: Adapter) {
 }
 
 /// N12, `TR-8`
-fn a_shutdown_waits_for_nobody_who_is_quiet(adapter: Adapter) {
+fn shutdown_does_not_wait_for_idle_peers(adapter: Adapter) {
     for &flavour in adapter.flavours() {
         let port = Port::reserve();
         let server = Running::on(flavour, &[port.address()], config()).unwrap();
@@ -199,12 +199,12 @@ fn a_shutdown_waits_for_nobody_who_is_quiet(adapter: Adapter) {
 /// Writes until the server stops reading.
 fn write_until_full(client: &mut Peer, bytes: &[u8]) {
     client.stream.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
-    let refused = client.stream.write_all(bytes).expect_err("the server goes on reading");
+    let refused = client.stream.write_all(bytes).expect_err("the server stops reading");
     assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
 }
 
 /// `TR-8`
-fn the_second_shutdown_ends_all_at_once(adapter: Adapter) {
+fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
     let tries = (0..3).map(|_| {
         let server = Running::start(adapter);
         let mut deaf = server.peer();
@@ -221,7 +221,7 @@ fn the_second_shutdown_ends_all_at_once(adapter: Adapter) {
 }
 
 /// `TR-8`
-fn releases_that_have_come_before_the_shutdown_are_executed_and_acquires_are_not(adapter: Adapter) {
+fn shutdown_executes_received_releases_but_not_acquires(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut client = server.peer();
     let token = client.take(0, 250, 1, "k");
@@ -238,7 +238,7 @@ fn releases_that_have_come_before_the_shutdown_are_executed_and_acquires_are_not
 }
 
 /// `FI-6`, `FI-8`
-fn tokens_are_reserved_before_they_are_used_and_without_them_nothing_is_granted(adapter: Adapter) {
+fn grants_require_reserved_tokens(adapter: Adapter) {
     let reserved = Arc::new(AtomicU64::new(2));
     let (last, is_full) = (Arc::clone(&reserved), Arc::new(AtomicBool::new(true)));
     let is_still_full = Arc::clone(&is_full);
@@ -266,12 +266,12 @@ fn tokens_are_reserved_before_they_are_used_and_without_them_nothing_is_granted(
         owner += 1;
         thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(reserved.load(Ordering::SeqCst), 2 + (1 << 20), "as many as are needed");
+    assert_eq!(reserved.load(Ordering::SeqCst), 2 + (1 << 20), "only one range is reserved");
 }
 
 /// `FI-8`
 #[test]
-fn tokens_of_a_fresh_server_start_at_the_time() {
+fn fresh_tokens_are_derived_from_the_time() {
     let since_1970 = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let next = fresh_tokens().unwrap().next.value() >> 20;
     assert!((since_1970..since_1970 + 60).contains(&next));
@@ -291,11 +291,11 @@ fn descriptors_child(adapter: Adapter) {
 
 /// N01
 #[cfg(target_os = "linux")]
-fn a_server_without_descriptors_waits_and_serves_those_it_has(adapter: Adapter) {
+fn descriptor_exhaustion_backs_off_and_keeps_existing_connections(adapter: Adapter) {
     if process::asked().is_some() {
         return descriptors_child(adapter);
     }
-    let test = "a_server_without_descriptors_waits_and_serves_those_it_has";
+    let test = "descriptor_exhaustion_backs_off_and_keeps_existing_connections";
     let mut command = process::command(module_path!(), test, adapter, "");
     command.stderr(Stdio::piped());
     let mut process = Process::start(command);

@@ -7,11 +7,11 @@ use ticketing_testkit::peer::{Peer, Said, acquire, release};
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
-    a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released,
+    a_release_racing_with_a_waiters_disconnect_does_not_block_the_key,
 }
 
 /// L09
-fn a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released(adapter: Adapter) {
+fn a_release_racing_with_a_waiters_disconnect_does_not_block_the_key(adapter: Adapter) {
     const ROUNDS: usize = 200;
     for server in Running::of_each_flavour(adapter, config) {
         let (mut holder, mut seconds) = (server.peer(), server.peer());

@@ -14,10 +14,10 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Prepared, config};
 
 on_each_adapter! {
-    what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not,
-    releases_that_had_come_before_a_shutdown_are_executed,
-    releases_of_a_client_that_is_gone_are_executed,
-    what_a_client_asked_for_that_reset_its_connection_is_free,
+    after_a_pause_only_incomplete_input_times_out,
+    releases_received_before_a_shutdown_are_executed,
+    releases_from_a_disconnected_client_are_executed,
+    a_grant_to_a_reset_connection_is_revoked,
 }
 
 const ADDRESS: &str = "listening on ";
@@ -45,7 +45,7 @@ impl Server {
     /// Starts a server. `flavour` is an index into the adapter's flavours.
     fn start(adapter: Adapter, flavour: usize) -> Self {
         // Any test that calls `with_each_flavour` can be the child's entry point.
-        let test = "releases_of_a_client_that_is_gone_are_executed";
+        let test = "releases_from_a_disconnected_client_are_executed";
         let command = process::command(module_path!(), test, adapter, &flavour.to_string());
         let mut process = Process::start(command);
         let mut lines = process.lines().map(Result::unwrap);
@@ -83,7 +83,7 @@ fn with_each_flavour(adapter: Adapter, test: impl Fn(Server) + Sync) {
 }
 
 /// `FR-6`, `TR-7`
-fn what_had_come_during_a_pause_is_in_time_and_what_had_not_is_not(adapter: Adapter) {
+fn after_a_pause_only_incomplete_input_times_out(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let request = acquire(0, 5, 1, "k");
         let [mut whole, mut part] = [(); 2].map(|()| {
@@ -125,7 +125,7 @@ fn holder(server: &Server) -> (Peer, Vec<u64>, Vec<u8>) {
 }
 
 /// `TR-10`: the server keeps reading after the write of its first reply fails.
-fn releases_of_a_client_that_is_gone_are_executed(adapter: Adapter) {
+fn releases_from_a_disconnected_client_are_executed(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let (mut client, _, releases) = holder(&server);
         server.pause(|_| {
@@ -141,7 +141,7 @@ fn releases_of_a_client_that_is_gone_are_executed(adapter: Adapter) {
 }
 
 /// `TR-8`
-fn releases_that_had_come_before_a_shutdown_are_executed(adapter: Adapter) {
+fn releases_received_before_a_shutdown_are_executed(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let (mut client, tokens, releases) = holder(&server);
         server.pause(|child| {
@@ -158,7 +158,7 @@ fn releases_that_had_come_before_a_shutdown_are_executed(adapter: Adapter) {
 }
 
 /// `OP-7`: the server executes the acquire but cannot write the reply.
-fn what_a_client_asked_for_that_reset_its_connection_is_free(adapter: Adapter) {
+fn a_grant_to_a_reset_connection_is_revoked(adapter: Adapter) {
     with_each_flavour(adapter, |mut server| {
         let mut client = server.peer();
         client.sentinel("served");

@@ -14,11 +14,11 @@ use ticketing_testkit::peer::PATIENCE;
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
-    the_challenge_waits_for_nothing_but_the_tls_handshake,
+    the_challenge_immediately_follows_the_tls_handshake,
 }
 
 /// A corked socket would delay the end of the TLS handshake by 200 ms.
-fn the_challenge_waits_for_nothing_but_the_tls_handshake(adapter: Adapter) {
+fn the_challenge_immediately_follows_the_tls_handshake(adapter: Adapter) {
     let authority = Authority::new("an authority");
     let tls = authority.trust(Arc::new(DefaultTimeProvider));
     for &flavour in adapter.flavours() {

@@ -13,7 +13,7 @@ use ticketing_testkit::peer::PATIENCE;
 use ticketing_testkit::server::{Prepared, config};
 
 on_each_adapter! {
-    a_token_of_one_port_is_good_on_another,
+    a_token_from_one_protocol_is_valid_on_another,
 }
 
 struct Client(TcpStream);
@@ -36,7 +36,7 @@ impl Client {
     }
 }
 
-fn a_token_of_one_port_is_good_on_another(adapter: Adapter) {
+fn a_token_from_one_protocol_is_valid_on_another(adapter: Adapter) {
     for &flavour in adapter.flavours() {
         let local = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut config = config();
