@@ -30,9 +30,9 @@ const MAX_LOG: u64 = 1 << 26;
 
 /// An event that a connection's task sends to the leader.
 enum Event {
-    Came(OwnedWriteHalf),
+    Connected(OwnedWriteHalf),
     Sent(Vec<u8>),
-    Left,
+    Disconnected,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -44,7 +44,7 @@ async fn main() -> io::Result<()> {
     let log = |name: &str| Log::new(&Path::new(&directory).join(name));
     let (batches, written) = own_log(log("leader")?);
     let followers = [follower(log("one")?).await?, follower(log("other")?).await?];
-    let mut nodes = Nodes { batches, written, followers, owed: [0; 3] };
+    let mut nodes = Nodes { batches, written, followers, unacked: [0; 3] };
 
     let listener = TcpListener::bind(&address).await?;
     let (events, mut happened) = unbounded_channel();
@@ -54,7 +54,7 @@ async fn main() -> io::Result<()> {
             let events = events.clone();
             tokio::spawn(async move {
                 drop(listen(client, stream, &events).await);
-                drop(events.send((client, Event::Left)));
+                drop(events.send((client, Event::Disconnected)));
             });
         }
     });
@@ -66,8 +66,8 @@ async fn main() -> io::Result<()> {
         let (mut batch, mut inputs) = (Vec::new(), Vec::new());
         while let Some((client, event)) = next {
             match event {
-                Event::Came(writer) => drop(clients.insert(client, (writer, Decoder::new()))),
-                Event::Left => drop(clients.remove(&client)),
+                Event::Connected(writer) => drop(clients.insert(client, (writer, Decoder::new()))),
+                Event::Disconnected => drop(clients.remove(&client)),
                 Event::Sent(input) => {
                     batch.extend(&input);
                     inputs.push((client, input));
@@ -149,29 +149,29 @@ struct Nodes {
     written: UnboundedReceiver<()>,
     followers: [TcpStream; 2],
     /// The number of unacknowledged batches per node, starting with the leader.
-    owed: [usize; 3],
+    unacked: [usize; 3],
 }
 
 impl Nodes {
     /// Sends `batch` to all nodes and waits until two of them have synced every batch.
     async fn replicate(&mut self, batch: Vec<u8>) -> io::Result<()> {
-        let Self { batches, written, followers: [one, other], owed } = self;
+        let Self { batches, written, followers: [one, other], unacked } = self;
         let len = u32::try_from(batch.len()).map_err(io::Error::other)?;
         let message = [&len.to_be_bytes()[..], &batch].concat();
         one.write_all(&message).await?;
         other.write_all(&message).await?;
         batches.send(batch).map_err(io::Error::other)?;
-        *owed = owed.map(|owed| owed + 1);
+        *unacked = unacked.map(|unacked| unacked + 1);
         let confirmed = |len: io::Result<usize>| match len? {
             0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
             len => Ok(len),
         };
         let (mut from_one, mut from_other) = ([0; 64], [0; 64]);
-        while owed.iter().filter(|&&owed| owed == 0).count() < 2 {
+        while unacked.iter().filter(|&&unacked| unacked == 0).count() < 2 {
             tokio::select! {
-                told = written.recv() => owed[0] -= told.map(|()| 1).ok_or(io::ErrorKind::UnexpectedEof)?,
-                len = one.read(&mut from_one) => owed[1] -= confirmed(len)?,
-                len = other.read(&mut from_other) => owed[2] -= confirmed(len)?,
+                told = written.recv() => unacked[0] -= told.map(|()| 1).ok_or(io::ErrorKind::UnexpectedEof)?,
+                len = one.read(&mut from_one) => unacked[1] -= confirmed(len)?,
+                len = other.read(&mut from_other) => unacked[2] -= confirmed(len)?,
             }
         }
         Ok(())
@@ -189,7 +189,7 @@ async fn listen(
     let mut response = [0; auth::TEXT_LEN + 1];
     stream.read_exact(&mut response).await?;
     let (mut reader, writer) = stream.into_split();
-    drop(events.send((client, Event::Came(writer))));
+    drop(events.send((client, Event::Connected(writer))));
     let mut space = vec![0; 1 << 16];
     loop {
         let len = reader.read(&mut space).await?;

@@ -150,7 +150,7 @@ pub enum Ticket {
 }
 
 /// Evaluates the same expression for any adapter's ticket.
-macro_rules! look_at {
+macro_rules! with_ticket {
     ($of:expr, $ticket:ident => $act:expr) => {
         match $of {
             Ticket::Host($ticket) => $act,
@@ -163,33 +163,33 @@ impl Deref for Ticket {
     type Target = host::Ticket;
 
     fn deref(&self) -> &host::Ticket {
-        look_at!(self, ticket => ticket)
+        with_ticket!(self, ticket => ticket)
     }
 }
 
 impl Ticket {
     pub fn detach(self) {
-        look_at!(self, ticket => ticket.detach());
+        with_ticket!(self, ticket => ticket.detach());
     }
 
     pub fn key(&self) -> &str {
-        look_at!(self, ticket => ticket.key())
+        with_ticket!(self, ticket => ticket.key())
     }
 
     pub fn token(&self) -> Token {
-        look_at!(self, ticket => ticket.token())
+        with_ticket!(self, ticket => ticket.token())
     }
 
     pub fn remaining(&self) -> Duration {
-        look_at!(self, ticket => ticket.remaining())
+        with_ticket!(self, ticket => ticket.remaining())
     }
 
     pub fn valid_until(&self) -> Instant {
-        look_at!(self, ticket => ticket.valid_until())
+        with_ticket!(self, ticket => ticket.valid_until())
     }
 
     pub fn valid_until_estimate(&self) -> SystemTime {
-        look_at!(self, ticket => ticket.valid_until_estimate())
+        with_ticket!(self, ticket => ticket.valid_until_estimate())
     }
 
     pub fn release(self) -> Boxed<Result<Released, ReleaseError>> {

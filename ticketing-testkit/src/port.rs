@@ -12,16 +12,16 @@ use crate::peer::PATIENCE;
 /// to other sockets, but a server can bind it explicitly with `SO_REUSEADDR`, as Ticketing's servers do.
 pub struct Port {
     address: SocketAddr,
-    _keeper: Socket,
+    _socket: Socket,
 }
 
 impl Port {
     pub fn reserve() -> Self {
-        let keeper = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        keeper.set_reuse_address(true).expect("TCP");
-        keeper.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
-        let address = keeper.local_addr().expect("it is bound");
-        Self { address: address.as_socket().expect("an address of IPv4"), _keeper: keeper }
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        socket.set_reuse_address(true).expect("TCP");
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
+        let address = socket.local_addr().expect("a bound socket");
+        Self { address: address.as_socket().expect("an address of IPv4"), _socket: socket }
     }
 
     pub const fn address(&self) -> SocketAddr {

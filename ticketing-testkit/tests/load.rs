@@ -20,22 +20,22 @@ on_each_adapter! {
 }
 
 /// A connection that repeatedly writes the same bytes and discards the replies.
-struct Loud {
+struct Flood {
     is_over: Arc<AtomicBool>,
     /// The number of completed writes.
     written: Arc<AtomicUsize>,
     threads: [JoinHandle<()>; 2],
 }
 
-impl Loud {
+impl Flood {
     fn start(server: &Running, bytes: Vec<u8>) -> Self {
         let mut client = server.peer();
         client.sentinel("in");
         let (mut reader, mut writer) = (client.stream.try_clone().unwrap(), client.stream);
         let (is_over, written) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (told, count) = (Arc::clone(&is_over), Arc::clone(&written));
+        let (should_stop, count) = (Arc::clone(&is_over), Arc::clone(&written));
         let write = move || {
-            while !told.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 writer.write_all(&bytes).unwrap();
                 count.fetch_add(1, Ordering::Relaxed);
             }
@@ -58,8 +58,8 @@ impl Loud {
 fn flooding_connections_do_not_starve_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let frames = (1..=2000).flat_map(|owner| acquire(0, 1, owner, "hot")).collect();
-    let loud = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Loud::start(&server, bytes));
-    let written = || loud.each_ref().map(|one| one.written.load(Ordering::Relaxed));
+    let floods = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Flood::start(&server, bytes));
+    let written = || floods.each_ref().map(|one| one.written.load(Ordering::Relaxed));
 
     // A starved connection would never get its reply.
     let (mut holder, mut waiter, mut quiet) = (server.peer(), server.peer(), server.peer());
@@ -78,7 +78,7 @@ fn flooding_connections_do_not_starve_others(adapter: Adapter) {
         assert!(start.elapsed() < PATIENCE, "{before:?} {:?}", written());
         thread::sleep(Duration::from_millis(10));
     }
-    loud.into_iter().for_each(Loud::end);
+    floods.into_iter().for_each(Flood::end);
 }
 
 /// R01
@@ -87,8 +87,8 @@ fn non_reading_connections_do_not_delay_others(adapter: Adapter) {
     let mut holder = server.peer();
     holder.take(0, 250, 1, "hot");
     let frames = acquire(0, 1, 1, "hot").repeat(10_000);
-    let deaf: Vec<Peer> = (0..50).map(|_| server.peer()).collect();
-    for client in &deaf {
+    let stalled: Vec<Peer> = (0..50).map(|_| server.peer()).collect();
+    for client in &stalled {
         client.stream.set_nonblocking(true).unwrap();
         while (&client.stream).write_all(&frames).is_ok() {}
     }

@@ -38,7 +38,7 @@ use ticketing_testkit::server::Running;
 use ticketing_tokio::tls::{ClientTls, ServerTls, system_time};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
-use workload::{LONGEST_LEASE, OUTCOMES, PATIENCE, RARE_OUTCOMES, World};
+use workload::{LONGEST_LEASE, OUTCOMES, RARE_OUTCOMES, SLACK, World};
 
 /// The number of concurrent acquires per client.
 const WORKERS_PER_CLIENT: usize = 2;
@@ -98,21 +98,21 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     let seed = options.seed.unwrap_or_else(|| fastrand::u64(..));
     let security = if options.tls { "TLS" } else { "plain" };
     println!("soak test: {}, {security}, {} clients, --seed {seed}", options.server.name(), options.clients);
-    let mut chance = Rng::with_seed(seed);
+    let mut rng = Rng::with_seed(seed);
     let workers = options.workers();
     let keys = workers.div_ceil(WORKERS_PER_KEY);
     let faults = Arc::new(Tally::default());
-    let proxy = Proxy::start(server, chance.fork(), Arc::clone(&faults)).await?;
+    let proxy = Proxy::start(server, rng.fork(), Arc::clone(&faults)).await?;
     let world = Arc::new(World::new(keys, Duration::from_secs(options.overstay)));
     let through_proxy = |number| connect(number, proxy.address(), tls);
 
-    let descriptors = rehearse(&world, through_proxy).await?;
+    let descriptors = warm_up(&world, through_proxy).await?;
     let clients = (0..options.clients).map(through_proxy).collect::<Result<Vec<_>, _>>()?;
     proxy.set_faults(true);
     let mut working = JoinSet::new();
     for number in 0..workers {
         let client = clients[number % clients.len()].clone();
-        working.spawn(workload::work(Arc::clone(&world), client, chance.fork()));
+        working.spawn(workload::work(Arc::clone(&world), client, rng.fork()));
     }
     let memory = watch(&world, &faults, options.seconds).await?;
 
@@ -121,18 +121,18 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     finish(&world, "the workload", working).await;
     println!("fault injection stopped; no requests in flight");
     let proofs = clients.iter().cloned().enumerate();
-    let proofs = proofs.map(|(number, client)| workload::prove_liveness(Arc::clone(&world), client, number));
+    let proofs = proofs.map(|(number, client)| workload::check_liveness(Arc::clone(&world), client, number));
     finish(&world, "the client liveness check", proofs.collect()).await;
     // Let the holds that could not be released expire.
     sleep(Duration::from_secs(LONGEST_LEASE)).await;
     let witness = connect(0, server, tls)?;
-    let proofs = (0..keys).map(|key| workload::prove_drained(Arc::clone(&world), witness.clone(), key));
+    let proofs = (0..keys).map(|key| workload::check_drained(Arc::clone(&world), witness.clone(), key));
     finish(&world, "the check for leaked locks", proofs.collect()).await;
     println!("{}", sum_of_stats(&clients));
     let closing = clients.iter().chain([&witness]).map(Client::close);
     finish(&world, "client shutdown", closing.collect()).await;
-    judge_descriptors(&world, descriptors).await?;
-    judge_memory(&world, &memory);
+    check_descriptors(&world, descriptors).await?;
+    check_memory(&world, &memory);
     let rare = if options.seconds < LONG_RUN_SECONDS { &[][..] } else { &RARE_OUTCOMES };
     for name in missing(&world, &faults).into_iter().chain(world.outcomes.missing(rare)) {
         world.violation(format_args!("expected outcome or fault never occurred: {name}"));
@@ -142,7 +142,7 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
 }
 
 async fn finish(world: &World, what: &str, tasks: JoinSet<()>) {
-    if timeout(3 * PATIENCE, tasks.join_all()).await.is_err() {
+    if timeout(3 * SLACK, tasks.join_all()).await.is_err() {
         world.violation(format_args!("{what} timed out"));
     }
 }
@@ -166,13 +166,13 @@ fn connect(number: usize, address: SocketAddr, tls: Option<&ClientTls>) -> io::R
 
 /// Opens and closes a client of each adapter to create one-time resources. Returns the number of open file
 /// descriptors once it is stable.
-async fn rehearse(
+async fn warm_up(
     world: &Arc<World>,
     connect: impl Fn(usize) -> io::Result<Client>,
 ) -> Result<usize, Box<dyn Error>> {
     for number in 0..Adapter::ALL.len() {
         let client = connect(number)?;
-        workload::prove_liveness(Arc::clone(world), client.clone(), number).await;
+        workload::check_liveness(Arc::clone(world), client.clone(), number).await;
         client.close().await;
     }
     let (mut descriptors, mut since) = (process::descriptors()?, Instant::now());
@@ -218,7 +218,7 @@ async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>
 }
 
 /// Checks that peak memory in the last quarter of the run is within tolerance of the second quarter's.
-fn judge_memory(world: &World, resident: &[u64]) {
+fn check_memory(world: &World, resident: &[u64]) {
     if resident.len() < LONG_RUN_SECONDS {
         return println!("memory check skipped: the run is shorter than {LONG_RUN_SECONDS} s");
     }
@@ -232,10 +232,10 @@ fn judge_memory(world: &World, resident: &[u64]) {
 }
 
 /// Checks that closing all clients returns the number of file descriptors to `before`.
-async fn judge_descriptors(world: &World, before: usize) -> Result<(), Box<dyn Error>> {
+async fn check_descriptors(world: &World, before: usize) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let mut after = process::descriptors()?;
-    while after != before && start.elapsed() < PATIENCE {
+    while after != before && start.elapsed() < SLACK {
         sleep(Duration::from_millis(100)).await;
         after = process::descriptors()?;
     }

@@ -17,7 +17,7 @@ use crate::tally::Tally;
 
 const BUFFER: usize = 4096;
 /// The interval between faults in each direction of a connection.
-const CALM_MILLIS: std::ops::Range<u64> = 200..20_000;
+const FAULT_INTERVAL_MILLIS: std::ops::Range<u64> = 200..20_000;
 /// The duration of a stall. The range spans the server's peer timeouts.
 const STALL_MILLIS: std::ops::Range<u64> = 100..12_000;
 const DRIP_MILLIS: std::ops::Range<u64> = 1..60;
@@ -73,7 +73,7 @@ struct Shared {
 impl Proxy {
     /// Starts forwarding connections to `server`, with faults disabled. Injected faults are counted in
     /// `faults`.
-    pub(crate) async fn start(server: SocketAddr, mut chance: Rng, faults: Arc<Tally>) -> io::Result<Self> {
+    pub(crate) async fn start(server: SocketAddr, mut rng: Rng, faults: Arc<Tally>) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
         let (sender, has_faults) = watch::channel(false);
@@ -82,7 +82,7 @@ impl Proxy {
             loop {
                 match listener.accept().await {
                     Ok((client, _)) => {
-                        tokio::spawn(Arc::clone(&shared).carry(client, chance.fork()));
+                        tokio::spawn(Arc::clone(&shared).carry(client, rng.fork()));
                     }
                     Err(error) => {
                         println!("proxy failed to accept a connection: {error}");
@@ -105,19 +105,19 @@ impl Proxy {
 }
 
 /// The reason for closing both directions of a connection.
-enum Over {
+enum Closed {
     Lost,
     Reset,
 }
 
-impl From<io::Error> for Over {
+impl From<io::Error> for Closed {
     fn from(_: io::Error) -> Self {
         Self::Lost
     }
 }
 
 impl Shared {
-    async fn carry(self: Arc<Self>, mut client: TcpStream, mut chance: Rng) {
+    async fn carry(self: Arc<Self>, mut client: TcpStream, mut rng: Rng) {
         let Ok(mut server) = TcpStream::connect(self.server).await else { return };
         if client.set_nodelay(true).and(server.set_nodelay(true)).is_err() {
             return;
@@ -125,11 +125,11 @@ impl Shared {
         let end = {
             let (from_client, to_client) = client.split();
             let (from_server, to_server) = server.split();
-            let up = self.pass(from_client, to_server, chance.fork());
-            let down = self.pass(from_server, to_client, chance);
+            let up = self.pass(from_client, to_server, rng.fork());
+            let down = self.pass(from_server, to_client, rng);
             tokio::try_join!(up, down)
         };
-        if let Err(Over::Reset) = end {
+        if let Err(Closed::Reset) = end {
             for stream in [&client, &server] {
                 // This fails only if the connection is already closed.
                 let _ = socket::reset_at_close(stream);
@@ -142,10 +142,10 @@ impl Shared {
     }
 
     /// Forwards one direction until it closes.
-    async fn pass(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut chance: Rng) -> Result<(), Over> {
+    async fn pass(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut rng: Rng) -> Result<(), Closed> {
         let mut space = [0; BUFFER];
         loop {
-            let calm = Instant::now() + Duration::from_millis(chance.u64(CALM_MILLIS));
+            let calm = Instant::now() + Duration::from_millis(rng.u64(FAULT_INTERVAL_MILLIS));
             while let Ok(read) = timeout_at(calm, from.read(&mut space)).await {
                 let len = read?;
                 if len == 0 {
@@ -161,16 +161,16 @@ impl Shared {
                 to.write_all(bytes).await?;
                 continue;
             }
-            let (before, after) = bytes.split_at(chance.usize(..=bytes.len()));
+            let (before, after) = bytes.split_at(rng.usize(..=bytes.len()));
             to.write_all(before).await?;
-            let fault = Fault::ALL[chance.usize(..Fault::ALL.len())];
+            let fault = Fault::ALL[rng.usize(..Fault::ALL.len())];
             self.faults.count(fault.name());
             match fault {
-                Fault::Cut => return Err(Over::Lost),
-                Fault::Reset => return Err(Over::Reset),
+                Fault::Cut => return Err(Closed::Lost),
+                Fault::Reset => return Err(Closed::Reset),
                 Fault::HalfClose => return Ok(to.shutdown().await?),
                 Fault::Stall => {
-                    let stall = Duration::from_millis(chance.u64(STALL_MILLIS));
+                    let stall = Duration::from_millis(rng.u64(STALL_MILLIS));
                     let mut has_faults = self.has_faults.clone();
                     // The stall ends early if faults are disabled.
                     let _ = timeout(stall, has_faults.wait_for(|has_faults| !has_faults)).await;
@@ -181,7 +181,7 @@ impl Shared {
                     while self.has_faults()
                         && let Some(&drop) = drops.next()
                     {
-                        sleep(Duration::from_millis(chance.u64(DRIP_MILLIS))).await;
+                        sleep(Duration::from_millis(rng.u64(DRIP_MILLIS))).await;
                         to.write_all(&[drop]).await?;
                     }
                     to.write_all(drops.as_slice()).await?;

@@ -14,7 +14,7 @@ use crate::register::{Access, Registers};
 use crate::tally::Tally;
 
 /// The time by which a call may exceed its deadline, to allow for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const SLACK: Duration = Duration::from_secs(60);
 /// The longest lease that a worker requests, in seconds.
 pub(crate) const LONGEST_LEASE: u64 = 6;
 /// One key in this many is hot. Half of all acquires choose among the hot keys only.
@@ -66,9 +66,9 @@ impl World {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    fn pick(&self, chance: &mut Rng) -> usize {
-        let keys = if chance.bool() { self.keys.div_ceil(COLD_KEYS_PER_HOT_KEY) } else { self.keys };
-        chance.usize(..keys)
+    fn pick(&self, rng: &mut Rng) -> usize {
+        let keys = if rng.bool() { self.keys.div_ceil(COLD_KEYS_PER_HOT_KEY) } else { self.keys };
+        rng.usize(..keys)
     }
 
     fn access(&self, access: Result<Access, impl fmt::Display>) -> bool {
@@ -87,28 +87,28 @@ pub(crate) fn key_name(key: usize) -> String {
 }
 
 /// Acquires and releases random keys until [`World::end`] is called.
-pub(crate) async fn work(world: Arc<World>, client: Client, mut chance: Rng) {
+pub(crate) async fn work(world: Arc<World>, client: Client, mut rng: Rng) {
     while !world.is_over.load(Ordering::Relaxed) {
-        let key = world.pick(&mut chance);
-        if let Some(ticket) = acquire(&world, &client, key, &mut chance).await {
-            hold(&world, key, ticket, &mut chance).await;
+        let key = world.pick(&mut rng);
+        if let Some(ticket) = acquire(&world, &client, key, &mut rng).await {
+            hold(&world, key, ticket, &mut rng).await;
         }
-        sleep(Duration::from_millis(chance.u64(THINK_MILLIS))).await;
+        sleep(Duration::from_millis(rng.u64(THINK_MILLIS))).await;
     }
 }
 
-async fn acquire(world: &World, client: &Client, key: usize, chance: &mut Rng) -> Option<Ticket> {
-    let seconds = |of: &[u64], chance: &mut Rng| Duration::from_secs(of[chance.usize(..of.len())]);
-    let wait = seconds(&[0, 1, 2, 5], chance);
-    let grace = seconds(&[0, 2], chance);
+async fn acquire(world: &World, client: &Client, key: usize, rng: &mut Rng) -> Option<Ticket> {
+    let seconds = |of: &[u64], rng: &mut Rng| Duration::from_secs(of[rng.usize(..of.len())]);
+    let wait = seconds(&[0, 1, 2, 5], rng);
+    let grace = seconds(&[0, 2], rng);
     let options = AcquireOptions::new(MIN_WORK_BUDGET)
         .wait(wait)
-        .lease(seconds(&[1, 2, 3, LONGEST_LEASE], chance))
+        .lease(seconds(&[1, 2, 3, LONGEST_LEASE], rng))
         .response_grace(grace);
-    let is_cancelled = chance.u8(..10) == 0;
+    let is_cancelled = rng.u8(..10) == 0;
     let bound = match is_cancelled {
-        true => Duration::from_millis(chance.u64(CANCEL_MILLIS)),
-        false => wait.max(TRANSPORT) + grace + PATIENCE,
+        true => Duration::from_millis(rng.u64(CANCEL_MILLIS)),
+        false => wait.max(TRANSPORT) + grace + SLACK,
     };
     let outcome = match timeout(bound, client.acquire(&key_name(key), options)).await {
         Ok(Ok(ticket)) => {
@@ -141,15 +141,15 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
 }
 
 /// Uses a ticket at its register, then releases it, drops it or lets it expire first.
-async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
+async fn hold(world: &World, key: usize, ticket: Ticket, rng: &mut Rng) {
     let (token, valid_until) = (ticket.token(), ticket.valid_until());
     if !world.access(world.registers.enter(key, token, valid_until)) {
         world.outcomes.count("expired before use");
     }
-    let style = chance.u8(..40);
+    let style = rng.u8(..40);
     let is_outlived = style == 0;
     loop {
-        sleep(Duration::from_millis(chance.u64(WORK_MILLIS))).await;
+        sleep(Duration::from_millis(rng.u64(WORK_MILLIS))).await;
         let is_valid = world.access(world.registers.write(key, token, valid_until));
         if !is_outlived {
             break;
@@ -165,7 +165,7 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
         world.outcomes.count("dropped");
         return;
     }
-    let outcome = match timeout(TRANSPORT + PATIENCE, ticket.release()).await {
+    let outcome = match timeout(TRANSPORT + SLACK, ticket.release()).await {
         Ok(Ok(Released::Released)) => "released",
         Ok(Ok(Released::NotHeld)) => "not held",
         Ok(Ok(Released::Over)) => "probably released earlier",
@@ -183,8 +183,8 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
 }
 
 /// Checks that a client can acquire an uncontended lock while faults are disabled.
-pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: usize) {
-    let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(PATIENCE).lease(2 * PATIENCE);
+pub(crate) async fn check_liveness(world: Arc<World>, client: Client, number: usize) {
+    let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(SLACK).lease(2 * SLACK);
     match client.acquire(&format!("alone-{number}"), options).await {
         Ok(ticket) => _ = ticket.release().await,
         Err(error) => world.violation(format_args!("client {number} failed an uncontended acquire: {error}")),
@@ -193,7 +193,7 @@ pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: us
 
 /// Checks that `key` has no leaked hold or waiter after the workload: two successive zero-wait acquires must
 /// succeed.
-pub(crate) async fn prove_drained(world: Arc<World>, client: Client, key: usize) {
+pub(crate) async fn check_drained(world: Arc<World>, client: Client, key: usize) {
     for turn in ["before", "after"] {
         match client.acquire(&key_name(key), AcquireOptions::new(MIN_WORK_BUDGET)).await {
             Ok(ticket) => _ = ticket.release().await,

@@ -16,7 +16,7 @@ use ticketing_proto::wire::auth::{self, Secret};
 use crate::peer::{Peer, acquire, release};
 
 const REQUESTS: usize = 500;
-const DEAF: usize = 50;
+const STALLED: usize = 50;
 const BURST: usize = 3000;
 
 /// The probe request. Its reply has the same length.
@@ -40,15 +40,15 @@ pub fn compare(serve: Serve) -> io::Result<()> {
     println!("                    |  median us |     p99 us | median ratio");
     let alone = requests(&mut quiet)?;
     print("alone", &alone, &alone);
-    let loud = [vec![b'\n'; 1 << 16], TRY.repeat(4000)];
-    let loud = loud.map(|bytes| connect(address).map(|stream| be_loud(stream, bytes)));
+    let flooding = [vec![b'\n'; 1 << 16], TRY.repeat(4000)];
+    let flooding = flooding.map(|bytes| connect(address).map(|stream| flood(stream, bytes)));
     print("2 loud connections", &requests(&mut quiet)?, &alone);
-    for stream in loud {
+    for stream in flooding {
         stream?.shutdown(Shutdown::Both)?;
     }
-    let deaf = (0..DEAF).map(|_| be_deaf(connect(address)?)).collect::<io::Result<Vec<_>>>()?;
+    let stalled = (0..STALLED).map(|_| stall(connect(address)?)).collect::<io::Result<Vec<_>>>()?;
     print("50 deaf connections", &requests(&mut quiet)?, &alone);
-    drop(deaf);
+    drop(stalled);
 
     let one_by_one = (0..100).map(|_| burst(address, 1)).collect::<io::Result<Vec<_>>>()?.concat();
     print("a connect alone", &one_by_one, &one_by_one);
@@ -70,12 +70,12 @@ fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.write_all(&HELLO)?;
-    hear_hello(&mut stream)?;
+    read_hello(&mut stream)?;
     Ok(stream)
 }
 
 /// Reads the challenge and the reply to the request in `HELLO`.
-fn hear_hello(stream: &mut TcpStream) -> io::Result<()> {
+fn read_hello(stream: &mut TcpStream) -> io::Result<()> {
     let challenge_len = auth::ALGORITHM.len() + auth::TEXT_LEN + 2;
     stream.read_exact(&mut vec![0; challenge_len + RELEASE.len()])
 }
@@ -93,7 +93,7 @@ fn requests(stream: &mut TcpStream) -> io::Result<Vec<Duration>> {
 }
 
 /// Writes `bytes` repeatedly and discards the replies, until the connection is shut down.
-fn be_loud(stream: TcpStream, bytes: Vec<u8>) -> TcpStream {
+fn flood(stream: TcpStream, bytes: Vec<u8>) -> TcpStream {
     let [mut reader, mut writer] = [(); 2].map(|()| stream.try_clone().expect("a descriptor"));
     thread::spawn(move || while writer.write_all(&bytes).is_ok() {});
     thread::spawn(move || {
@@ -104,7 +104,7 @@ fn be_loud(stream: TcpStream, bytes: Vec<u8>) -> TcpStream {
 }
 
 /// Writes requests until the socket blocks, without reading any reply.
-fn be_deaf(mut stream: TcpStream) -> io::Result<TcpStream> {
+fn stall(mut stream: TcpStream) -> io::Result<TcpStream> {
     let frames = TRY.repeat(10_000);
     stream.set_write_timeout(Some(Duration::from_millis(50)))?;
     while stream.write_all(&frames).is_ok() {}
@@ -127,7 +127,7 @@ fn burst(address: SocketAddr, count: usize) -> io::Result<Vec<Duration>> {
         stream.write_all(&HELLO)?;
     }
     let answered = |(start, mut stream): (Instant, TcpStream)| {
-        hear_hello(&mut stream)?;
+        read_hello(&mut stream)?;
         Ok(start.elapsed())
     };
     begun.into_iter().map(answered).collect()

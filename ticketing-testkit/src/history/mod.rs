@@ -16,7 +16,7 @@
 //! do not model expiry. Here the tokens order the grants of all keys, so one pass can assign each its
 //! earliest possible point.
 
-mod judge;
+mod checker;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +24,7 @@ use std::io::{self, BufRead};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::judge::{Fault, Judged, Violation, judge};
+pub use self::checker::{Fault, Judged, Violation, judge};
 
 /// One client call, from invocation to completion.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

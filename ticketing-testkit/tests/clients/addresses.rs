@@ -42,8 +42,8 @@ async fn a_refused_address_falls_back_to_the_next(adapter: Adapter) {
             async move { Ok(addresses.to_vec()) }
         })
         .build()
-        .expect("a good configuration");
-    drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        .expect("a valid configuration");
+    drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
 }
 
 /// C13: an unresponsive address is given 3 s.
@@ -57,8 +57,8 @@ async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
         .address("name:5225")
         .resolver(move |_| async move { Ok(addresses.to_vec()) })
         .build()
-        .expect("a good configuration");
-    drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        .expect("a valid configuration");
+    drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
     assert_took(began, Duration::from_millis(2900));
 }
 
@@ -67,9 +67,9 @@ async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
 #[cfg(target_os = "linux")]
 fn black_hole() -> (SocketAddr, Vec<Socket>) {
     let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    listener.bind(&local(0).into()).expect("loopback is there");
-    listener.listen(0).expect("it is bound");
-    let address = listener.local_addr().expect("it is bound");
+    listener.bind(&local(0).into()).expect("a loopback address");
+    listener.listen(0).expect("a bound socket");
+    let address = listener.local_addr().expect("a bound socket");
     let mut sockets = vec![listener];
     for _ in 0..3 {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
@@ -90,7 +90,7 @@ async fn an_address_that_accepts_but_does_not_serve_falls_back_to_the_next(adapt
             .address("name:5225")
             .resolver(move |_| async move { Ok(addresses.to_vec()) })
             .build()
-            .expect("a good configuration");
+            .expect("a valid configuration");
         tokio::spawn(async move {
             loop {
                 let mut peer = useless.accept_ever().await;
@@ -99,7 +99,7 @@ async fn an_address_that_accepts_but_does_not_serve_falls_back_to_the_next(adapt
                 }
             }
         });
-        drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
     }
 }
 
@@ -109,7 +109,7 @@ async fn a_hanging_lookup_does_not_outlive_the_deadline(adapter: Adapter) {
         .address("name:5225")
         .resolver(|_| std::future::pending::<io::Result<Vec<SocketAddr>>>())
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     let began = Instant::now();
     let outcome = soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await;
     assert!(outcome.expect_err("nobody serves").unreached().is_some());
@@ -131,7 +131,7 @@ async fn names_are_resolved_again_for_each_connect(adapter: Adapter) {
             }
         })
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     let peers = (old.accept_greeted().await, old.accept_greeted().await);
     let _late = old;
     drop(peers);
@@ -151,7 +151,7 @@ async fn a_name_without_addresses_is_a_failure(adapter: Adapter) {
         .address("name:5225")
         .resolver(|_| async { Ok(Vec::new()) })
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     while client.last_failure().is_none() {
         tokio::task::yield_now().await;
     }

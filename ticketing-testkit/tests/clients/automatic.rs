@@ -63,7 +63,7 @@ impl Automatic {
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
-        self.ledger.lock().expect("no test panics with it").clone()
+        self.ledger.lock().expect("not poisoned").clone()
     }
 
     /// Suspends or resumes all reading and writing.
@@ -114,7 +114,7 @@ impl Automatic {
         match asked {
             Request::Acquire { .. } => {
                 let token = {
-                    let mut ledger = self.ledger.lock().expect("no test panics with it");
+                    let mut ledger = self.ledger.lock().expect("not poisoned");
                     ledger.acquires += 1;
                     let token = ledger.acquires as u64;
                     ledger.live.insert(token, key_of(asked).to_owned());
@@ -124,7 +124,7 @@ impl Automatic {
             }
             Request::Release { token, key } => {
                 let was_held = {
-                    let mut ledger = self.ledger.lock().expect("no test panics with it");
+                    let mut ledger = self.ledger.lock().expect("not poisoned");
                     ledger.releases += 1;
                     ledger.live.remove(token).is_some_and(|held| held == key_of(asked))
                 };
@@ -142,13 +142,13 @@ struct Open<'a>(&'a Automatic);
 
 impl<'a> Open<'a> {
     fn new(server: &'a Automatic) -> Self {
-        server.ledger.lock().expect("no test panics with it").open += 1;
+        server.ledger.lock().expect("not poisoned").open += 1;
         Self(server)
     }
 }
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        self.0.ledger.lock().expect("no test panics with it").open -= 1;
+        self.0.ledger.lock().expect("not poisoned").open -= 1;
     }
 }

@@ -31,12 +31,12 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait
 
 async fn a_ticket_reports_its_remaining_validity(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
-    let client = server.client().build().expect("a good configuration");
+    let client = server.client().build().expect("a valid configuration");
     let begin = ticketing_host::clock::now();
     let ticket = soon(client.acquire("k", OPTIONS.lease(Duration::from_secs(100)))).await.expect("granted");
-    let vouched = Duration::from_millis(99_900);
-    assert!(ticket.remaining() <= vouched);
-    assert!(ticket.valid_until() >= begin + vouched);
+    let validity = Duration::from_millis(99_900);
+    assert!(ticket.remaining() <= validity);
+    assert!(ticket.valid_until() >= begin + validity);
     let at = ticket.valid_until_estimate().duration_since(SystemTime::now()).expect("a future time");
     assert!(at.abs_diff(ticket.remaining()) < Duration::from_secs(10), "{at:?}");
 }
@@ -44,7 +44,7 @@ async fn a_ticket_reports_its_remaining_validity(adapter: Adapter) {
 /// `AU-2`, `CC-3`
 async fn a_refused_secret_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
-    let client = scripted.client().secret(Secret::new(*b"wrong")).build().expect("a good configuration");
+    let client = scripted.client().secret(Secret::new(*b"wrong")).build().expect("a valid configuration");
     let acquiring = client.acquire("k", OPTIONS);
     let (mut one, mut other) = (scripted.accept_greeted().await, scripted.accept_greeted().await);
     one.send(b"Eauth_failed\n").await;
@@ -59,7 +59,7 @@ async fn a_refused_secret_is_reported(adapter: Adapter) {
 
 async fn wait_ready_completes_on_connect_or_close(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
-    let client = scripted.client().build().expect("a good configuration");
+    let client = scripted.client().build().expect("a valid configuration");
     let mut peer = scripted.accept().await;
     assert!(!client.is_ready());
     let (ready, ()) = tokio::join!(soon(client.wait_ready()), peer.greet());
@@ -74,7 +74,7 @@ async fn a_connect_error_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, port) = (scripted.client(), scripted.port());
     drop(scripted);
-    let client = client.build().expect("a good configuration");
+    let client = client.build().expect("a valid configuration");
     soon(async {
         while client.last_failure().is_none() {
             tokio::task::yield_now().await;
@@ -82,14 +82,14 @@ async fn a_connect_error_is_reported(adapter: Adapter) {
     })
     .await;
     let error =
-        soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("nobody is there");
+        soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("the peer is gone");
     assert_eq!(client.last_failure(), Some(Failure::Lost));
-    let said = client.connect_error().expect("a connect error");
+    let message = client.connect_error().expect("a connect error");
     let unreached = error.unreached().expect("nobody was reached");
-    assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&said), Some(Failure::Lost)));
-    assert!(error.to_string().contains(&*said), "{error}");
-    assert!(said.starts_with(&format!("127.0.0.1:{port}: ")), "{said}");
-    assert!(said.contains("refused"), "{said}");
+    assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&message), Some(Failure::Lost)));
+    assert!(error.to_string().contains(&*message), "{error}");
+    assert!(message.starts_with(&format!("127.0.0.1:{port}: ")), "{message}");
+    assert!(message.contains("refused"), "{message}");
     let waiting = client.wait_ready();
     soon(client.close()).await;
     assert_eq!(soon(waiting).await, Err(ClientClosed));
@@ -105,7 +105,7 @@ async fn close_handles_an_unclaimed_grant(adapter: Adapter) {
         // Once the sentinel's grant arrives, the first grant has been read.
         let sentinel = client.acquire("sentinel", OPTIONS);
         peer.grant_next("sentinel", 8).await;
-        let releasing = soon(sentinel).await.expect("it is granted").release();
+        let releasing = soon(sentinel).await.expect("a grant").release();
         peer.confirm_next("sentinel", 8).await;
         assert_eq!(soon(releasing).await, Ok(Released::Released), "no pending release delays the close");
         let closing = client.close();
@@ -215,6 +215,6 @@ async fn replies_before_a_reset_are_processed(adapter: Adapter) {
     peer.grant_next("answered", 1).await;
     peer.next().await.expect("an acquire");
     peer.reset();
-    drop(soon(answered).await.expect("it is granted"));
+    drop(soon(answered).await.expect("a grant"));
     assert_eq!(soon(unanswered).await.expect_err("it may be granted"), AcquireError::Indeterminate);
 }

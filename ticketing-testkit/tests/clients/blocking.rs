@@ -14,10 +14,10 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait
 /// Returns a client of a server that runs until the process exits.
 fn client() -> Client {
     let config = ServerConfig::new(Secret::default(), fresh_tokens().expect("a clock"));
-    let server = Server::bind("127.0.0.1:0", config).expect("loopback is there");
+    let server = Server::bind("127.0.0.1:0", config).expect("a loopback address");
     let client = ClientBuilder::new().address(server.local_addrs()[0].to_string());
     thread::spawn(move || server.run());
-    client.build().expect("a good configuration")
+    client.build().expect("a valid configuration")
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn threads_exclude_each_other_and_tokens_increase() {
             let (client, latest) = (client.clone(), Arc::clone(&latest));
             thread::spawn(move || {
                 for _ in 0..50 {
-                    let ticket = client.acquire("k", OPTIONS).expect("it is granted");
+                    let ticket = client.acquire("k", OPTIONS).expect("a grant");
                     let token = ticket.token().value();
                     assert!(latest.swap(token, Ordering::Relaxed) < token);
                     assert_eq!(latest.load(Ordering::Relaxed), token, "the lock is exclusive");
@@ -44,18 +44,18 @@ fn threads_exclude_each_other_and_tokens_increase() {
 #[test]
 fn a_dropped_ticket_is_released() {
     let client = client();
-    let ticket = client.acquire("k", OPTIONS).expect("it is granted");
+    let ticket = client.acquire("k", OPTIONS).expect("a grant");
     let held = client.acquire("k", AcquireOptions::new(Duration::ZERO)).expect_err("it is held");
     assert_eq!(held, AcquireError::Timeout { unreached: None });
     drop(ticket);
     // The 30 s lease is longer than this wait, so only a release can free the key in time.
-    drop(client.acquire("k", OPTIONS).expect("it is free"));
+    drop(client.acquire("k", OPTIONS).expect("the key is free"));
 }
 
 #[test]
 fn close_wakes_blocked_callers() {
     let client = client();
-    let holder = client.acquire("k", OPTIONS).expect("it is granted");
+    let holder = client.acquire("k", OPTIONS).expect("a grant");
     let waiter = client.begin("k", OPTIONS);
     let waiting = thread::spawn(move || waiter.wait());
     client.wait_ready().expect("it is open");

@@ -21,9 +21,9 @@ on_each_adapter! {
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(60));
 
 /// A deterministic pseudo-random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -33,20 +33,20 @@ impl Dice {
 /// C01
 async fn a_cancelled_acquire_does_not_affect_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
-    let client = server.client().build().expect("a good configuration");
-    let mut dice = Dice(1);
+    let client = server.client().build().expect("a valid configuration");
+    let mut rng = Rng(1);
     for round in 0..1000 {
         let before = server.ledger().acquires;
         let cancelled = tokio::spawn(client.acquire(&format!("cancelled-{round}"), OPTIONS));
         if round % 4 == 0 {
             soon(server.wait_for(|ledger| ledger.acquires > before)).await;
         }
-        for _ in 0..dice.below(12) {
+        for _ in 0..rng.below(12) {
             tokio::task::yield_now().await;
         }
         cancelled.abort();
         let key = format!("wanted-{round}");
-        let ticket = soon(client.acquire(&key, OPTIONS)).await.expect("it is granted");
+        let ticket = soon(client.acquire(&key, OPTIONS)).await.expect("a grant");
         assert_eq!(ticket.key(), key);
         let granted = server.ledger().live.get(&ticket.token().value()).cloned();
         assert_eq!(granted.as_ref(), Some(&key), "round {round}: the token is of another key");
@@ -67,7 +67,7 @@ async fn an_unclaimed_grant_is_released(adapter: Adapter) {
     // Once the sentinel's grant arrives, the first grant has been read.
     let sentinel = client.acquire("sentinel", OPTIONS);
     peer.grant_next("sentinel", 8).await;
-    let _held = soon(sentinel).await.expect("it is granted");
+    let _held = soon(sentinel).await.expect("a grant");
     drop(granted);
     peer.confirm_next("k", 7).await;
 }
@@ -81,25 +81,25 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
         _ => Duration::from_millis(u64::from((number / 1000).is_multiple_of(10))),
     };
     let server = Automatic::start_at(adapter, pace).await;
-    let mut dice = Dice(2);
+    let mut rng = Rng(2);
     let tasks = Handle::current().metrics().num_alive_tasks();
     for _ in 0..CLIENTS {
-        let client = server.client().max_in_flight(16).build().expect("a good configuration");
+        let client = server.client().max_in_flight(16).build().expect("a valid configuration");
         for number in 0..100 {
             let acquiring = client.acquire(&format!("k{number}"), OPTIONS);
             let cancelled = async {
-                for _ in 0..dice.below(40) {
+                for _ in 0..rng.below(40) {
                     tokio::task::yield_now().await;
                 }
                 // Cancel some acquires after they may have been sent, and let others complete.
-                match dice.below(10) {
+                match rng.below(10) {
                     0 => tokio::time::sleep(Duration::from_millis(1)).await,
                     1..4 => std::future::pending().await,
                     _ => {}
                 }
             };
             tokio::select! {
-                outcome = acquiring => drop(outcome.expect("it is granted")),
+                outcome = acquiring => drop(outcome.expect("a grant")),
                 () = cancelled => {}
             }
             // A client has two connections. One from the previous client may be accepted late, and then
@@ -135,5 +135,5 @@ async fn an_abandoned_connection_rejects_a_late_grant(adapter: Adapter) {
     assert_eq!(soon(overdue).await.expect_err("no answer"), AcquireError::Indeterminate);
     // The client reconnects once it has closed the overdue connection.
     let _next = scripted.accept().await;
-    frozen.try_grant(&asked, 7).await.expect_err("nobody is there");
+    frozen.try_grant(&asked, 7).await.expect_err("the peer is gone");
 }

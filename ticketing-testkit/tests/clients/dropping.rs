@@ -23,7 +23,7 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait
 pub(crate) async fn granted(client: &Client, peer: &mut Peer, key: &str, token: u64) -> Ticket {
     let acquiring = client.acquire(key, OPTIONS);
     peer.grant_next(key, token).await;
-    soon(acquiring).await.expect("it is granted")
+    soon(acquiring).await.expect("a grant")
 }
 
 thread_local! {

@@ -18,9 +18,9 @@ use ticketing_testkit::peer::{PATIENCE, Peer};
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
 /// An event loop that drives an embedded client.
-struct Its(Loop);
+struct ClientLoop(Loop);
 
-impl Its {
+impl ClientLoop {
     fn client(&self, address: &str) -> (Client, EmbeddedClient) {
         let builder = ClientBuilder::new().address(address);
         builder.embed(self.0.poll.registry(), 5..7, Arc::clone(&self.0.waker)).unwrap()
@@ -56,43 +56,40 @@ fn server() -> String {
 
 #[test]
 fn results_can_be_claimed_after_the_loop_runs() {
-    let mut its = Its(Loop::start());
-    let (client, mut connections) = its.client(&server());
+    let mut event_loop = ClientLoop(Loop::start());
+    let (client, mut connections) = event_loop.client(&server());
     let (mut first, mut second) = (client.begin("k", OPTIONS), client.begin("k", OPTIONS));
     assert!(first.claim().is_none(), "the loop has not begun");
-    let ticket = its.until(&mut connections, || first.claim()).expect("it is granted");
+    let ticket = event_loop.until(&mut connections, || first.claim()).expect("a grant");
     assert!(second.claim().is_none(), "it waits");
     // The poll timeout is capped because it may stop during a host suspend, while the deadline does not.
     assert!(connections.next_timeout().unwrap() <= Duration::from_secs(1));
     let mut releasing = ticket.begin_release();
-    assert_eq!(its.until(&mut connections, || releasing.claim()), Ok(Released::Released));
-    let ticket = its.until(&mut connections, || second.claim()).expect("the waiter is granted");
+    assert_eq!(event_loop.until(&mut connections, || releasing.claim()), Ok(Released::Released));
+    let ticket = event_loop.until(&mut connections, || second.claim()).expect("the waiter is granted");
     // The next turns release the dropped ticket, so the third acquire succeeds long before the lease expires.
     drop(ticket);
     let mut third = client.begin("k", OPTIONS);
-    drop(its.until(&mut connections, || third.claim()).expect("it is free"));
+    drop(event_loop.until(&mut connections, || third.claim()).expect("the key is free"));
     client.begin_close();
     while !connections.is_over() {
-        its.round(&mut connections);
+        event_loop.round(&mut connections);
     }
 }
 
 /// Blocking calls from other threads wake the loop.
 #[test]
 fn other_threads_can_make_blocking_calls() {
-    let mut its = Its(Loop::start());
-    let (client, mut connections) = its.client(&server());
+    let mut event_loop = ClientLoop(Loop::start());
+    let (client, mut connections) = event_loop.client(&server());
     let blocking = thread::spawn(move || {
         for _ in 0..100 {
-            assert_eq!(
-                client.acquire("k", OPTIONS).expect("it is granted").release(),
-                Ok(Released::Released)
-            );
+            assert_eq!(client.acquire("k", OPTIONS).expect("a grant").release(), Ok(Released::Released));
         }
         client.close();
     });
     while !connections.is_over() {
-        its.round(&mut connections);
+        event_loop.round(&mut connections);
     }
     blocking.join().unwrap();
 }
@@ -100,21 +97,18 @@ fn other_threads_can_make_blocking_calls() {
 /// C03: with the loop gone, nothing can be sent, but dropping a ticket is still safe.
 #[test]
 fn tickets_outlive_their_loop() {
-    let mut its = Its(Loop::start());
-    let (client, mut connections) = its.client(&server());
+    let mut event_loop = ClientLoop(Loop::start());
+    let (client, mut connections) = event_loop.client(&server());
     let mut take = |key| {
         let mut acquiring = client.begin(key, OPTIONS);
-        its.until(&mut connections, || acquiring.claim()).expect("it is granted")
+        event_loop.until(&mut connections, || acquiring.claim()).expect("a grant")
     };
     let (dropped, released) = (take("dropped"), take("released"));
     let start = Instant::now();
     drop(connections);
     drop(dropped);
     assert_eq!(released.release(), Err(ReleaseError::Unconfirmed));
-    assert_eq!(
-        client.acquire("late", OPTIONS).expect_err("there is nobody to send it"),
-        AcquireError::Closed
-    );
+    assert_eq!(client.acquire("late", OPTIONS).expect_err("the client has stopped"), AcquireError::Closed);
     client.close();
     // Waiting for a release's reply would take 5 s.
     assert!(start.elapsed() < Duration::from_secs(5), "no call waits for a reply");
@@ -123,12 +117,12 @@ fn tickets_outlive_their_loop() {
 /// CR-3: models a program that exits together with its loop.
 #[test]
 fn a_ticket_dropped_just_before_its_loop_is_released() {
-    let mut its = Its(Loop::start());
+    let mut event_loop = ClientLoop(Loop::start());
     let address = server();
     let mut take = || {
-        let (client, mut connections) = its.client(&address);
+        let (client, mut connections) = event_loop.client(&address);
         let mut acquiring = client.begin("k", OPTIONS);
-        (its.until(&mut connections, || acquiring.claim()).expect("it is free"), connections)
+        (event_loop.until(&mut connections, || acquiring.claim()).expect("the key is free"), connections)
     };
     let (ticket, connections) = take();
     drop(ticket);
@@ -139,9 +133,9 @@ fn a_ticket_dropped_just_before_its_loop_is_released() {
 /// OP-7: the server's write must fail, because no client is left to release a grant.
 #[test]
 fn dropping_the_loop_rejects_a_late_grant() {
-    let mut its = Its(Loop::start());
+    let mut event_loop = ClientLoop(Loop::start());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (client, mut connections) = its.client(&listener.local_addr().unwrap().to_string());
+    let (client, mut connections) = event_loop.client(&listener.local_addr().unwrap().to_string());
     let _sent = client.begin("k", OPTIONS);
     let asked = thread::spawn(move || {
         let mut peer = Peer::over(listener.accept().unwrap().0);
@@ -149,16 +143,16 @@ fn dropping_the_loop_rejects_a_late_grant() {
         peer.request().expect("an acquire");
         peer
     });
-    its.until(&mut connections, || asked.is_finished().then_some(()));
+    event_loop.until(&mut connections, || asked.is_finished().then_some(()));
     drop(connections);
-    asked.join().unwrap().stream.write_all(b"A").expect_err("nobody is there");
+    asked.join().unwrap().stream.write_all(b"A").expect_err("the peer is gone");
 }
 
 #[test]
 fn an_invalid_embedding_is_rejected() {
-    let its = Its(Loop::start());
+    let event_loop = ClientLoop(Loop::start());
     let embed = |client: ClientBuilder, tokens| {
-        let embedded = client.embed(its.0.poll.registry(), tokens, Arc::clone(&its.0.waker));
+        let embedded = client.embed(event_loop.0.poll.registry(), tokens, Arc::clone(&event_loop.0.waker));
         let error = embedded.expect_err("it can't work");
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         error.to_string()
@@ -171,14 +165,14 @@ fn an_invalid_embedding_is_rejected() {
 
 #[test]
 fn the_loop_renews_and_expiry_is_still_reported_after_it_stops() {
-    let mut its = Its(Loop::start());
-    let (client, mut connections) = its.client(&server());
+    let mut event_loop = ClientLoop(Loop::start());
+    let (client, mut connections) = event_loop.client(&server());
     let options = LockOptions::from(OPTIONS).lease(Duration::from_secs(3)).auto_renew();
     let mut acquiring = client.begin_with(&["k"], &options);
-    let ticket = its.until(&mut connections, || acquiring.claim()).unwrap();
-    its.until(&mut connections, || (ticket.expires_at() > ticket.valid_until()).then_some(()));
+    let ticket = event_loop.until(&mut connections, || acquiring.claim()).unwrap();
+    event_loop.until(&mut connections, || (ticket.expires_at() > ticket.valid_until()).then_some(()));
     let mut renewing = ticket.begin_renew(None);
-    let expiry = its.until(&mut connections, || renewing.claim()).unwrap();
+    let expiry = event_loop.until(&mut connections, || renewing.claim()).unwrap();
 
     let (sender, losses) = mpsc::channel();
     ticket.on_loss(move |loss| sender.send((loss, ticketing_mio::now() >= expiry)).unwrap()).unwrap();

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod automatic;
+mod backlog;
 mod basics;
 mod blocking;
 mod cancelling;
@@ -13,7 +14,6 @@ mod dropping;
 mod embedded;
 mod extended;
 mod frozen;
-mod piling_up;
 mod real;
 mod runtimes;
 mod scripted;

@@ -27,7 +27,7 @@ fn on_two_threads(test: impl Future<Output = ()>) {
 }
 
 fn client(adapter: Adapter, server: &Running) -> Client {
-    Client::builder(adapter).address(server.address().to_string()).build().expect("a good configuration")
+    Client::builder(adapter).address(server.address().to_string()).build().expect("a valid configuration")
 }
 
 /// C01: each round uses the same key twice, so a cancelled acquire whose grant is not released blocks the
@@ -42,7 +42,7 @@ fn a_cancelled_acquire_does_not_keep_its_lock(adapter: Adapter) {
                 tokio::task::yield_now().await;
             }
             drop(cancelled);
-            let ticket = soon(client.acquire("k", OPTIONS)).await.expect("it is granted");
+            let ticket = soon(client.acquire("k", OPTIONS)).await.expect("a grant");
             assert_eq!(soon(ticket.release()).await, Ok(Released::Released));
         }
     });

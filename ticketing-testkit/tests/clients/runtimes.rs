@@ -25,7 +25,7 @@ fn apart() -> (Runtime, Scripted, Runtime, Client, Peer) {
     let scripted = server.block_on(Scripted::bind(Adapter::Tokio));
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let client = scripted.client();
-    let client = runtime.block_on(async { client.build() }).expect("a good configuration");
+    let client = runtime.block_on(async { client.build() }).expect("a valid configuration");
     let peer = server.block_on(scripted.accept_greeted());
     (server, scripted, runtime, client, peer)
 }
@@ -51,7 +51,7 @@ fn tickets_outlive_their_runtime() {
     assert_eq!(server.block_on(released.release()), Err(ReleaseError::Unconfirmed));
     assert_eq!(server.block_on(sent).expect_err("it may be granted"), AcquireError::Indeterminate);
     let late = server.block_on(client.acquire("late", OPTIONS));
-    assert_eq!(late.expect_err("there is nobody to send it"), AcquireError::Closed);
+    assert_eq!(late.expect_err("the client has stopped"), AcquireError::Closed);
     server.block_on(client.close());
     assert!(!client.is_ready());
     // Waiting for a release's reply would take 5 s.
@@ -98,8 +98,8 @@ fn a_ticket_dropped_just_before_its_runtime_is_released() {
     });
     let client = builder.recv().expect("it listens");
     single_threaded().block_on(async {
-        let client = client.build().expect("a good configuration");
-        drop(client.acquire("k", OPTIONS).await.expect("it is granted"));
+        let client = client.build().expect("a valid configuration");
+        drop(client.acquire("k", OPTIONS).await.expect("a grant"));
     });
     serving.join().expect("the release comes");
 }
@@ -111,5 +111,5 @@ fn dropping_the_runtime_rejects_a_late_grant() {
     let _sent = client.acquire("k", OPTIONS);
     let asked = server.block_on(peer.next()).expect("an acquire");
     drop(runtime);
-    server.block_on(peer.try_grant(&asked, 7)).expect_err("nobody is there");
+    server.block_on(peer.try_grant(&asked, 7)).expect_err("the peer is gone");
 }

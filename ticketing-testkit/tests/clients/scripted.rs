@@ -42,7 +42,7 @@ pub(crate) struct Scripted {
 impl Scripted {
     pub(crate) async fn bind(adapter: Adapter) -> Self {
         let port = Port::reserve();
-        let listener = TcpListener::bind(port.address()).await.expect("it is free");
+        let listener = TcpListener::bind(port.address()).await.expect("the port is free");
         // Clients keep reconnecting briefly after their test ends, so never let another test reuse the port.
         std::mem::forget(port);
         Self { adapter, listener }
@@ -51,12 +51,12 @@ impl Scripted {
     /// Binds with a small receive buffer.
     pub(crate) async fn bind_narrow(adapter: Adapter) -> Self {
         let scripted = Self::bind(adapter).await;
-        socket2::SockRef::from(&scripted.listener).set_recv_buffer_size(65_536).expect("it is bound");
+        socket2::SockRef::from(&scripted.listener).set_recv_buffer_size(65_536).expect("a bound socket");
         scripted
     }
 
     pub(crate) fn port(&self) -> u16 {
-        self.listener.local_addr().expect("it is bound").port()
+        self.listener.local_addr().expect("a bound socket").port()
     }
 
     pub(crate) fn client(&self) -> ClientBuilder {
@@ -70,7 +70,7 @@ impl Scripted {
 
     pub(crate) async fn accept_ever(&self) -> Peer {
         let (stream, _) = self.listener.accept().await.expect("it can accept");
-        stream.set_nodelay(true).expect("it is connected");
+        stream.set_nodelay(true).expect("a connected socket");
         Peer { stream, decoder: Decoder::default() }
     }
 
@@ -84,7 +84,7 @@ impl Scripted {
     /// Builds a client with exactly one usable connection. Returns the client, that connection, and the other
     /// one, which gets no challenge.
     pub(crate) async fn one(&self, client: ClientBuilder) -> (Client, Peer, Peer) {
-        let client = client.build().expect("a good configuration");
+        let client = client.build().expect("a valid configuration");
         let usable = self.accept_greeted().await;
         let silent = self.accept().await;
         soon(client.wait_ready()).await.expect("it is open");
@@ -163,6 +163,6 @@ impl Peer {
     /// Ends the connection with an RST.
     pub(crate) fn reset(self) {
         let socket = socket2::SockRef::from(&self.stream);
-        socket.set_linger(Some(Duration::ZERO)).expect("it is connected");
+        socket.set_linger(Some(Duration::ZERO)).expect("a connected socket");
     }
 }

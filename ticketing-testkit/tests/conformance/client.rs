@@ -16,7 +16,7 @@ on_each_adapter! {
 }
 
 /// The number of concurrent cases, excluding slow ones.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 
 fn the_client_passes_every_case(adapter: Adapter) {
     passes(adapter, Selection::default());
@@ -33,10 +33,10 @@ fn the_client_passes_the_long_cases(adapter: Adapter) {
 fn passes(adapter: Adapter, selection: Selection) {
     let launch = move || {
         Shim::on_thread(move |commands, answers| {
-            shim::serve(adapter, commands, answers).expect("all is implemented");
+            shim::serve(adapter, commands, answers).expect("every command is supported");
         })
     };
-    let report = Suite::new(launch).at_once(AT_ONCE).select(selection).run();
+    let report = Suite::new(launch).at_once(CONCURRENCY).select(selection).run();
     assert!(report.is_success(), "{}", report::text(&report));
     let has_passed = |case: &CaseReport| match &case.outcome {
         Outcome::Passed => true,

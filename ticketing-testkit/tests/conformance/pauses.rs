@@ -20,7 +20,7 @@ on_each_adapter! {
 fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     // The test re-executes itself to run the shim in a process that it can suspend.
     if process::asked().is_some() {
-        return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("all is implemented");
+        return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("every command is supported");
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -62,7 +62,7 @@ fn start(flavour: Flavour, config: ServerConfig) -> Running {
     Running::on(flavour, &[ANY_PORT], config).unwrap()
 }
 
-fn judge(server: &Running, suite: Suite) -> Report {
+fn run_suite(server: &Running, suite: Suite) -> Report {
     let handle = server.handle.clone();
     let stop = move || {
         handle.shut_down();
@@ -75,7 +75,7 @@ fn config(secret: &[u8]) -> ServerConfig {
     ServerConfig::new(Secret::new(secret), fresh_tokens().unwrap())
 }
 
-fn judge_plain(
+fn run_plain(
     flavour: Flavour,
     limits: Option<limits::Limits>,
     secret: &[u8],
@@ -94,10 +94,10 @@ fn judge_plain(
         .subject(format!("{flavour:?}"))
         .secret(secret);
     let limits = limits.as_ref().map(as_stated).unwrap_or_default();
-    judge(&server, suite.limits(limits).select(selection))
+    run_suite(&server, suite.limits(limits).select(selection))
 }
 
-fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
+fn run_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
     let authority = Authority::new("an authority");
     let mut config = config(SECRET);
     config.limits = limits;
@@ -106,7 +106,7 @@ fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> 
     let connector =
         TlsConnector::new(server.address(), "localhost", Some(authority.pem().as_bytes())).unwrap();
     let suite = Suite::new(connector).subject(format!("{flavour:?} over TLS")).secret(SECRET);
-    judge(&server, suite.limits(as_stated(&limits)).select(selection))
+    run_suite(&server, suite.limits(as_stated(&limits)).select(selection))
 }
 
 /// F25, T07, T12, T14, L05, L18, N04, N06, A04, U08
@@ -137,11 +137,11 @@ fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
     let first = adapter.flavours()[0];
     let reports: Vec<Report> = thread::scope(|scope| {
         let mut suites = vec![
-            scope.spawn(move || judge_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
-            scope.spawn(move || judge_tls(first, small(1000, 400), variants.clone())),
+            scope.spawn(move || run_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
+            scope.spawn(move || run_tls(first, small(1000, 400), variants.clone())),
         ];
         for &flavour in adapter.flavours() {
-            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", variants.clone())));
+            suites.push(scope.spawn(move || run_plain(flavour, None, b"", variants.clone())));
         }
         suites.into_iter().map(|suite| suite.join().unwrap()).collect()
     });
@@ -158,6 +158,6 @@ fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
 
 fn the_server_passes_the_long_cases(adapter: Adapter) {
     let selection = Selection { prefixes: vec!["slow/".into()], long: true, ..Selection::default() };
-    let report = judge_plain(adapter.flavours()[0], None, b"", selection);
+    let report = run_plain(adapter.flavours()[0], None, b"", selection);
     assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
 }

@@ -29,7 +29,7 @@ fn acquire_and_release_yield_increasing_tokens() {
         let (_server, client) = pair.start();
         let mut last = 0;
         for _ in 0..3 {
-            let ticket = client.acquire("k", OPTIONS).expect("it is free");
+            let ticket = client.acquire("k", OPTIONS).expect("the key is free");
             assert!(ticket.token() > last);
             last = ticket.token();
             assert_eq!(ticket.release(), Ok(Released::Released));
@@ -43,7 +43,7 @@ fn acquire_and_release_yield_increasing_tokens() {
 #[test]
 fn contending_clients_exclude_each_other_and_all_progress() {
     with_each(secured_servers(), |(kind, security)| {
-        let server = kind.start(security.terms());
+        let server = kind.start(security.settings());
         let (holder, last) = (&AtomicU64::new(0), &AtomicU64::new(0));
         thread::scope(|scope| {
             for client in Adapter::ALL.into_iter().chain(Adapter::ALL) {
@@ -71,7 +71,7 @@ fn contending_clients_exclude_each_other_and_all_progress() {
 fn an_acquire_of_a_held_lock_times_out() {
     with_each(Pair::all(), |pair| {
         let (_server, client) = pair.start();
-        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
         for wait in [Duration::ZERO, SECOND] {
             let start = Instant::now();
             let options = OPTIONS.wait(wait).response_grace(Duration::from_secs(10));
@@ -88,7 +88,7 @@ fn a_released_or_dropped_lock_passes_to_the_waiter() {
         let (server, client) = pair.start();
         let waiting = pair.connect(&server);
         for is_dropped in [false, true] {
-            let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+            let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
             let token = held.token();
             thread::scope(|scope| {
                 let waiter = scope.spawn(|| waiting.acquire("k", OPTIONS).expect("it is handed over"));
@@ -111,7 +111,7 @@ fn a_client_outlives_its_server() {
         let port = Port::reserve();
         let server = pair.start_at(&port);
         let client = pair.connect(&server);
-        let ticket = client.acquire("k", OPTIONS).expect("it is free");
+        let ticket = client.acquire("k", OPTIONS).expect("the key is free");
         assert_eq!(ticket.release(), Ok(Released::Released));
         server.end();
         let _server = pair.start_at(&port);
@@ -126,7 +126,7 @@ fn a_killed_server_restarts_without_its_holds() {
         let port = Port::reserve();
         let server = pair.start_at(&port);
         let client = pair.connect(&server);
-        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
         server.kill();
         let _server = pair.start_at(&port);
         let ticket = acquire_anew(&client);
@@ -144,7 +144,7 @@ fn a_killed_server_restarts_without_its_holds() {
 #[test]
 fn a_half_closed_connection_still_gets_its_reply() {
     with_each(secured_servers(), |(kind, security)| {
-        let server = kind.start(security.terms());
+        let server = kind.start(security.settings());
         let mut peer = Raw::authenticated(server.address(), security);
         peer.write_all(b"A\0\x3c\0\0\0\0\0\0\0\x07k\n").expect("sent");
         peer.shut_down_writing();

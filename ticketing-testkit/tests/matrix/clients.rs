@@ -19,7 +19,7 @@ impl Client {
     ) -> Self {
         let client = client::Client::builder(adapter).address(address.to_string());
         let client = client.secret(Secret::new(secret.as_bytes())).tls(tls);
-        Self(client.build().expect("a good configuration"))
+        Self(client.build().expect("a valid configuration"))
     }
 
     pub(crate) fn acquire(&self, key: &str, options: AcquireOptions) -> Result<Ticket, AcquireError> {

@@ -4,11 +4,11 @@
 #![cfg(unix)]
 
 mod cases;
-mod changes;
 mod clients;
-mod foreign;
+mod openssl;
 mod raw;
 mod refusals;
+mod reload;
 mod servers;
 mod wrong_protocol;
 
@@ -28,7 +28,7 @@ use ticketing_testkit::port::{Port, without_copies};
 use ticketing_testkit::programs::Program;
 
 use clients::Client;
-use servers::{Server, ServerKind, Terms};
+use servers::{Server, ServerKind, Settings};
 
 /// The timeout for operations that should be quick.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -64,8 +64,8 @@ impl Security {
         }
     }
 
-    fn terms(self) -> Terms<'static> {
-        Terms { secret: self.secret(), identity: self.has_tls().then(|| &*IDENTITY) }
+    fn settings(self) -> Settings<'static> {
+        Settings { secret: self.secret(), identity: self.has_tls().then(|| &*IDENTITY) }
     }
 
     fn trust(self) -> Option<ClientTls> {
@@ -95,18 +95,18 @@ impl Pair {
         ServerKind::all().into_iter().flat_map(of_server).collect()
     }
 
-    fn with(is_so: impl Fn(Security) -> bool) -> Vec<Self> {
-        Self::all().into_iter().filter(|pair| is_so(pair.security)).collect()
+    fn with(condition: impl Fn(Security) -> bool) -> Vec<Self> {
+        Self::all().into_iter().filter(|pair| condition(pair.security)).collect()
     }
 
     fn start(self) -> (Server, Client) {
-        let server = self.server.start(self.security.terms());
+        let server = self.server.start(self.security.settings());
         let client = self.connect(&server);
         (server, client)
     }
 
     fn start_at(self, port: &Port) -> Server {
-        without_copies(|| match self.server.start_at(port.address(), self.security.terms()) {
+        without_copies(|| match self.server.start_at(port.address(), self.security.settings()) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
             started => Some(started.expect("it starts")),
         })
@@ -142,9 +142,9 @@ fn with_each<P: std::fmt::Debug + Copy + Send>(of: Vec<P>, case: impl Fn(P) + Sy
 }
 
 /// Polls until the condition holds, and panics after `PATIENCE`.
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !is_so() {
+    while !condition() {
         assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(2));
     }

@@ -26,11 +26,11 @@ impl Raw {
         }
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .expect("the provider's")
+            .expect("supported TLS versions")
             .with_root_certificates(roots())
             .with_no_client_auth();
         let name = ServerName::from(address.ip());
-        let connection = ClientConnection::new(Arc::new(config), name).expect("a good configuration");
+        let connection = ClientConnection::new(Arc::new(config), name).expect("a valid configuration");
         Self::Tls(Box::new(StreamOwned::new(connection, stream)))
     }
 

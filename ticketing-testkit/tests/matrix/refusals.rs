@@ -8,13 +8,13 @@ use ticketing_tokio::tls::{ClientTls, TlsError, system_time};
 use ticketing_tokio::{AcquireError, Failure, ProtocolError, Released};
 
 use super::clients::Client;
-use super::servers::Terms;
+use super::servers::Settings;
 use super::{AUTHORITY, IDENTITY, OPTIONS, PATIENCE, Pair, SECOND, Security, trust, with_each};
 
 #[test]
 fn a_wrong_secret_is_refused_and_reported() {
     with_each(Pair::with(|security| !security.secret().is_empty()), |pair| {
-        let server = pair.server.start(pair.security.terms());
+        let server = pair.server.start(pair.security.settings());
         for secret in ["", "wrong"] {
             let client = Client::connect(pair.client, server.address(), secret, pair.security.trust());
             assert_eq!(client.acquire("k", OPTIONS).err(), Some(AcquireError::Auth));
@@ -27,7 +27,7 @@ fn a_wrong_secret_is_refused_and_reported() {
 
 /// Returns the TLS error with which the client's acquires fail, and checks that `last_failure` reports it
 /// first. Retries on a timeout, because a busy machine may not finish the handshake within one wait.
-pub(crate) fn tls_fault(client: &Client) -> TlsError {
+pub(crate) fn tls_error(client: &Client) -> TlsError {
     let start = Instant::now();
     while !matches!(client.last_failure(), Some(Failure::Tls(_))) && start.elapsed() < PATIENCE {
         thread::sleep(Duration::from_millis(1));
@@ -57,10 +57,10 @@ fn each_wrong_certificate_is_refused_with_its_reason() {
     ];
     with_each(Pair::with(Security::has_tls), |pair| {
         for (identity, trust, fault) in wrong {
-            let server = pair.server.start(Terms { identity: Some(identity), ..pair.security.terms() });
+            let server = pair.server.start(Settings { identity: Some(identity), ..pair.security.settings() });
             let client =
                 Client::connect(pair.client, server.address(), pair.security.secret(), Some(trust()));
-            assert_eq!(tls_fault(&client), fault);
+            assert_eq!(tls_error(&client), fault);
         }
     });
 }
@@ -69,14 +69,15 @@ fn each_wrong_certificate_is_refused_with_its_reason() {
 fn a_name_override_or_disabled_verification_accepts_the_certificate() {
     let elsewhere = AUTHORITY.identity(&["locks.example"]);
     let expired = AUTHORITY.expired(&["127.0.0.1"]);
-    let anything = || ClientTls::dangerous_without_verification(system_time()).expect("the provider's");
+    let anything =
+        || ClientTls::dangerous_without_verification(system_time()).expect("supported TLS versions");
     with_each(Pair::with(Security::has_tls), |pair| {
         for (identity, trust) in
             [(&elsewhere, trust().server_name("locks.example").expect("a name")), (&expired, anything())]
         {
-            let server = pair.server.start(Terms { identity: Some(identity), ..pair.security.terms() });
+            let server = pair.server.start(Settings { identity: Some(identity), ..pair.security.settings() });
             let client = Client::connect(pair.client, server.address(), pair.security.secret(), Some(trust));
-            let ticket = client.acquire("k", OPTIONS).expect("it is free");
+            let ticket = client.acquire("k", OPTIONS).expect("the key is free");
             assert_eq!(ticket.release(), Ok(Released::Released));
         }
     });

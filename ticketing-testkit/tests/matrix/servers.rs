@@ -28,13 +28,13 @@ pub(crate) enum ServerKind {
 
 /// A server's secret and certificate.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms<'a> {
+pub(crate) struct Settings<'a> {
     pub(crate) secret: &'a str,
     /// Enables TLS with this certificate.
     pub(crate) identity: Option<&'a Identity>,
 }
 
-impl Terms<'_> {
+impl Settings<'_> {
     fn secret(self) -> Secret {
         Secret::new(self.secret.as_bytes())
     }
@@ -67,29 +67,29 @@ impl ServerKind {
     }
 
     /// Starts a server on a free port.
-    pub(crate) fn start(self, terms: Terms<'_>) -> Server {
-        self.start_at(([127, 0, 0, 1], 0).into(), terms).expect("a port is free")
+    pub(crate) fn start(self, settings: Settings<'_>) -> Server {
+        self.start_at(([127, 0, 0, 1], 0).into(), settings).expect("a port is free")
     }
 
-    pub(crate) fn start_at(self, address: SocketAddr, terms: Terms<'_>) -> io::Result<Server> {
-        let mut config = ServerConfig::new(terms.secret(), fresh_tokens()?);
-        config.tls = terms.tls();
+    pub(crate) fn start_at(self, address: SocketAddr, settings: Settings<'_>) -> io::Result<Server> {
+        let mut config = ServerConfig::new(settings.secret(), fresh_tokens()?);
+        config.tls = settings.tls();
         match self {
             Self::Library(adapter) => {
                 let server = Running::on(adapter.usual(), &[address], config)?;
                 Ok(Server { address: server.address(), body: Body::Thread(server) })
             }
-            Self::Program(program) => start(program, address, terms),
+            Self::Program(program) => start(program, address, settings),
         }
     }
 }
 
-fn start(program: Program, address: SocketAddr, terms: Terms<'_>) -> io::Result<Server> {
+fn start(program: Program, address: SocketAddr, settings: Settings<'_>) -> io::Result<Server> {
     let files = tempfile::tempdir()?;
     let log = files.path().join("log");
     let mut command = program.command();
     command.env_clear().args(["--listen", &address.to_string()]);
-    command.args(terms.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
+    command.args(settings.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = Ended(command.stderr(File::create(&log)?).spawn()?);
     let mut line = String::new();
     BufReader::new(child.0.stdout.take().expect("a pipe")).read_line(&mut line)?;
@@ -128,11 +128,11 @@ impl Server {
     }
 
     /// Reloads the secret and certificate, which apply to new connections.
-    pub(crate) fn change(&self, terms: Terms<'_>) {
+    pub(crate) fn change(&self, settings: Settings<'_>) {
         match &self.body {
-            Body::Thread(server) => server.handle.reload(terms.tls(), terms.secret()),
+            Body::Thread(server) => server.handle.reload(settings.tls(), settings.secret()),
             Body::Process { child, files } => {
-                terms.written(files.path()).expect("written");
+                settings.written(files.path()).expect("written");
                 signal(child, Signal::SIGHUP);
             }
         }
@@ -159,5 +159,5 @@ impl Server {
 }
 
 fn signal(child: &Ended, signal: Signal) {
-    kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), signal).expect("it is there");
+    kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), signal).expect("the process exists");
 }

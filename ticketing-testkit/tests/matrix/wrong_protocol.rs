@@ -8,7 +8,7 @@ use ticketing_tokio::tls::TlsError;
 
 use super::clients::Client;
 use super::raw::{Raw, tcp};
-use super::refusals::tls_fault;
+use super::refusals::tls_error;
 use super::servers::ServerKind;
 use super::{OPTIONS, Pair, SECOND, Security, trust, with_each};
 
@@ -34,7 +34,7 @@ fn silent_connections_do_not_block_others_and_close_after_10_s() {
         let (server, good) = pair.start();
         let began = Instant::now();
         let silent: Vec<_> = (0..20).map(|_| tcp(server.address())).collect();
-        let ticket = good.acquire("k", OPTIONS).expect("it is free");
+        let ticket = good.acquire("k", OPTIONS).expect("the key is free");
         let plain = Client::connect(pair.client, server.address(), "", None);
         let error = plain.acquire("k", OPTIONS.wait(SECOND)).err();
         assert!(error.as_ref().is_some_and(|error| error.unreached().is_some()), "{error:?}");
@@ -52,7 +52,7 @@ fn silent_connections_do_not_block_others_and_close_after_10_s() {
 #[test]
 fn other_protocols_are_closed_and_logged() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Tls.terms());
+        let server = kind.start(Security::Tls.settings());
         for words in ["GET / HTTP/1.1\r\nHost: locks.example\r\n\r\n", &format!("{}\n", "x".repeat(43))] {
             let mut stream = tcp(server.address());
             stream.write_all(words.as_bytes()).expect("it is open");
@@ -67,9 +67,9 @@ fn other_protocols_are_closed_and_logged() {
 #[test]
 fn a_tls_client_detects_a_plaintext_server() {
     with_each(Pair::with(|security| security == Security::Plain), |pair| {
-        let server = pair.server.start(pair.security.terms());
+        let server = pair.server.start(pair.security.settings());
         let client = Client::connect(pair.client, server.address(), "", Some(trust()));
-        assert_eq!(tls_fault(&client), TlsError::NotTls);
+        assert_eq!(tls_error(&client), TlsError::NotTls);
     });
 }
 
@@ -77,7 +77,7 @@ fn a_tls_client_detects_a_plaintext_server() {
 #[test]
 fn a_client_hello_on_a_plaintext_port_gets_a_plaintext_error() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Plain.terms());
+        let server = kind.start(Security::Plain.settings());
         let mut stream = tcp(server.address());
         let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[7; 506]].concat();
         stream.write_all(&hello).expect("it is open");
@@ -94,7 +94,7 @@ fn a_client_hello_on_a_plaintext_port_gets_a_plaintext_error() {
 #[test]
 fn shutdown_does_not_wait_for_handshakes() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Tls.terms());
+        let server = kind.start(Security::Tls.settings());
         let silent: Vec<_> = (0..10).map(|_| tcp(server.address())).collect();
         let mut half = tcp(server.address());
         half.write_all(b"\x16\x03\x01\x02\x00\x01").expect("it is open");

@@ -165,12 +165,12 @@ fn unread_replies_use_bounded_memory(adapter: Adapter) {
     let mut holder = server.peer();
     holder.take(0, 250, 1, "hold");
     let frames = b"A\0\x01\0\0\0\0\0\0\0\x01hold\n".repeat(600);
-    let mut deaf = server.peer();
-    deaf.sentinel("in");
+    let mut stalled = server.peer();
+    stalled.sentinel("in");
     let (rise, ()) = rise(|| {
-        deaf.stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
+        stalled.stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
         // This is far more than both kernel socket buffers can hold.
-        let refused = (0..10_000).find_map(|_| deaf.stream.write_all(&frames).err());
+        let refused = (0..10_000).find_map(|_| stalled.stream.write_all(&frames).err());
         assert_eq!(refused.expect("the server stops reading").kind(), io::ErrorKind::WouldBlock);
     });
     assert!(rise < 500_000, "{rise} bytes");

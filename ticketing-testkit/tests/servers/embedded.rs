@@ -16,11 +16,11 @@ use ticketing_testkit::peer::{PATIENCE, Peer, Said};
 use ticketing_testkit::port::without_copies;
 use ticketing_testkit::server::{config, limited};
 
-fn go_round(its: &mut Loop, servers: &mut [EmbeddedServer]) {
+fn run_once(event_loop: &mut Loop, servers: &mut [EmbeddedServer]) {
     let timeout = servers.iter().filter_map(EmbeddedServer::next_timeout).min();
-    its.poll.poll(&mut its.events, timeout.or(Some(PATIENCE))).unwrap();
+    event_loop.poll.poll(&mut event_loop.events, timeout.or(Some(PATIENCE))).unwrap();
     for server in &mut *servers {
-        its.events.iter().for_each(|event| server.handle_event(event));
+        event_loop.events.iter().for_each(|event| server.handle_event(event));
         server.turn();
     }
 }
@@ -28,14 +28,16 @@ fn go_round(its: &mut Loop, servers: &mut [EmbeddedServer]) {
 /// Each server has its own range of mio tokens, and both receive all events.
 #[test]
 fn two_servers_share_a_loop() {
-    let mut its = Loop::start();
+    let mut event_loop = Loop::start();
     let bound = [0, 1].map(|_| Server::bind("127.0.0.1:0", config()).unwrap());
     let addresses = bound.each_ref().map(|server| server.local_addrs()[0]);
     let shutdowns = bound.each_ref().map(Server::handle);
     let mut place = 100_000;
     let mut servers = bound.map(|server| {
         place -= 20_000;
-        server.embed(its.poll.registry(), place..place + 20_000, Arc::clone(&its.waker)).unwrap()
+        server
+            .embed(event_loop.poll.registry(), place..place + 20_000, Arc::clone(&event_loop.waker))
+            .unwrap()
     });
     let asking = thread::spawn(move || {
         let mut clients = addresses.map(|address| Peer::authenticated(address, &Secret::default()));
@@ -50,17 +52,17 @@ fn two_servers_share_a_loop() {
         assert_eq!(clients[1].hear_all(), [Said::error("not_active"), Said::End]);
     });
     while !servers.iter().all(EmbeddedServer::is_over) {
-        go_round(&mut its, &mut servers);
+        run_once(&mut event_loop, &mut servers);
     }
     asking.join().unwrap();
 }
 
 #[test]
 fn a_token_range_too_small_for_the_limits_is_rejected() {
-    let its = Loop::start();
+    let event_loop = Loop::start();
     let embed = |tokens| {
         let server = Server::bind("127.0.0.1:0", limited(|limits| limits.connections = 10)).unwrap();
-        server.embed(its.poll.registry(), tokens, Arc::clone(&its.waker))
+        server.embed(event_loop.poll.registry(), tokens, Arc::clone(&event_loop.waker))
     };
     let error = embed(5..15).err().unwrap();
     assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
@@ -83,24 +85,25 @@ impl Record for Full {
 
 #[test]
 fn a_storage_failure_does_not_cause_a_busy_loop() {
-    let mut its = Loop::start();
+    let mut event_loop = Loop::start();
     let server =
         Server::bind("127.0.0.1:0", config().with_record(Arc::new(Mutex::new(Full)), Duration::ZERO));
     let server = server.unwrap();
-    let (address, waker) = (server.local_addrs()[0], Arc::clone(&its.waker));
-    let mut servers = [server.embed(its.poll.registry(), 1..20_000, Arc::clone(&its.waker)).unwrap()];
+    let (address, waker) = (server.local_addrs()[0], Arc::clone(&event_loop.waker));
+    let mut servers =
+        [server.embed(event_loop.poll.registry(), 1..20_000, Arc::clone(&event_loop.waker)).unwrap()];
     let asking = thread::spawn(move || {
         let mut client = Peer::authenticated(address, &Secret::default());
         client.ask(0, 60, 1, "k");
-        let said = client.hear();
+        let message = client.hear();
         waker.wake().unwrap();
-        (client, said)
+        (client, message)
     });
     while !asking.is_finished() {
-        go_round(&mut its, &mut servers);
+        run_once(&mut event_loop, &mut servers);
     }
-    let (_client, said) = asking.join().unwrap();
-    assert_eq!(said, Said::Reply(Reply::Busy { owner: 1, key: "k".into() }));
+    let (_client, message) = asking.join().unwrap();
+    assert_eq!(message, Said::Reply(Reply::Busy { owner: 1, key: "k".into() }));
     // Wait until a retry is allowed.
     thread::sleep(Duration::from_millis(1100));
     servers[0].turn();
@@ -109,13 +112,14 @@ fn a_storage_failure_does_not_cause_a_busy_loop() {
 
 #[test]
 fn a_dropped_server_closes_its_sockets() {
-    let mut its = Loop::start();
+    let mut event_loop = Loop::start();
     let server = Server::bind("127.0.0.1:0", config()).unwrap();
     let address = server.local_addrs()[0];
-    let mut servers = [server.embed(its.poll.registry(), 1..20_000, Arc::clone(&its.waker)).unwrap()];
+    let mut servers =
+        [server.embed(event_loop.poll.registry(), 1..20_000, Arc::clone(&event_loop.waker)).unwrap()];
     let mut stream = TcpStream::connect(address).unwrap();
     while servers[0].handle().connections() == 0 {
-        go_round(&mut its, &mut servers);
+        run_once(&mut event_loop, &mut servers);
     }
     drop(servers);
     stream.set_read_timeout(Some(PATIENCE)).unwrap();

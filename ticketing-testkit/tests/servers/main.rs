@@ -1,13 +1,11 @@
 //! Server tests over real sockets, covering what depends on the OS, clocks and threads. The conformance suite
 //! covers the behaviour that a peer can observe.
 
-#[cfg(target_os = "linux")]
-mod deaf;
 mod dropped;
 mod embedded;
 mod extended;
 mod handle;
-mod life;
+mod lifecycle;
 mod locks;
 #[expect(dead_code, reason = "shared with other test binaries")]
 #[path = "../../../ticketing-proto/tests/support/extended.rs"]
@@ -16,5 +14,7 @@ mod messages;
 mod pauses;
 #[cfg(target_os = "linux")]
 mod silent_waiters;
+#[cfg(target_os = "linux")]
+mod stalled_peers;
 mod tls;
 mod wires;

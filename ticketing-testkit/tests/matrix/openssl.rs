@@ -12,7 +12,7 @@ use ticketing_testkit::openssl;
 use ticketing_tokio::tls::TlsError;
 
 use super::clients::Client;
-use super::refusals::tls_fault;
+use super::refusals::tls_error;
 use super::servers::ServerKind;
 use super::{AUTHORITY, IDENTITY, OPTIONS, SECOND, Security, trust, with_each};
 
@@ -38,7 +38,7 @@ fn the_openssl_client_receives_the_certificate_and_challenge() {
     let authority = files.write("authority", &AUTHORITY.pem());
     let certificate = IDENTITY.certificate.replace("\r\n", "\n");
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Tls.terms());
+        let server = kind.start(Security::Tls.settings());
         let mut command = Command::new("openssl");
         command.args(["s_client", "-tls1_3", "-verify_return_error", "-CAfile"]).arg(&authority);
         command.args(["-connect", &server.address().to_string()]);
@@ -73,7 +73,7 @@ fn an_openssl_server_with_a_bad_certificate_is_refused_with_the_reason() {
             let server = openssl::Server::start(&files.write("cert", certificate), &files.write("key", key));
             let client = Client::connect(kind, server.address, "", Some(trust()));
             match fault {
-                Some(fault) => assert_eq!(tls_fault(&client), *fault),
+                Some(fault) => assert_eq!(tls_error(&client), *fault),
                 None => {
                     let error = client.acquire("k", OPTIONS.wait(SECOND)).err();
                     assert!(error.as_ref().is_some_and(|error| error.unreached().is_some()), "{error:?}");

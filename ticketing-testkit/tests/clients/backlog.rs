@@ -25,7 +25,7 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1))
 async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
     const IN_FLIGHT: usize = 64;
     let server = Automatic::start(adapter).await;
-    let client = server.client().max_in_flight(IN_FLIGHT).build().expect("a good configuration");
+    let client = server.client().max_in_flight(IN_FLIGHT).build().expect("a valid configuration");
     soon(client.wait_ready()).await.expect("it is open");
     let tasks = Handle::current().metrics().num_alive_tasks();
     server.freeze(true);
@@ -48,11 +48,11 @@ async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
 /// The client queues 512 releases until the server resumes, and counts the rest as overflowed.
 async fn dropped_tickets_do_not_pile_up(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
-    let client = server.client().max_in_flight(COUNT).build().expect("a good configuration");
+    let client = server.client().max_in_flight(COUNT).build().expect("a valid configuration");
     let acquiring: Vec<_> = (0..COUNT).map(|number| client.acquire(&format!("k{number}"), OPTIONS)).collect();
     let mut tickets = Vec::new();
     for acquiring in acquiring {
-        tickets.push(soon(acquiring).await.expect("it is granted"));
+        tickets.push(soon(acquiring).await.expect("a grant"));
     }
     server.freeze(true);
     drop(tickets);

@@ -36,12 +36,12 @@ fn unacknowledged(server: SocketAddr, client: &Peer) -> Option<u64> {
 /// Returns whether output stays unacknowledged for longer than the 2 s of `AD-6`. A closed connection counts
 /// as stalled.
 fn is_stalled(server: SocketAddr, client: &Peer) -> bool {
-    let (start, mut looks) = (Instant::now(), 0);
+    let (start, mut polls) = (Instant::now(), 0);
     // Require several polls, because a busy machine may pause for the whole 3 s.
-    while start.elapsed() < Duration::from_secs(3) || looks < 5 {
+    while start.elapsed() < Duration::from_secs(3) || polls < 5 {
         thread::sleep(Duration::from_millis(100));
         if start.elapsed() > Duration::from_millis(500) {
-            looks += 1;
+            polls += 1;
             if unacknowledged(server, client) == Some(0) {
                 return false;
             }
@@ -59,18 +59,18 @@ fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize 
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(2048).unwrap();
     socket.connect(&server.address().into()).unwrap();
-    let mut deaf = Peer::over(TcpStream::from(socket));
-    let nonce = deaf.challenge();
-    deaf.send(&response(&Secret::default(), &nonce));
+    let mut stalled = Peer::over(TcpStream::from(socket));
+    let nonce = stalled.challenge();
+    stalled.send(&response(&Secret::default(), &nonce));
     for number in 1..=KEYS {
-        deaf.send(&acquire(250, 250, number, key(number)));
+        stalled.send(&acquire(250, 250, number, key(number)));
     }
-    begin(&mut deaf);
+    begin(&mut stalled);
     for (number, &token) in (1..).zip(&tokens) {
         assert_eq!(holder.release(token, &key(number)), Said::released(token, &key(number)));
     }
     let start = Instant::now();
-    while unacknowledged(server.address(), &deaf).is_some() {
+    while unacknowledged(server.address(), &stalled).is_some() {
         assert!(start.elapsed() < PATIENCE, "it is not closed");
         thread::sleep(Duration::from_millis(100));
     }
@@ -88,22 +88,22 @@ fn grants_to_a_stalled_peer_are_revoked_on_close(adapter: Adapter) {
     thread::scope(|scope| {
         for server in &servers {
             // A default kernel buffer could hold all these replies and the grants.
-            let flood = move |deaf: &mut Peer| {
-                deaf.send(&release(9, "xxx").repeat(4000));
+            let flood = move |stalled: &mut Peer| {
+                stalled.send(&release(9, "xxx").repeat(4000));
                 // A busy machine may need time to produce enough replies.
                 let start = Instant::now();
-                while !is_stalled(server.address(), deaf) {
+                while !is_stalled(server.address(), stalled) {
                     assert!(start.elapsed() < PATIENCE, "the connection never stalls");
                 }
             };
             // Stall the connection with as little queued output as possible.
-            let hint = move |deaf: &mut Peer| {
-                while !is_stalled(server.address(), deaf) {
-                    deaf.send(&release(9, "xxx").repeat(20));
+            let trickle = move |stalled: &mut Peer| {
+                while !is_stalled(server.address(), stalled) {
+                    stalled.send(&release(9, "xxx").repeat(20));
                 }
             };
             scope.spawn(move || assert_eq!(held_after(server, "flood", flood), 0));
-            scope.spawn(move || assert_eq!(held_after(server, "hint", hint), 0));
+            scope.spawn(move || assert_eq!(held_after(server, "hint", trickle), 0));
         }
     });
 }

@@ -19,7 +19,7 @@ use ticketing_tokio::{AcquireError, Failure, Released};
 
 use super::clients::Client;
 use super::raw::roots;
-use super::servers::{ServerKind, Terms};
+use super::servers::{ServerKind, Settings};
 use super::{AUTHORITY, OPTIONS, Pair, Security, eventually, trust, with_each};
 
 const SECRET: &str = Security::TlsAndSecret.secret();
@@ -30,12 +30,12 @@ type Seen = Arc<Mutex<Vec<u8>>>;
 
 /// A verifier that performs the standard checks and records the certificate.
 #[derive(Debug)]
-struct Witness {
+struct RecordingVerifier {
     verifier: Arc<WebPkiServerVerifier>,
     seen: Seen,
 }
 
-impl ServerCertVerifier for Witness {
+impl ServerCertVerifier for RecordingVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -45,7 +45,7 @@ impl ServerCertVerifier for Witness {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.verifier.verify_server_cert(certificate, others, name, ocsp, now)?;
-        *self.seen.lock().expect("nobody panics with it") = certificate.to_vec();
+        *self.seen.lock().expect("not poisoned") = certificate.to_vec();
         Ok(verified)
     }
 
@@ -73,25 +73,26 @@ impl ServerCertVerifier for Witness {
 }
 
 /// Returns a client configuration with its own session cache, and the last certificate that it verified.
-fn witness() -> (ClientTls, Seen) {
+fn recording_tls() -> (ClientTls, Seen) {
     let provider = Arc::new(ring::default_provider());
     let verifier =
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots()), Arc::clone(&provider)).build();
     let seen = Seen::default();
-    let witness = Witness { verifier: verifier.expect("an authority"), seen: Arc::clone(&seen) };
+    let recording_tls =
+        RecordingVerifier { verifier: verifier.expect("an authority"), seen: Arc::clone(&seen) };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("the provider's")
+        .expect("supported TLS versions")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(witness))
+        .with_custom_certificate_verifier(Arc::new(recording_tls))
         .with_no_client_auth();
     (ClientTls::new(Arc::new(config)), seen)
 }
 
 /// A guard that sets its flag on drop.
-struct Raise<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Raise<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -117,23 +118,23 @@ fn certificates_change_under_load() {
 
 fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
     let first = AUTHORITY.identity(&["127.0.0.1"]);
-    let server = kind.start(Terms { secret: SECRET, identity: Some(&first) });
+    let server = kind.start(Settings { secret: SECRET, identity: Some(&first) });
     let address = server.address();
     let holder = Client::connect(Adapter::Tokio, address, SECRET, Some(trust()));
-    let held = holder.acquire("held", OPTIONS.lease(LONG)).expect("it is free");
+    let held = holder.acquire("held", OPTIONS.lease(LONG)).expect("the key is free");
 
     let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         let mut witnesses = Vec::new();
         let mut threads = Vec::new();
         for (number, kind) in Adapter::ALL.into_iter().cycle().take(clients).enumerate() {
-            let (tls, seen) = witness();
+            let (tls, seen) = recording_tls();
             witnesses.push(seen);
             threads.push(scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     let start = Instant::now();
                     let client = Client::connect(kind, address, SECRET, Some(tls.clone()));
-                    let ticket = client.acquire(&format!("k{number}"), OPTIONS).expect("it is free");
+                    let ticket = client.acquire(&format!("k{number}"), OPTIONS).expect("the key is free");
                     assert_eq!(ticket.release(), Ok(Released::Released));
                     // A client replaces a connection whose handshake takes 2 s (`CC-8`).
                     let may_have_stalled = start.elapsed() >= Duration::from_secs(2);
@@ -143,11 +144,11 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
             }));
         }
         // Stop the clients even on a panic, or the scope would never return.
-        let _end = Raise(is_over);
+        let _end = SetOnDrop(is_over);
         for _ in 0..changes {
             let next = AUTHORITY.identity(&["127.0.0.1"]);
             let expected = CertificateDer::from_pem_slice(next.certificate.as_bytes()).expect("PEM");
-            server.change(Terms { secret: SECRET, identity: Some(&next) });
+            server.change(Settings { secret: SECRET, identity: Some(&next) });
             eventually("all have seen the new certificate", || {
                 assert!(threads.iter().all(|thread| !thread.is_finished()), "a client has ended");
                 witnesses.iter().all(|seen| **seen.lock().expect("no panic") == *expected)
@@ -163,10 +164,10 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
 fn a_new_secret_applies_only_to_new_connections() {
     with_each(Pair::with(|security| !security.secret().is_empty()), |pair| {
         let (server, before) = pair.start();
-        let held = before.acquire("held", OPTIONS.lease(LONG)).expect("it is free");
+        let held = before.acquire("held", OPTIONS.lease(LONG)).expect("the key is free");
         eventually("both of its connections are there", || before.sessions() >= 2);
         let failed = before.failed_sessions();
-        server.change(Terms { secret: "another-horse-battery", ..pair.security.terms() });
+        server.change(Settings { secret: "another-horse-battery", ..pair.security.settings() });
         let connect = |secret| Client::connect(pair.client, server.address(), secret, pair.security.trust());
         eventually("the old secret is refused", || {
             let late = connect(pair.security.secret());
@@ -174,7 +175,7 @@ fn a_new_secret_applies_only_to_new_connections() {
             assert!(matches!(refused, None | Some(AcquireError::Auth)), "{refused:?}");
             refused.is_some() && late.last_failure() == Some(Failure::Auth)
         });
-        drop(connect("another-horse-battery").acquire("k", OPTIONS).expect("it is free"));
+        drop(connect("another-horse-battery").acquire("k", OPTIONS).expect("the key is free"));
         assert_eq!(held.release(), Ok(Released::Released));
         assert_eq!(before.failed_sessions(), failed);
     });
@@ -187,11 +188,11 @@ fn tls_can_be_enabled_and_disabled_by_a_reload() {
     let is_one =
         |pair: &Pair| !matches!(pair.server, ServerKind::Program(_)) && pair.security == Security::Plain;
     with_each(Pair::all().into_iter().filter(is_one).collect(), |pair| {
-        let server = pair.server.start(pair.security.terms());
+        let server = pair.server.start(pair.security.settings());
         for security in [Security::Plain, Security::Tls, Security::Plain] {
-            server.change(security.terms());
+            server.change(security.settings());
             let ticket =
-                Pair { security, ..pair }.connect(&server).acquire("k", OPTIONS).expect("it is free");
+                Pair { security, ..pair }.connect(&server).acquire("k", OPTIONS).expect("the key is free");
             assert_eq!(ticket.release(), Ok(Released::Released));
         }
     });

@@ -146,7 +146,8 @@ fn tcp_keepalive_starts_after_a_minute(adapter: Adapter) {
         let table = fs::read_to_string("/proc/net/tcp").unwrap();
         let mut rows = table.lines().map(|line| line.split_ascii_whitespace().collect::<Vec<_>>());
         let is_port = |field: &str, port| field.ends_with(&format!(":{port:04X}"));
-        let row = rows.find(|row| is_port(row[1], ours) && is_port(row[2], theirs)).expect("it is connected");
+        let row =
+            rows.find(|row| is_port(row[1], ours) && is_port(row[2], theirs)).expect("a connected socket");
         // The active timer's kind, and its remaining time in hundredths of a second.
         let (kind, due) = row[5].split_once(':').unwrap();
         if kind == "02" {
@@ -186,9 +187,9 @@ fn shutdown_does_not_wait_for_idle_peers(adapter: Adapter) {
         server.join().unwrap();
         // The shutdown must not last until the waits and leases expire.
         assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
-        let last_word = Said::error("not_active");
+        let final_frame = Said::error("not_active");
         for client in waiters.iter_mut().chain(&mut quiet).chain([&mut holder, &mut half]) {
-            assert_eq!(client.hear(), last_word);
+            assert_eq!(client.hear(), final_frame);
             assert!(client.hear().is_end());
         }
         assert!(stranger.hear().is_end(), "it ends silently");
@@ -207,9 +208,9 @@ fn write_until_full(client: &mut Peer, bytes: &[u8]) {
 fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
     let tries = (0..3).map(|_| {
         let server = Running::start(adapter);
-        let mut deaf = server.peer();
-        deaf.take(0, 250, 1, "hot");
-        write_until_full(&mut deaf, &acquire(0, 1, 2, "hot").repeat(1_000_000));
+        let mut stalled = server.peer();
+        stalled.take(0, 250, 1, "hot");
+        write_until_full(&mut stalled, &acquire(0, 1, 2, "hot").repeat(1_000_000));
         let start = Instant::now();
         server.handle.shut_down();
         server.handle.shut_down();
