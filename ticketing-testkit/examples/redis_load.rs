@@ -1,7 +1,7 @@
 //! A closed-loop load of Redis locks. Prints the acquire/release pairs per second.
 //!
-//! `redis-benchmark` cannot release the keys that it has set. Like `ticketing bench`, this program writes to the
-//! socket directly, so that no client library limits the result.
+//! `redis-benchmark` cannot release the keys that it has set. Like `ticketing bench`, this program writes to
+//! the socket directly, so that no client library limits the result.
 
 use std::io;
 use std::time::{Duration, Instant};

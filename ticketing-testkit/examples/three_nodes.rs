@@ -1,7 +1,7 @@
 //! A replication-only baseline: three local nodes that replicate batches without consensus or locks.
 //!
-//! The leader responds once a request is on two of the three disks. Batches run sequentially, and each contains all
-//! requests received since the previous one. Use `ticketing bench` to generate load.
+//! The leader responds once a request is on two of the three disks. Batches run sequentially, and each
+//! contains all requests received since the previous one. Use `ticketing bench` to generate load.
 //!
 //! ```console
 //! $ cargo run --release -p ticketing-testkit --example three_nodes -- 127.0.0.1:5225 DIRECTORY

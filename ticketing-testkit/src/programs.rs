@@ -48,8 +48,8 @@ impl Program {
     }
 }
 
-/// Builds the binaries, which Cargo provides only to the tests of their own package. Selecting an example too gives
-/// every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
+/// Builds the binaries, which Cargo provides only to the tests of their own package. Selecting an example too
+/// gives every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
     let own = env::current_exe().expect("the path of the test binary");
     // The test binary is at `target/PROFILE/deps/NAME`.

@@ -79,8 +79,8 @@ fn an_unanswered_release_is_duplicated_after_1_s() {
 }
 
 /// CR-2: `N` is inconclusive while another copy of the release is in flight, because that copy may have ended
-/// the hold. Its reply decides the result. A redirect means that it was not executed, and no reply gives
-/// `Over`.
+/// the hold. Its reply decides the result. A redirect means that it was not executed, and a missing reply
+/// yields `Over`.
 #[test]
 fn replies_to_a_duplicated_release_are_merged() {
     for (name, outcome) in [

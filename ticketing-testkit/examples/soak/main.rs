@@ -1,9 +1,9 @@
 //! Soak test: runs a server with hundreds of clients while injecting network faults.
 //!
-//! The clients are split evenly across the three adapters. They connect through a proxy that cuts, resets, stalls,
-//! throttles and half-closes connections. External registers track each key's holder to check mutual exclusion.
-//! After the faults stop, the test checks for leaked locks, waiters, file descriptors and memory. It prints
-//! statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
+//! The clients are split evenly across the three adapters. They connect through a proxy that cuts, resets,
+//! stalls, throttles and half-closes connections. External registers track each key's holder to check mutual
+//! exclusion. After the faults stop, the test checks for leaked locks, waiters, file descriptors and memory.
+//! It prints statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
 //!
 //! ```sh
 //! cargo run --release --package ticketing-testkit --example soak -- --server mio --seconds 600 --clients 200

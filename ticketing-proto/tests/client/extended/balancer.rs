@@ -25,7 +25,8 @@ impl Rig {
         connection
     }
 
-    /// Accepts every new connection, as the kernel of a frozen node does, until the client opens number `count`.
+    /// Accepts every new connection, as the kernel of a frozen node does, until the client opens number
+    /// `count`.
     fn freeze_until(&mut self, count: usize) -> ConnectionId {
         while self.peers.len() < count {
             for index in 0..self.peers.len() {

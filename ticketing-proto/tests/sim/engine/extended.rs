@@ -48,7 +48,8 @@ enum CopyFault {
     DelayedReply,
 }
 
-/// Returns whether a client of an extended run uses the extension. The others share its locks as base clients.
+/// Returns whether a client of an extended run uses the extension. The others share its locks as base
+/// clients.
 pub(super) const fn is_extended(client: usize) -> bool {
     !client.is_multiple_of(4)
 }
@@ -157,7 +158,8 @@ impl World {
         self.see(&Event::Lost { call: self.call_of(client, ticket), time: self.now, resumed, reason });
     }
 
-    /// Reports the results of extended operations, and the server's holder of each key that has a valid ticket.
+    /// Reports the results of extended operations, and the server's holder of each key that has a valid
+    /// ticket.
     pub(super) fn report_extended(&mut self) {
         let now = self.server_now();
         let Some(server) = &self.host.server else { return };

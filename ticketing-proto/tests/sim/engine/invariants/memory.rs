@@ -18,7 +18,8 @@ impl Invariant for Memory {
             Event::TurnEnds { max_buffered, .. } => {
                 must!(*max_buffered <= MAX_BUFFERED, "a connection buffers {max_buffered} bytes");
             }
-            // Extended clients also renew, and retry for longer. `drained` checks that they keep nothing in the end.
+            // Extended clients also renew, and retry for longer. `drained` checks that they keep nothing in
+            // the end.
             Event::ClientTurnEnds { process, outstanding, calls, releases, is_extended: false, .. } => {
                 // A call may have a request and a compensation.
                 must!(
