@@ -8,12 +8,12 @@ use nix::unistd::getppid;
 use crate::arguments::ClientArgs;
 use crate::exit::{self, Failure};
 use crate::receipt::{FormatArgs, Receipt};
+use crate::run::acquire::{AcquireFailure, Acquisition, Verbosity};
 use crate::run::args::LockArgs;
-use crate::run::ask::{Asking, Voice, Without};
 use crate::run::lock::{Client, Held, block_on};
-use crate::run::report::Facts;
+use crate::run::plan::Plan;
+use crate::run::report::ReportFields;
 use crate::run::request::Request;
-use crate::run::rules::Plan;
 use crate::run::signals::Signals;
 use crate::tls;
 use crate::values::seconds;
@@ -100,13 +100,13 @@ pub(crate) fn acquire(args: &AcquireArgs) -> Result<u8, Failure> {
 }
 
 fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
-    let plan = Plan::of_lock(&args.lock, args.budget, args.renewable)?;
+    let plan = Plan::without_command(&args.lock, args.budget, args.renewable)?;
     // The calling script is the holder: this process is about to exit.
     let request = Request::new(args.key.as_deref(), &args.lock, plan, getppid())?;
-    let voice = Voice::new(args.quiet, args.verbose);
-    let secret = args.client.secret(|warning| voice.detail(warning))?;
+    let verbosity = Verbosity::new(args.quiet, args.verbose);
+    let secret = args.client.secret(|warning| verbosity.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;
-    let asking = Asking { request: &request, plan, voice, conflict: args.conflict_exit_code };
+    let acquisition = Acquisition { request: &request, plan, verbosity, conflict: args.conflict_exit_code };
     block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
@@ -117,16 +117,16 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
             tls,
             args.lock.base_protocol,
         )?;
-        match asking.ask(&client, &mut signals, &mut Facts::default(), |_| ()).await {
-            Ok(held) => hand_over(args, request.key(), held).await,
-            Err(Without::Code(code)) => Ok(code),
-            Err(Without::Signal(signal)) => Ok(exit::by_signal(signal.number())),
+        match acquisition.acquire(&client, &mut signals, &mut ReportFields::default(), |_| ()).await {
+            Ok(held) => print_or_release(args, request.key(), held).await,
+            Err(AcquireFailure::Code(code)) => Ok(code),
+            Err(AcquireFailure::Signal(signal)) => Ok(exit::by_signal(signal.number())),
         }
     })
 }
 
 /// Prints the lock, or releases it if the output cannot be written.
-async fn hand_over(args: &AcquireArgs, key: &str, held: Held) -> Result<u8, Failure> {
+async fn print_or_release(args: &AcquireArgs, key: &str, held: Held) -> Result<u8, Failure> {
     let receipt = Receipt { token: held.token(), request_id: held.request_id().filter(|_| args.renewable) };
     match receipt.print(&args.format, key, held.valid_until()) {
         Ok(()) => {

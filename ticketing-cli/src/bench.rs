@@ -1,15 +1,15 @@
 //! `ticketing bench`: generates load, measures the server and verifies mutual exclusion.
 
 pub(crate) mod args;
+mod checker;
 mod dial;
 mod engine;
-mod judge;
 mod load;
 mod pace;
 mod plan;
 mod plot;
 mod report;
-mod tally;
+mod stats;
 mod timer;
 mod wire;
 
@@ -27,19 +27,19 @@ use ticketing_proto::key::Key;
 use ticketing_tokio::now;
 
 use self::args::BenchArgs;
+use self::checker::Evidence;
 use self::dial::{Dialer, Servers};
 use self::engine::{End, Engine};
-use self::judge::Evidence;
 use self::load::Load;
 use self::plan::Plan;
-use self::report::{Facts, Report};
-use self::tally::Second;
+use self::report::{Report, RunInfo};
+use self::stats::Second;
 use crate::connection::{Connection, Failed};
 use crate::exit::{self, Failure, say};
 use crate::tls;
 
 /// The CPU utilization above which the load generator may be the bottleneck.
-const BUSY: f64 = 0.9;
+const CPU_BOUND: f64 = 0.9;
 
 /// Runs the benchmark, prints the report and returns the exit code.
 pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
@@ -78,10 +78,10 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     };
     let mut end = engine.run(start + plan.duration, &interrupted, show)?;
     let (over, cpu) = (now(), cpu_time().saturating_sub(cpu));
-    show(&engine.load.tally.close(over));
+    show(&engine.load.stats.close(over));
     let not_begun = engine.load.finish(over);
     if !matches!(end, End::Violation(_))
-        && let Some(violation) = engine.leave()?
+        && let Some(violation) = engine.drain()?
     {
         end = End::Violation(violation);
     }
@@ -91,24 +91,24 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
         End::Violation(violation) => Some(violation),
         End::Ran | End::Interrupted(_) => None,
     };
-    let facts = Facts { plan: &plan, started, cpu, not_begun, evidence: violation.map(evidence) };
-    let tally = &engine.load.tally;
-    let made = Report::new(tally, &facts);
+    let info = RunInfo { plan: &plan, started, cpu, not_begun, evidence: violation.map(evidence) };
+    let stats = &engine.load.stats;
+    let result = Report::new(stats, &info);
     if args.json {
-        let json = serde_json::to_string(&made).map_err(Failure::internal)?;
+        let json = serde_json::to_string(&result).map_err(Failure::internal)?;
         output(format_args!("{json}\n"))?;
     } else {
-        output(format_args!("{made}"))?;
+        output(format_args!("{result}"))?;
     }
     if let Some((path, file)) = plot {
-        let title = format!("ticketing bench: {} operations/s", made.rate());
-        let svg = plot::svg(&title, tally.seconds()).map_err(Failure::internal)?;
+        let title = format!("ticketing bench: {} operations/s", result.rate());
+        let svg = plot::svg(&title, stats.seconds()).map_err(Failure::internal)?;
         write(path, file, &svg)?;
     }
-    if let Some(trouble) = engine.trouble() {
-        say(format_args!("last connection error: {trouble}"));
+    if let Some(last_error) = engine.last_error() {
+        say(format_args!("last connection error: {last_error}"));
     }
-    if made.busy() > BUSY {
+    if result.busy() > CPU_BOUND {
         say(format_args!("the load generator was CPU-bound; run several instances to saturate the server"));
     }
     match end {
@@ -116,7 +116,7 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
             Err(Failure::new(exit::VIOLATION, format_args!("VIOLATION: {}", evidence(violation))))
         }
         End::Interrupted(signal) => Ok(exit::by_signal(i32::try_from(signal).unwrap_or_default())),
-        End::Ran if tally.operations() == 0 => Err(Failure::new(
+        End::Ran if stats.operations() == 0 => Err(Failure::new(
             exit::NOT_ACQUIRED,
             "no operation completed; check the server with `ticketing ping`",
         )),
@@ -127,9 +127,9 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
 /// Opens all connections before the load starts.
 fn connect(dialer: &Dialer, addresses: &[String], count: u32) -> Result<Vec<(u32, Connection)>, Failure> {
     for number in 0..count {
-        dialer.want(number, number as usize);
+        dialer.dial(number, number as usize);
     }
-    let made = (0..count).map(|_| match dialer.wait() {
+    let result = (0..count).map(|_| match dialer.wait() {
         (number, Ok(connection)) => Ok((number, connection)),
         (number, Err(Failed(step, why))) => {
             let address = Escaped(&addresses[number as usize % addresses.len()]);
@@ -137,7 +137,7 @@ fn connect(dialer: &Dialer, addresses: &[String], count: u32) -> Result<Vec<(u32
             Err(Failure::new(step.exit_code(), format_args!("{address}: {step} failed: {why}")))
         }
     });
-    made.collect()
+    result.collect()
 }
 
 /// Returns `count` keys that are unique to this run.

@@ -7,7 +7,7 @@ use ticketing_tokio::Instant;
 
 /// The longest sleep between two clock readings. Sleep timers stop during suspend, so a long sleep could
 /// overshoot.
-const LONGEST_NAP: Duration = Duration::from_millis(100);
+const MAX_SLEEP: Duration = Duration::from_millis(100);
 
 /// Returns `at - span`, saturating at the clock's origin.
 pub(crate) fn before(at: Instant, span: Duration) -> Instant {
@@ -15,8 +15,8 @@ pub(crate) fn before(at: Instant, span: Duration) -> Instant {
 }
 
 /// Returns how long to sleep before checking the deadline `towards` again.
-pub(crate) fn nap(now: Instant, towards: Instant) -> Duration {
-    towards.saturating_since(now).min(LONGEST_NAP)
+pub(crate) fn sleep_interval(now: Instant, towards: Instant) -> Duration {
+    towards.saturating_since(now).min(MAX_SLEEP)
 }
 
 /// Encodes an instant for another process on this host.
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_survives_as_an_argument() {
+    fn an_instant_round_trips_through_an_argument() {
         let now = ticketing_tokio::now();
         assert_eq!(from_argument(&to_argument(now)), Some(now));
         assert_eq!(from_argument("-1"), None);
@@ -42,11 +42,11 @@ mod tests {
     }
 
     #[test]
-    fn naps_are_short_and_end_with_what_they_wait_for() {
+    fn sleeps_are_bounded_and_end_at_the_deadline() {
         let now = Instant::from_origin(Duration::from_secs(9));
-        assert_eq!(nap(now, now + Duration::from_secs(9)), LONGEST_NAP);
-        assert_eq!(nap(now, now + Duration::from_millis(9)), Duration::from_millis(9));
-        assert_eq!(nap(now, before(now, Duration::from_secs(1))), Duration::ZERO);
+        assert_eq!(sleep_interval(now, now + Duration::from_secs(9)), MAX_SLEEP);
+        assert_eq!(sleep_interval(now, now + Duration::from_millis(9)), Duration::from_millis(9));
+        assert_eq!(sleep_interval(now, before(now, Duration::from_secs(1))), Duration::ZERO);
         assert_eq!(before(now, Duration::from_secs(10)), Instant::ORIGIN);
     }
 }

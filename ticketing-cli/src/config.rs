@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_but_those_of_one_start_has_a_place_in_the_file() {
+    fn the_file_accepts_every_option_except_per_invocation_ones() {
         for option in OPTIONS {
             let value = match option.form() {
                 Form::List => "\"127.0.0.1:1\"",
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_in_the_file_counts() {
+    fn values_in_the_file_are_applied() {
         let settings =
             resolved("max-keys = 7\nlisten = [\"127.0.0.1:1\", \"[::1]:2, [::1]:3\"]\nstate-dir = \"s\"");
         let settings = settings.expect("good");
@@ -299,7 +299,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_file_is_taken_as_it_stands_or_refused_with_a_reason(lines in vec(line(), 0..5)) {
+        fn any_file_is_applied_or_rejected_with_a_reason(lines in vec(line(), 0..5)) {
             match parse(&lines.join("\n"), Path::new("/dir")) {
                 Ok(file) => match resolve(&Source::default(), |_| None, &file) {
                     Ok(settings) => {

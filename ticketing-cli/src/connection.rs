@@ -17,7 +17,7 @@ use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
 use ticketing_proto::wire::extended::{Features, encode_selection, offered};
 use ticketing_proto::wire::{Decoder, FromServer};
 
-use self::transport::{CLOSED, NO_ANSWER, Patience, Transport};
+use self::transport::{CLOSED, NO_RESPONSE, StepTimeout, Transport};
 use crate::exit;
 
 pub(crate) const NOT_FORWARDED: &str = "the follower could not forward the connection to the leader";
@@ -82,7 +82,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects to `socket`, one of the addresses of `address`, and performs the TLS handshake if enabled.
-    pub(crate) fn reach(
+    pub(crate) fn open(
         address: &str,
         socket: SocketAddr,
         tls: Option<&ClientTls>,
@@ -90,7 +90,8 @@ impl Connection {
     ) -> Result<Self, Failed> {
         let mut connection = Self::connect(socket, timeout)?;
         if let Some(tls) = tls {
-            connection.stream = connection.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
+            connection.stream =
+                connection.stream.tls_handshake(tls, address, &mut StepTimeout::new(timeout))?;
         }
         Ok(connection)
     }
@@ -121,12 +122,12 @@ impl Connection {
         wanted: Features,
         timeout: Duration,
     ) -> Result<(), String> {
-        let mut patience = Patience::new(timeout);
+        let mut deadline = StepTimeout::new(timeout);
         let mut line = LineDecoder::new();
         let (response, features) = loop {
             let mut buffer = [0; READ_BUFFER_LEN];
-            let len = self.read(&mut buffer, &mut patience).map_err(|why| match self.stream {
-                Transport::Plain(_) if why == NO_ANSWER => format!("{why}; the server may require --tls"),
+            let len = self.read(&mut buffer, &mut deadline).map_err(|why| match self.stream {
+                Transport::Plain(_) if why == NO_RESPONSE => format!("{why}; the server may require --tls"),
                 _ => why,
             })?;
             let mut input = buffer.get(..len).unwrap_or_default();
@@ -158,8 +159,8 @@ impl Connection {
         Ok(())
     }
 
-    pub(crate) fn read(&mut self, buffer: &mut [u8], patience: &mut Patience) -> Result<usize, String> {
-        match self.stream.read(buffer, patience)? {
+    pub(crate) fn read(&mut self, buffer: &mut [u8], deadline: &mut StepTimeout) -> Result<usize, String> {
+        match self.stream.read(buffer, deadline)? {
             0 => Err(CLOSED.to_owned()),
             len => Ok(len),
         }
@@ -193,7 +194,7 @@ pub(crate) fn first_responsive<T>(
     let mut silent = None;
     for &socket in sockets {
         match open(socket) {
-            Err(failed) if failed.1.starts_with(NO_ANSWER) => silent = Some(failed),
+            Err(failed) if failed.1.starts_with(NO_RESPONSE) => silent = Some(failed),
             Err(failed @ Failed(Step::Connect, _)) => unreachable = failed,
             result => return result,
         }

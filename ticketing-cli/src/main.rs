@@ -12,6 +12,7 @@ mod cli;
 mod clock;
 mod config;
 mod connection;
+mod environment;
 mod exit;
 mod operate;
 mod options;
@@ -23,7 +24,6 @@ mod reload;
 mod renew;
 mod run;
 mod serve;
-mod source;
 mod tls;
 mod values;
 
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     // Internal subcommands, which `run` and its guard use to start helper processes.
     match arguments.next() {
         Some(role) if role == run::guard::GUARD => return ExitCode::from(run::guard::main(arguments)),
-        Some(role) if role == run::guard::REFUGE => return ExitCode::from(run::guard::refuge()),
+        Some(role) if role == run::guard::IDLE => return ExitCode::from(run::guard::idle()),
         Some(role) if role == run::start::START => return ExitCode::from(run::start::main(arguments)),
         _ => {}
     }
@@ -53,8 +53,9 @@ fn main() -> ExitCode {
         Err(mut error) => {
             let given: Vec<_> = env::args_os().collect();
             // Clap also returns `--help` and `--version` as errors.
-            let variable = if error.use_stderr() { source::variable_at_fault(&error, &given) } else { None };
-            source::show_plain_usage(&mut error, given.into_iter());
+            let variable =
+                if error.use_stderr() { environment::variable_at_fault(&error, &given) } else { None };
+            environment::show_plain_usage(&mut error, given.into_iter());
             // Help goes to stdout and errors to stderr. If stderr is closed, the exit code still reports the
             // error.
             let printed = error.print().and_then(|()| io::stdout().flush());
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { 0 });
         }
     };
-    let variables = source::variables_read(&command, &matches);
+    let variables = environment::variables_read(&command, &matches);
     // A server logs these warnings instead.
     if !matches!(cli.command, Command::Serve(_)) {
         for warning in KnownVariables::of_client(variables.clone()).warnings(env::vars_os()) {

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_those_of_the_table() {
+    fn flags_are_built_from_the_option_table() {
         let flags = [
             "--max-keys",
             "9",

@@ -5,9 +5,9 @@
 //! failure, and tries a hostname's next address only if the previous one is unreachable or silent during the
 //! handshake.
 
-mod answer;
 mod base;
 mod extended;
+mod response;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -19,9 +19,9 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Features;
 
-use self::answer::Answer;
+use self::response::Response;
 use crate::arguments::PingArgs;
-use crate::connection::transport::Patience;
+use crate::connection::transport::StepTimeout;
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::tls;
@@ -53,19 +53,19 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         let secret = current_secret(&secret, args.client.secret_path().as_deref());
         match ping_one(&address, tls.as_ref(), &secret, &key, args) {
             Ok(Pong { laps, leader, offers_extension }) => {
-                let mut said: Vec<String> = laps
+                let mut parts: Vec<String> = laps
                     .iter()
                     .map(|(step, time)| format!("{step} {:.3} ms", time.as_secs_f64() * 1000.0))
                     .collect();
                 match leader {
                     None => has_granted = true,
-                    Some(leader) => said.push(format!("follower (the leader is {})", Escaped(&leader))),
+                    Some(leader) => parts.push(format!("follower (the leader is {})", Escaped(&leader))),
                 }
                 if args.verbose {
                     let protocol = if offers_extension { "extended protocol" } else { "base protocol only" };
-                    said.push(protocol.to_owned());
+                    parts.push(protocol.to_owned());
                 }
-                output(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
+                output(format_args!("{}: {}\n", Escaped(&address), parts.join(", ")))?;
             }
             Err(Failed(step, why)) => {
                 say(format_args!("{}: {step} failed: {}", Escaped(&address), Escaped(&why)));
@@ -97,12 +97,12 @@ fn ping_one(
         let mut wire = Connection::connect(socket, timeout)?;
         let mut steps = vec![(Step::Connect, Instant::now())];
         if let Some(tls) = tls {
-            wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
+            wire.stream = wire.stream.tls_handshake(tls, address, &mut StepTimeout::new(timeout))?;
             steps.push((Step::Tls, Instant::now()));
         }
         let wanted = if forward { Features::FORWARDED } else { Features::EXTENDED };
         wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
-            WRONG_SECRET => Answer::WrongSecret.explain(secret, key),
+            WRONG_SECRET => Response::WrongSecret.explain(secret, key),
             NOT_FORWARDED => Failed(Step::Acquire, why),
             _ => Failed(Step::Authenticate, why),
         })?;
@@ -114,15 +114,15 @@ fn ping_one(
     let offers_extension = wire.offers_extension;
     let acquire = if offers_extension { extended::acquire } else { base::acquire };
     let token = match acquire(&mut wire, key, timeout).map_err(|why| Failed(Step::Acquire, why))? {
-        Answer::Granted(token) => token,
-        Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
+        Response::Granted(token) => token,
+        Response::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
         refusal => return Err(refusal.explain(secret, key)),
     };
     laps.push(lap(Step::Acquire, Instant::now()));
 
     let release = if offers_extension { extended::release } else { base::release };
     match release(&mut wire, key, token, timeout).map_err(|why| Failed(Step::Release, why))? {
-        Answer::Released => laps.push(lap(Step::Release, Instant::now())),
+        Response::Released => laps.push(lap(Step::Release, Instant::now())),
         refusal => return Err(Failed(Step::Release, refusal.explain(secret, key).1)),
     }
 
@@ -137,7 +137,7 @@ impl Connection {
         timeout: Duration,
         mut take: impl FnMut(&mut &[u8]) -> Result<Option<T>, String>,
     ) -> Result<T, String> {
-        let mut patience = Patience::new(timeout);
+        let mut deadline = StepTimeout::new(timeout);
         // Read even after a write error: the server may have sent a more useful reason before closing.
         let written = self.stream.write_all(request);
         loop {
@@ -150,7 +150,7 @@ impl Connection {
                 }
             }
             let mut buffer = [0; READ_BUFFER_LEN];
-            let len = self.read(&mut buffer, &mut patience).map_err(|why| match &written {
+            let len = self.read(&mut buffer, &mut deadline).map_err(|why| match &written {
                 Ok(()) => why,
                 Err(error) => error.to_string(),
             })?;

@@ -10,7 +10,7 @@ use crate::arguments::ClientArgs;
 use crate::exit::{Failure, say};
 use crate::receipt::{FormatArgs, HeldArgs, Receipt};
 use crate::run::lock::{Client, block_on};
-use crate::run::rules::out_of_range;
+use crate::run::plan::out_of_range;
 use crate::tls;
 use crate::values::seconds;
 

@@ -21,7 +21,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tracing::info;
 
 use self::http::LocalBackend;
-use self::node::Place;
+use self::node::NodeSetup;
 use self::reload::Hooks;
 
 use crate::arguments::ServeArgs;
@@ -38,30 +38,30 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
     let known = KnownVariables::of_server(HTTP_OPTIONS.iter().map(ServerOption::variable).chain(variables));
     settings.loaded.warnings.extend(known.warnings(env::vars_os()));
     http::check(&http, &settings, args.cluster.is_some())?;
-    let place = match (&args.cluster, &args.node) {
-        (Some(path), Some(node)) => Some(Place::read(path, node, args.listen_peers, &mut settings)?),
+    let setup = match (&args.cluster, &args.node) {
+        (Some(path), Some(node)) => Some(NodeSetup::read(path, node, args.listen_peers, &mut settings)?),
         _ => None,
     };
-    let http_descriptors = http::descriptors(&mut http, &mut settings, place.is_some());
-    settings.reserve_descriptors(http_descriptors + place.as_ref().map_or(0, Place::descriptors))?;
+    let http_descriptors = http::descriptors(&mut http, &mut settings, setup.is_some());
+    settings.reserve_descriptors(http_descriptors + setup.as_ref().map_or(0, NodeSetup::descriptors))?;
     if settings.is_check {
         // The state directory has its own check, and may not exist until the server starts.
         let socket =
             args.reload_socket.as_deref().filter(|path| path.parent() != settings.state_dir.as_deref());
         socket.map(ReloadListener::check).transpose()?;
-        settings.check_and_report("ticketing", |settings| match place {
-            Some(place) => place.check(settings, &http),
+        settings.check_and_report("ticketing", |settings| match setup {
+            Some(setup) => setup.check(settings, &http),
             None => settings.check_files(),
         })?;
         return Ok(0);
     }
     let log = settings.start_log()?;
-    let runtime = started(&mut Builder::new_multi_thread())?;
+    let runtime = build_runtime(&mut Builder::new_multi_thread())?;
     // A node gets its own single-threaded runtime. Replicating an entry takes many small sequential steps,
     // which then need no cross-CPU wakeups, and a burst of client handshakes cannot delay the leader's
     // heartbeats.
-    let place = place.map(|place| Ok((place, started(Builder::new_multi_thread().worker_threads(1))?)));
-    let place = place.transpose()?;
+    let setup = setup.map(|setup| Ok((setup, build_runtime(Builder::new_multi_thread().worker_threads(1))?)));
+    let setup = setup.transpose()?;
     let code = runtime.block_on(async {
         // Handle SIGXFSZ, so that exceeding the file size limit fails the write instead of killing the
         // process.
@@ -70,10 +70,10 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
             .map(drop)
             .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
         let hooks = Hooks::new(args.reload_socket.clone());
-        match place {
-            None => serve_alone(&settings, &http, &log, hooks).await,
-            Some((place, runtime)) => {
-                let code = node::serve(&settings, &http, &log, hooks, place, runtime.handle()).await;
+        match setup {
+            None => serve_standalone(&settings, &http, &log, hooks).await,
+            Some((setup, runtime)) => {
+                let code = node::serve(&settings, &http, &log, hooks, setup, runtime.handle()).await;
                 runtime.shutdown_background();
                 code
             }
@@ -85,19 +85,19 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
     code
 }
 
-fn started(runtime: &mut Builder) -> Result<Runtime, Failure> {
+fn build_runtime(runtime: &mut Builder) -> Result<Runtime, Failure> {
     let runtime = runtime.enable_all().build();
     runtime.map_err(|error| Failure::internal(format_args!("failed to start the async runtime: {error}")))
 }
 
-async fn serve_alone(
+async fn serve_standalone(
     settings: &Settings,
     http: &HttpSettings,
     log: &LogHandle,
     mut hooks: Hooks,
 ) -> Result<u8, Failure> {
     let (config, life) = settings.server_config()?;
-    let has_begun = Cell::new(false);
+    let has_started = Cell::new(false);
     let served = async {
         let server = Server::bind(settings.listen.as_slice(), config).await;
         let server = server.map_err(|error| Failure::new(exit::SYSTEM, error))?;
@@ -105,16 +105,16 @@ async fn serve_alone(
         let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
         http::start(http, settings, LocalBackend::standalone(handle.clone()), &mut hooks)?;
         let serving = async {
-            has_begun.set(true);
+            has_started.set(true);
             server.serve().await
         };
-        let code = until_the_end(settings, log, &handle, hooks, &ready, serving, async || ()).await?;
+        let code = serve_until_shutdown(settings, log, &handle, hooks, &ready, serving, async || ()).await?;
         Ok((code, handle))
     };
     let served = served.await;
     match &served {
         Ok((0, handle)) => life.finish(|| handle.left())?,
-        Err(_) if !has_begun.get() => life.not_begun(),
+        Err(_) if !has_started.get() => life.not_begun(),
         _ => {}
     }
     served.map(|(code, _)| code)
@@ -122,7 +122,7 @@ async fn serve_alone(
 
 /// Serves until the server stops or a signal arrives. After a signal, awaits `before` and then shuts the
 /// server down.
-async fn until_the_end(
+async fn serve_until_shutdown(
     settings: &Settings,
     log: &LogHandle,
     handle: &ServerHandle,
@@ -137,9 +137,9 @@ async fn until_the_end(
     let hangup = signal(SignalKind::hangup()).map_err(signals)?;
     let more = signal(SignalKind::user_defined1()).map_err(signals)?;
     let as_before = signal(SignalKind::user_defined2()).map_err(signals)?;
-    tokio::spawn(at_each(more, log.clone(), LogHandle::log_more));
-    tokio::spawn(at_each(as_before, log.clone(), LogHandle::log_as_before));
-    let mut told = async || {
+    tokio::spawn(on_each_signal(more, log.clone(), LogHandle::log_more));
+    tokio::spawn(on_each_signal(as_before, log.clone(), LogHandle::log_as_before));
+    let mut next_signal = async || {
         tokio::select! {
             _ = term.recv() => Signal::SIGTERM,
             _ = int.recv() => Signal::SIGINT,
@@ -154,11 +154,11 @@ async fn until_the_end(
     let manager = Manager::find();
     tokio::spawn(hooks.reload_on(hangup, socket, settings.credentials.clone(), handle.clone(), manager));
     let (runtime, looked_at) = (Handle::current(), handle.clone());
-    manager.ready(move || look(&runtime, &looked_at))?;
+    manager.ready(move || sample(&runtime, &looked_at))?;
     let mut serving = std::pin::pin!(serving);
     let ended = tokio::select! {
             ended = &mut serving => ended,
-            signal = told() => {
+            signal = next_signal() => {
                 info!(%signal, "shutdown requested; a second signal exits immediately");
                 manager.stopping();
                 let ending = async {
@@ -168,7 +168,7 @@ async fn until_the_end(
                 };
                 tokio::select! {
                     ended = async { tokio::join!(ending, &mut serving).1 } => ended,
-                    signal = told() => return Ok(exit::by_signal(signal as i32)),
+                    signal = next_signal() => return Ok(exit::by_signal(signal as i32)),
                 }
             }
         };
@@ -177,7 +177,7 @@ async fn until_the_end(
 
 /// Samples the server for the service manager's watchdog. The sample is taken on the server's runtime, so it
 /// blocks if that runtime is stalled.
-fn look(runtime: &Handle, server: &ServerHandle) -> Option<Look> {
+fn sample(runtime: &Handle, server: &ServerHandle) -> Option<Look> {
     let (show, shown) = std::sync::mpsc::channel();
     let server = server.clone();
     runtime.spawn(async move {
@@ -189,7 +189,7 @@ fn look(runtime: &Handle, server: &ServerHandle) -> Option<Look> {
 }
 
 /// Applies `change` to the log each time `signal` arrives.
-async fn at_each(mut signal: unix::Signal, log: LogHandle, change: fn(&LogHandle)) {
+async fn on_each_signal(mut signal: unix::Signal, log: LogHandle, change: fn(&LogHandle)) {
     while signal.recv().await.is_some() {
         change(&log);
     }

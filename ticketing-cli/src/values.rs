@@ -56,15 +56,15 @@ impl FromStr for ServerAddress {
 }
 
 /// The maximum `ping --timeout`, which keeps deadlines from overflowing.
-const LONGEST_STEP: Duration = Duration::from_secs(3600);
+const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Parses `ping --timeout`.
 pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
     let timeout = seconds(text)?;
-    if timeout.is_zero() || timeout > LONGEST_STEP {
+    if timeout.is_zero() || timeout > MAX_STEP_TIMEOUT {
         return Err(format!(
             "the timeout is {text}; it must be above 0 and at most {} s",
-            LONGEST_STEP.as_secs()
+            MAX_STEP_TIMEOUT.as_secs()
         ));
     }
     Ok(timeout)
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_takes_some_time_and_an_hour_at_most() {
+    fn the_step_timeout_is_positive_and_at_most_an_hour() {
         assert_eq!(step_timeout("3600"), Ok(Duration::from_secs(3600)));
         assert_eq!(step_timeout("0.5"), Ok(Duration::from_millis(500)));
         for wrong in ["0", "0.0", "3600.5", "2h"] {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::judge::Kept;
+use super::checker::Preserved;
 use super::wire::Wire;
 use crate::arguments::ClientArgs;
 use crate::values::seconds;
@@ -78,7 +78,7 @@ pub(crate) struct BenchArgs {
     /// The benchmark assumes a server restart when all connections are lost. By default, it then allows the
     /// server to reset its tokens and forget its holds.
     #[arg(long, value_name = "WHAT", help_heading = "Lock")]
-    pub(crate) across_restarts: Option<Kept>,
+    pub(crate) across_restarts: Option<Preserved>,
 
     /// Protocol
     #[arg(long, value_name = "WIRE", default_value = "text", help_heading = "Connection")]

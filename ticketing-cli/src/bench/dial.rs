@@ -16,9 +16,9 @@ use super::wire::Wire;
 use crate::connection::{Connection, Failed, current_secret, first_responsive, resolve};
 
 /// The maximum number of concurrent connection attempts.
-const AT_A_TIME: u32 = 16;
+const MAX_CONCURRENT_DIALS: u32 = 16;
 /// Timeout for each step of a connection attempt.
-const STEP: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server addresses and connection settings.
 pub(super) struct Servers {
@@ -30,52 +30,52 @@ pub(super) struct Servers {
 }
 
 /// A connection's number and the result of its connection attempt.
-pub(super) type Made = (u32, Result<Connection, Failed>);
+pub(super) type DialResult = (u32, Result<Connection, Failed>);
 
 pub(super) struct Dialer {
     /// Requests to dial: a connection's number and the index of its server.
     wanted: Sender<(u32, usize)>,
-    made: Receiver<Made>,
+    made: Receiver<DialResult>,
     /// Becomes readable when an attempt completes.
-    bell: Arc<EventFd>,
+    wakeup: Arc<EventFd>,
 }
 
 impl Dialer {
     /// Starts the threads, which exit when the dialer is dropped.
     pub(super) fn start(servers: Servers, connections: u32) -> io::Result<Self> {
-        let (wanted, orders) = channel();
+        let (wanted, requests) = channel();
         let (deliver, made) = channel();
-        let bell = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
-        let (servers, orders) = (Arc::new(servers), Arc::new(Mutex::new(orders)));
-        for _ in 0..connections.min(AT_A_TIME) {
-            let (servers, orders) = (Arc::clone(&servers), Arc::clone(&orders));
-            let (deliver, bell) = (deliver.clone(), Arc::clone(&bell));
+        let wakeup = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
+        let (servers, requests) = (Arc::new(servers), Arc::new(Mutex::new(requests)));
+        for _ in 0..connections.min(MAX_CONCURRENT_DIALS) {
+            let (servers, requests) = (Arc::clone(&servers), Arc::clone(&requests));
+            let (deliver, wakeup) = (deliver.clone(), Arc::clone(&wakeup));
             thread::Builder::new().name("dialer".to_owned()).spawn(move || {
-                dial(&servers, &orders, &deliver, &bell);
+                run_worker(&servers, &requests, &deliver, &wakeup);
             })?;
         }
-        Ok(Self { wanted, made, bell })
+        Ok(Self { wanted, made, wakeup })
     }
 
     /// Queues a connection attempt.
-    pub(super) fn want(&self, connection: u32, server: usize) {
-        self.wanted.send((connection, server)).expect("the threads live as long as this");
+    pub(super) fn dial(&self, connection: u32, server: usize) {
+        self.wanted.send((connection, server)).expect("the threads outlive the dialer");
     }
 
     /// Returns the next completed attempt without blocking.
-    pub(super) fn made(&self) -> Option<Made> {
+    pub(super) fn try_next(&self) -> Option<DialResult> {
         self.made.try_recv().ok()
     }
 
     /// Blocks until the next attempt completes.
-    pub(super) fn wait(&self) -> Made {
-        self.made.recv().expect("the threads live as long as this")
+    pub(super) fn wait(&self) -> DialResult {
+        self.made.recv().expect("the threads outlive the dialer")
     }
 
     /// Resets the eventfd. Call this before draining the completed attempts.
-    pub(super) fn silence(&self) {
+    pub(super) fn clear_wakeup(&self) {
         // The read fails only if the eventfd is already reset.
-        match self.bell.read() {
+        match self.wakeup.read() {
             Ok(_) | Err(_) => {}
         }
     }
@@ -83,29 +83,34 @@ impl Dialer {
 
 impl AsFd for Dialer {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+        self.wakeup.as_fd()
     }
 }
 
-fn dial(servers: &Servers, orders: &Mutex<Receiver<(u32, usize)>>, deliver: &Sender<Made>, bell: &EventFd) {
+fn run_worker(
+    servers: &Servers,
+    requests: &Mutex<Receiver<(u32, usize)>>,
+    deliver: &Sender<DialResult>,
+    wakeup: &EventFd,
+) {
     loop {
-        let order = orders.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok((number, server)) = order else { return };
+        let request = requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let Ok((number, server)) = request else { return };
         let address = &servers.addresses[server % servers.addresses.len()];
-        let made = resolve(address, STEP).and_then(|mut sockets| {
+        let made = resolve(address, STEP_TIMEOUT).and_then(|mut sockets| {
             // A retry starts at the name's next address, so it can get from a follower to the leader.
             let first = (server / servers.addresses.len()).checked_rem(sockets.len()).unwrap_or(0);
             sockets.rotate_left(first);
             let secret = current_secret(&servers.secret, servers.secret_path.as_deref());
             first_responsive(&sockets, |socket| {
-                servers.wire.open(address, socket, servers.tls.as_ref(), &secret, STEP)
+                servers.wire.open(address, socket, servers.tls.as_ref(), &secret, STEP_TIMEOUT)
             })
         });
         if deliver.send((number, made)).is_err() {
             return;
         }
         // The write fails only if the eventfd is already readable.
-        match bell.write(1) {
+        match wakeup.write(1) {
             Ok(_) | Err(_) => {}
         }
     }

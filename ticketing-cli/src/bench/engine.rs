@@ -14,10 +14,10 @@ use ticketing_program::Escaped;
 use ticketing_proto::wire::{FromServer, Reply, extended};
 use ticketing_tokio::{Instant, now};
 
-use super::dial::{Dialer, Made};
-use super::judge::Violation;
+use super::checker::Violation;
+use super::dial::{DialResult, Dialer};
 use super::load::{Load, Stop};
-use super::tally::{Kind, Second};
+use super::stats::{FailureKind, Second};
 use super::timer::Timer;
 use super::wire::{Wire, next_answer};
 use crate::connection::{Connection, Failed, Step};
@@ -32,11 +32,11 @@ const TIMER: u64 = u64::MAX - 1;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The delay before reconnecting.
-const PAUSE: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// How long a response may be overdue before its connection is closed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed for releasing the held locks at the end of the run.
-const LEAVE: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why the run ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,11 +65,11 @@ pub(super) struct Engine {
     addresses: Vec<String>,
     /// The scheduled reconnects, earliest first.
     retries: VecDeque<(Instant, u32)>,
-    touched: Vec<u32>,
+    dirty: Vec<u32>,
     buffer: Vec<u8>,
     has_secret: bool,
     /// The most recent connection error.
-    trouble: Option<String>,
+    last_error: Option<String>,
     pub(super) load: Load,
 }
 
@@ -82,10 +82,10 @@ impl Engine {
         connections: Vec<(u32, Connection)>,
         load: Load,
     ) -> Result<Self, Failure> {
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(refused)?;
-        let timer = Timer::new().map_err(refused)?;
-        epoll.add(&dialer, EpollEvent::new(EpollFlags::EPOLLIN, DIALER)).map_err(refused)?;
-        epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, TIMER)).map_err(refused)?;
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(syscall_failed)?;
+        let timer = Timer::new().map_err(syscall_failed)?;
+        epoll.add(&dialer, EpollEvent::new(EpollFlags::EPOLLIN, DIALER)).map_err(syscall_failed)?;
+        epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, TIMER)).map_err(syscall_failed)?;
         let mut engine = Self {
             epoll,
             timer,
@@ -94,10 +94,10 @@ impl Engine {
             servers: (0..connections.len()).collect(),
             addresses,
             retries: VecDeque::new(),
-            touched: Vec::new(),
+            dirty: Vec::new(),
             buffer: vec![0; BUFFER],
             has_secret,
-            trouble: None,
+            last_error: None,
             load,
         };
         for (number, connection) in connections {
@@ -106,8 +106,8 @@ impl Engine {
         Ok(engine)
     }
 
-    pub(super) fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    pub(super) fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
     }
 
     /// Runs until the deadline, or until `interrupted` holds a signal number. Reports statistics every
@@ -116,7 +116,7 @@ impl Engine {
         &mut self,
         until: Instant,
         interrupted: &AtomicUsize,
-        tell: impl Fn(&Second),
+        on_second: impl Fn(&Second),
     ) -> Result<End, Failure> {
         let mut last = now();
         let mut tick = last + SECOND;
@@ -130,10 +130,10 @@ impl Engine {
                 signal => return Ok(End::Interrupted(signal)),
             }
             if now >= tick {
-                tell(&self.load.tally.end_second(now));
+                on_second(&self.load.stats.end_second(now));
                 // Use a time from before the last poll, so that a pause of this process is not blamed on the
                 // server.
-                self.give_up_silent(last);
+                self.close_unresponsive(last);
                 while tick <= now {
                     tick = tick + SECOND;
                 }
@@ -146,8 +146,8 @@ impl Engine {
     }
 
     /// Waits for the outstanding releases. A late reply can still reveal a violation.
-    pub(super) fn leave(&mut self) -> Result<Option<Violation>, Failure> {
-        let until = now() + LEAVE;
+    pub(super) fn drain(&mut self) -> Result<Option<Violation>, Failure> {
+        let until = now() + DRAIN_TIMEOUT;
         while !self.load.is_idle() {
             let now = now();
             if now >= until {
@@ -166,18 +166,18 @@ impl Engine {
             && due <= now
         {
             self.retries.pop_front();
-            self.dialer.want(number, self.servers[number as usize]);
+            self.dialer.dial(number, self.servers[number as usize]);
         }
         self.load.act(now);
-        self.load.take_touched(&mut self.touched);
-        while let Some(number) = self.touched.pop() {
+        self.load.take_dirty(&mut self.dirty);
+        while let Some(number) = self.dirty.pop() {
             self.send(number)?;
         }
         self.load.end_round();
 
         let retry = self.retries.front().map(|(due, _)| *due);
         let next = [self.load.next(), retry].into_iter().flatten().fold(until, Instant::min);
-        let timeout = match self.timer.arm(now, next).map_err(refused)? {
+        let timeout = match self.timer.arm(now, next).map_err(syscall_failed)? {
             true => EpollTimeout::NONE,
             false => EpollTimeout::ZERO,
         };
@@ -185,15 +185,15 @@ impl Engine {
         let count = match self.epoll.wait(&mut events, timeout) {
             Ok(count) => count,
             Err(Errno::EINTR) => 0,
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(syscall_failed(error)),
         };
         for event in &events[..count] {
             match event.data() {
-                TIMER => self.timer.ring().map_err(refused)?,
+                TIMER => self.timer.acknowledge().map_err(syscall_failed)?,
                 DIALER => {
-                    self.dialer.silence();
-                    while let Some(made) = self.dialer.made() {
-                        self.made(made)?;
+                    self.dialer.clear_wakeup();
+                    while let Some(made) = self.dialer.try_next() {
+                        self.on_dialed(made)?;
                     }
                 }
                 number => {
@@ -212,7 +212,7 @@ impl Engine {
         Ok(None)
     }
 
-    fn made(&mut self, (number, made): Made) -> Result<(), Failure> {
+    fn on_dialed(&mut self, (number, made): DialResult) -> Result<(), Failure> {
         match made {
             Ok(connection) => self.adopt(number, connection),
             // A rejected secret is fatal (`W3-3`). The other protocols report it after the handshake.
@@ -220,8 +220,8 @@ impl Engine {
                 Err(Failure::new(exit::AUTH, why))
             }
             Err(Failed(step, why)) => {
-                self.lament(number, &format!("{step} failed: {why}"));
-                self.load.tally.error(Kind::Unreached);
+                self.record_error(number, &format!("{step} failed: {why}"));
+                self.load.stats.error(FailureKind::Unreached);
                 self.retry(number);
                 Ok(())
             }
@@ -229,9 +229,9 @@ impl Engine {
     }
 
     fn adopt(&mut self, number: u32, connection: Connection) -> Result<(), Failure> {
-        connection.stream.stop_blocking().map_err(refused)?;
+        connection.stream.set_nonblocking().map_err(syscall_failed)?;
         let event = EpollEvent::new(EpollFlags::EPOLLIN, u64::from(number));
-        self.epoll.add(connection.stream.socket(), event).map_err(refused)?;
+        self.epoll.add(connection.stream.socket(), event).map_err(syscall_failed)?;
         self.links[number as usize] =
             Some(Link { connection, is_blocked: false, extended: extended::Decoder::new() });
         self.load.connected(number, now());
@@ -240,12 +240,12 @@ impl Engine {
 
     fn retry(&mut self, number: u32) {
         self.servers[number as usize] += 1;
-        self.retries.push_back((now() + PAUSE, number));
+        self.retries.push_back((now() + RECONNECT_DELAY, number));
     }
 
-    fn lament(&mut self, number: u32, why: &str) {
+    fn record_error(&mut self, number: u32, why: &str) {
         let address = &self.addresses[self.servers[number as usize] % self.addresses.len()];
-        self.trouble = Some(format!("{}: {}", Escaped(address), Escaped(why)));
+        self.last_error = Some(format!("{}: {}", Escaped(address), Escaped(why)));
     }
 
     fn send(&mut self, number: u32) -> Result<(), Failure> {
@@ -256,7 +256,7 @@ impl Engine {
             link.is_blocked = !is_sent;
             let room = if is_sent { EpollFlags::empty() } else { EpollFlags::EPOLLOUT };
             let mut event = EpollEvent::new(EpollFlags::EPOLLIN | room, u64::from(number));
-            self.epoll.modify(link.connection.stream.socket(), &mut event).map_err(refused)?;
+            self.epoll.modify(link.connection.stream.socket(), &mut event).map_err(syscall_failed)?;
         }
         Ok(())
     }
@@ -274,11 +274,11 @@ impl Engine {
             };
             // Read the clock after the socket, so that every reply was sent before `now`.
             let now = now();
-            let come = &self.buffer[..len];
+            let received = &self.buffer[..len];
             match self.load.wire() {
-                Wire::Text | Wire::T2 => hear(&mut self.load, number, connection, come, now)?,
-                Wire::Extended => read_extended(&mut self.load, number, &mut link.extended, come, now)?,
-                Wire::V3 => hear_v3(&mut self.load, number, &mut connection.pending, come, now)?,
+                Wire::Text | Wire::T2 => read_base(&mut self.load, number, connection, received, now)?,
+                Wire::Extended => read_extended(&mut self.load, number, &mut link.extended, received, now)?,
+                Wire::V3 => read_v3(&mut self.load, number, &mut connection.pending, received, now)?,
             }
             if len < self.buffer.len() {
                 return Ok(());
@@ -292,14 +292,14 @@ impl Engine {
                 return Err(Failure::new(exit::AUTH, WRONG_SECRET));
             }
             Stop::Auth => return Err(Failure::new(exit::AUTH, NO_SECRET)),
-            Stop::Lost(why) => self.lament(number, &why),
+            Stop::Lost(why) => self.record_error(number, &why),
             Stop::Protocol(why) => {
-                self.load.tally.error(Kind::Protocol);
-                self.lament(number, &format!("protocol violation by the server: {why}"));
+                self.load.stats.error(FailureKind::Protocol);
+                self.record_error(number, &format!("protocol violation by the server: {why}"));
             }
-            Stop::Elsewhere(leader) => {
-                self.load.tally.error(Kind::SentAway);
-                self.lament(number, "the server is unavailable or is not the leader");
+            Stop::Redirected(leader) => {
+                self.load.stats.error(FailureKind::SentAway);
+                self.record_error(number, "the server is unavailable or is not the leader");
                 // Subtract one, because `retry` advances to the next server.
                 let known = leader.and_then(|leader| {
                     self.addresses.iter().position(|address| address.eq_ignore_ascii_case(&leader))
@@ -308,7 +308,7 @@ impl Engine {
                     self.servers[number as usize] = known + self.addresses.len() - 1;
                 }
             }
-            Stop::Violation(_) => unreachable!("it ends the load, not a connection"),
+            Stop::Violation(_) => unreachable!("`round` handles violations"),
         }
         self.lose(number);
         Ok(())
@@ -321,26 +321,26 @@ impl Engine {
         self.retry(number);
     }
 
-    fn give_up_silent(&mut self, now: Instant) {
-        for number in self.load.silent(now, PATIENCE) {
-            self.load.tally.error(Kind::Silent);
-            self.lament(number, "timed out waiting for a response");
+    fn close_unresponsive(&mut self, now: Instant) {
+        for number in self.load.unresponsive(now, RESPONSE_TIMEOUT) {
+            self.load.stats.error(FailureKind::Silent);
+            self.record_error(number, "timed out waiting for a response");
             self.lose(number);
         }
     }
 }
 
 /// Decodes base protocol or T2 replies and passes them to `load`.
-fn hear(
+fn read_base(
     load: &mut Load,
     number: u32,
     Connection { decoder, pending, .. }: &mut Connection,
-    come: &[u8],
+    received: &[u8],
     now: Instant,
 ) -> Result<(), Stop> {
     // Bytes that arrived together with the challenge.
     let early = std::mem::take(pending);
-    for mut input in [&early[..], come] {
+    for mut input in [&early[..], received] {
         while let Some(frame) = decoder.next(&mut input).map_err(|error| Stop::Protocol(error.to_string()))? {
             let reply = Reply::parse(frame).map_err(|error| Stop::Protocol(error.to_string()))?;
             load.reply(number, reply, now)?;
@@ -350,14 +350,14 @@ fn hear(
 }
 
 /// Decodes V3 replies and passes them to `load`. An incomplete frame stays in `pending`.
-fn hear_v3(
+fn read_v3(
     load: &mut Load,
     number: u32,
     pending: &mut Vec<u8>,
-    come: &[u8],
+    received: &[u8],
     now: Instant,
 ) -> Result<(), Stop> {
-    pending.extend_from_slice(come);
+    pending.extend_from_slice(received);
     let mut rest = &pending[..];
     while let Some((id, answer)) = next_answer(&mut rest).map_err(Stop::Protocol)? {
         load.answer(number, id, answer, now)?;
@@ -382,6 +382,6 @@ fn read_extended(
 }
 
 /// Converts a failed system call into a fatal error.
-fn refused(error: impl std::fmt::Display) -> Failure {
+fn syscall_failed(error: impl std::fmt::Display) -> Failure {
     Failure::new(exit::SYSTEM, format_args!("system call failed in the event loop: {error}"))
 }

@@ -14,10 +14,10 @@ use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
 use ticketing_tokio::Instant;
 
-use super::judge::{Grant, Judge, NO_GRANT, Violation};
+use super::checker::{Checker, Grant, NO_GRANT, Violation};
 use super::pace::Pace;
 use super::plan::Plan;
-use super::tally::{Kind, Tally};
+use super::stats::{FailureKind, Stats};
 use super::wire::{Answer, Wire};
 
 /// The reason for closing a connection or ending the run.
@@ -28,7 +28,7 @@ pub(super) enum Stop {
     /// The server refused the secret.
     Auth,
     /// The server is unavailable or is not the leader. Contains the leader's address, if known.
-    Elsewhere(Option<String>),
+    Redirected(Option<String>),
     /// The server violated the protocol.
     Protocol(String),
     /// The connection was lost for this reason.
@@ -89,7 +89,7 @@ pub(super) struct Load {
     slots: Vec<Slot>,
     outboxes: Vec<Outbox>,
     /// The connections with pending output.
-    touched: Vec<u32>,
+    dirty: Vec<u32>,
     /// The end time and slot of each critical section, earliest first.
     holding: VecDeque<(Instant, u32)>,
     /// The idle slots of an open loop.
@@ -97,8 +97,8 @@ pub(super) struct Load {
     pace: Option<Pace>,
     /// The run has ended, so no new operation starts.
     is_over: bool,
-    judge: Judge,
-    pub(super) tally: Tally,
+    checker: Checker,
+    pub(super) stats: Stats,
 }
 
 impl Load {
@@ -118,13 +118,13 @@ impl Load {
         Self {
             slots: slots.collect(),
             outboxes: (0..plan.connections).map(|_| Outbox::default()).collect(),
-            touched: Vec::new(),
+            dirty: Vec::new(),
             holding: VecDeque::new(),
             free: Vec::new(),
             pace: plan.rate.map(|rate| Pace::new(rate, start)),
             is_over: false,
-            judge: Judge::new(keys.len(), plan.slots() as usize, plan.kept),
-            tally: Tally::new(start),
+            checker: Checker::new(keys.len(), plan.slots() as usize, plan.preserved),
+            stats: Stats::new(start),
             keys,
             plan,
         }
@@ -165,12 +165,12 @@ impl Load {
             let slot = &mut self.slots[slot as usize];
             if let State::Acquiring(_) = slot.state {
                 slot.state = State::Free;
-                self.tally.error(Kind::Disconnected);
+                self.stats.error(FailureKind::Disconnected);
             }
         }
         self.free.retain(|&slot| self.slots[slot as usize].connection != connection);
         if self.outboxes.iter().all(|outbox| !outbox.is_up) {
-            self.judge.end_life();
+            self.checker.handle_restart();
         }
     }
 
@@ -204,7 +204,7 @@ impl Load {
     pub(super) fn finish(&mut self, now: Instant) -> u64 {
         self.is_over = true;
         self.act(now);
-        self.pace.as_ref().map_or(0, |pace| pace.owed(now))
+        self.pace.as_ref().map_or(0, |pace| pace.backlog(now))
     }
 
     /// Returns whether no operation is in flight on any live connection.
@@ -213,11 +213,11 @@ impl Load {
         self.slots.iter().all(|slot| slot.state == State::Free || !is_up(slot))
     }
 
-    /// Returns the live connections with a response that is overdue by more than `patience`.
-    pub(super) fn silent(&self, now: Instant, patience: Duration) -> BTreeSet<u32> {
+    /// Returns the live connections with a response that is overdue by more than `grace`.
+    pub(super) fn unresponsive(&self, now: Instant, grace: Duration) -> BTreeSet<u32> {
         let is_overdue = |slot: &&Slot| match slot.state {
-            State::Acquiring(since) => since + self.plan.wait.duration() + patience < now,
-            State::Releasing(since) => since + patience < now,
+            State::Acquiring(since) => since + self.plan.wait.duration() + grace < now,
+            State::Releasing(since) => since + grace < now,
             State::Free | State::Holding => false,
         };
         let overdue = self.slots.iter().filter(is_overdue).map(|slot| slot.connection);
@@ -225,8 +225,8 @@ impl Load {
     }
 
     /// Appends the connections that have queued output since the last call.
-    pub(super) fn take_touched(&mut self, touched: &mut Vec<u32>) {
-        touched.append(&mut self.touched);
+    pub(super) fn take_dirty(&mut self, dirty: &mut Vec<u32>) {
+        dirty.append(&mut self.dirty);
     }
 
     /// Returns a connection's output buffer. The caller removes the bytes that it sends.
@@ -236,24 +236,26 @@ impl Load {
 
     /// Records that the round's output has been written, as far as the sockets accepted it.
     pub(super) const fn end_round(&mut self) {
-        self.judge.end_round();
+        self.checker.end_round();
     }
 
     /// Handles a reply that was read at `now` or before.
     pub(super) fn reply(&mut self, connection: u32, reply: Reply<'_>, now: Instant) -> Result<(), Stop> {
         match reply {
             Reply::Acquired { token, owner, key } => {
-                let slot = self.asked(connection, owner, key)?;
+                let slot = self.pending_slot(connection, owner, key)?;
                 self.granted(slot, token, now)
             }
-            Reply::TimedOut { owner, key } => self.not_granted(connection, owner, key, Kind::TimedOut, now),
-            Reply::Busy { owner, key } => self.not_granted(connection, owner, key, Kind::Busy, now),
+            Reply::TimedOut { owner, key } => {
+                self.not_granted(connection, owner, key, FailureKind::TimedOut, now)
+            }
+            Reply::Busy { owner, key } => self.not_granted(connection, owner, key, FailureKind::Busy, now),
             Reply::Released { token, key } => self.released(connection, token, key, true, now),
             Reply::NotHeld { token, key } => self.released(connection, token, key, false, now),
             Reply::LeaderChanged { .. } => Ok(()),
-            Reply::Moved { leader } => Err(Stop::Elsewhere(Some(leader.to_owned()))),
+            Reply::Moved { leader } => Err(Stop::Redirected(Some(leader.to_owned()))),
             Reply::Error(Reason::AuthFailed) => Err(Stop::Auth),
-            Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Stop::Elsewhere(None)),
+            Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Stop::Redirected(None)),
             Reply::Error(_) => Err(Stop::Protocol("a valid request was rejected".to_owned())),
         }
     }
@@ -279,7 +281,7 @@ impl Load {
             Answer::Busy => Reply::Busy { owner, key },
             Answer::Released => Reply::Released { token, key },
             Answer::NotHeld => Reply::NotHeld { token, key },
-            Answer::Elsewhere => return Err(Stop::Elsewhere(None)),
+            Answer::Redirected => return Err(Stop::Redirected(None)),
             // Treat this as a lost connection, which abandons acquires and resends releases.
             Answer::Unknown => return Err(Stop::Lost("the outcome of a request is unknown".to_owned())),
         };
@@ -287,7 +289,7 @@ impl Load {
     }
 
     /// Returns the slot of the pending acquire that a reply refers to.
-    fn asked(&self, connection: u32, owner: Owner, key: KeyRef<'_>) -> Result<u32, Stop> {
+    fn pending_slot(&self, connection: u32, owner: Owner, key: KeyRef<'_>) -> Result<u32, Stop> {
         let slot = (owner.value() as u32).wrapping_sub(1);
         let fits = self.slots.get(slot as usize).is_some_and(|asked| {
             asked.connection == connection
@@ -301,11 +303,11 @@ impl Load {
     fn granted(&mut self, number: u32, token: Token, now: Instant) -> Result<(), Stop> {
         let slot = &mut self.slots[number as usize];
         let grant = Grant { token: token.value(), key: slot.key, at: now };
-        self.judge.grant(grant, slot.highest, slot.until).map_err(Stop::Violation)?;
+        self.checker.grant(grant, slot.highest, slot.until).map_err(Stop::Violation)?;
         (slot.state, slot.token) = (State::Holding, token.value());
-        self.tally.acquired(now.saturating_since(slot.begun));
+        self.stats.acquired(now.saturating_since(slot.begun));
         if now >= slot.until {
-            self.tally.error(Kind::TooLate);
+            self.stats.error(FailureKind::TooLate);
         } else if !self.plan.hold.is_zero() && !self.is_over {
             self.holding.push_back((now + self.plan.hold, number));
             return Ok(());
@@ -319,11 +321,11 @@ impl Load {
         connection: u32,
         owner: Owner,
         key: KeyRef<'_>,
-        kind: Kind,
+        kind: FailureKind,
         now: Instant,
     ) -> Result<(), Stop> {
-        let slot = self.asked(connection, owner, key)?;
-        self.tally.error(kind);
+        let slot = self.pending_slot(connection, owner, key)?;
+        self.stats.error(kind);
         self.free_up(slot, now);
         Ok(())
     }
@@ -350,11 +352,11 @@ impl Load {
             return Err(Stop::Protocol("response matches no release".to_owned()));
         };
         if was_held || slot.is_resent {
-            self.tally.released(now.saturating_since(since));
+            self.stats.released(now.saturating_since(since));
         } else if since < slot.until {
-            self.tally.error(Kind::Lost);
+            self.stats.error(FailureKind::Lost);
         } else {
-            self.tally.error(Kind::Expired);
+            self.stats.error(FailureKind::Expired);
         }
         self.free_up(number, now);
         Ok(())
@@ -383,7 +385,7 @@ impl Load {
         slot.begun = begun;
         // Allow for clock drift (`CD-3`).
         slot.until = now + (lease - lease / 1000);
-        slot.highest = self.judge.highest();
+        slot.highest = self.checker.highest();
         slot.is_resent = false;
         self.send(number);
     }
@@ -392,7 +394,7 @@ impl Load {
         let slot = &mut self.slots[number as usize];
         slot.state = State::Releasing(now);
         let token = slot.token;
-        self.judge.release(slot.key, token);
+        self.checker.release(slot.key, token);
         self.send_release(number, token);
     }
 
@@ -407,7 +409,7 @@ impl Load {
 
     /// Encodes the slot's acquire or release into its connection's output buffer.
     fn send(&mut self, number: u32) {
-        let Self { plan, keys, slots, outboxes, touched, .. } = self;
+        let Self { plan, keys, slots, outboxes, dirty, .. } = self;
         let slot = &slots[number as usize];
         let (id, key) = (slot.id(number), keys[slot.key as usize].as_key_ref());
         let request = match slot.state {
@@ -419,7 +421,7 @@ impl Load {
         };
         let Outbox { bytes, stamp, .. } = &mut outboxes[slot.connection as usize];
         if bytes.is_empty() {
-            touched.push(slot.connection);
+            dirty.push(slot.connection);
         }
         plan.wire.encode(&request, id, *stamp, bytes);
     }

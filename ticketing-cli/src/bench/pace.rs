@@ -36,7 +36,7 @@ impl Pace {
     }
 
     /// Returns the number of operations that are due but have not started.
-    pub(super) fn owed(&self, now: Instant) -> u64 {
+    pub(super) fn backlog(&self, now: Instant) -> u64 {
         let nanos = now.saturating_since(self.start).as_nanos();
         let due = nanos * u128::from(self.rate.get()) / NANOS_PER_SECOND;
         u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.begun)
@@ -48,14 +48,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_begins_late_keeps_the_time_when_it_was_due() {
+    fn a_late_operation_keeps_its_scheduled_time() {
         let at = |millis| Instant::from_origin(Duration::from_millis(millis));
         let mut pace = Pace::new(NonZeroU32::new(100).expect("not 0"), at(1000));
         assert_eq!((pace.next(at(1000)), pace.next(at(1000))), (Some(at(1000)), None));
         assert_eq!(pace.due(), at(1010));
-        assert_eq!(pace.owed(at(1050)), 4);
+        assert_eq!(pace.backlog(at(1050)), 4);
         let late: Vec<_> = std::iter::from_fn(|| pace.next(at(1040))).collect();
         assert_eq!(late, [at(1010), at(1020), at(1030), at(1040)]);
-        assert_eq!(pace.owed(at(1040)), 0);
+        assert_eq!(pace.backlog(at(1040)), 0);
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use ticketing_proto::limits::{Lease, MAX_LEASE, Wait};
 
 use super::args::BenchArgs;
-use super::judge::Kept;
+use super::checker::Preserved;
 use super::wire::Wire;
 use crate::exit::Failure;
-use crate::run::rules::{out_of_range, seconds};
+use crate::run::plan::{out_of_range, seconds};
 
 /// The limit on operations in flight, which bounds memory use.
-const MOST_SLOTS: u32 = 1_000_000;
+const MAX_SLOTS: u32 = 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
@@ -27,16 +27,16 @@ pub(super) struct Plan {
     pub(super) wait: Wait,
     pub(super) lease: Lease,
     pub(super) hold: Duration,
-    pub(super) kept: Kept,
+    pub(super) preserved: Preserved,
     pub(super) wire: Wire,
 }
 
 impl Plan {
     pub(super) fn new(args: &BenchArgs) -> Result<Self, Failure> {
         let slots = args.connections * args.window;
-        if slots > MOST_SLOTS {
+        if slots > MAX_SLOTS {
             return Err(Failure::usage(format_args!(
-                "--connections times --window is {slots}; the maximum is {MOST_SLOTS} operations in \
+                "--connections times --window is {slots}; the maximum is {MAX_SLOTS} operations in \
                  flight"
             )));
         }
@@ -63,7 +63,7 @@ impl Plan {
             lease: Lease::new(args.lease)
                 .map_err(|error| Failure::usage(out_of_range("--lease", 1, error)))?,
             hold: args.hold,
-            kept: args.across_restarts.unwrap_or_default(),
+            preserved: args.across_restarts.unwrap_or_default(),
             wire: args.wire,
         })
     }
@@ -99,7 +99,7 @@ impl Plan {
 #[cfg(test)]
 impl Plan {
     /// Returns a plan with one connection and one slot.
-    pub(super) const fn of_one(wait: Wait, lease: Lease, hold: Duration) -> Self {
+    pub(super) const fn single_slot(wait: Wait, lease: Lease, hold: Duration) -> Self {
         Self {
             duration: Duration::from_secs(1),
             connections: 1,
@@ -110,7 +110,7 @@ impl Plan {
             wait,
             lease,
             hold,
-            kept: Kept::Nothing,
+            preserved: Preserved::Nothing,
             wire: Wire::Text,
         }
     }
@@ -121,11 +121,16 @@ mod tests {
     use super::*;
 
     fn plan(keys: u32) -> Plan {
-        Plan { connections: 2, window: 3, keys, ..Plan::of_one(Wait::NONE, Lease::DEFAULT, Duration::ZERO) }
+        Plan {
+            connections: 2,
+            window: 3,
+            keys,
+            ..Plan::single_slot(Wait::NONE, Lease::DEFAULT, Duration::ZERO)
+        }
     }
 
     #[test]
-    fn every_key_is_somebodys_and_none_is_shared_without_need() {
+    fn slots_cover_all_keys_and_share_them_only_if_necessary() {
         for keys in [6, 7, 100] {
             let plan = plan(keys);
             let mut next = 0;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use plotters::prelude::*;
 
-use super::tally::{Latency, Second};
-use crate::run::rules::seconds;
+use super::stats::{Latency, Second};
+use crate::run::plan::seconds;
 
 const SIZE: (u32, u32) = (1000, 700);
 const FONT: &str = "sans-serif";

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::judge::{Evidence, Fault};
+use super::checker::{Evidence, Fault};
 use super::plan::Plan;
-use super::tally::{Latency, Second, Tally};
+use super::stats::{Latency, Second, Stats};
 
 /// The report. Latencies are in nanoseconds, other times in seconds.
 #[derive(Serialize)]
@@ -58,7 +58,7 @@ struct Line {
 }
 
 /// The inputs of the report other than the statistics.
-pub(super) struct Facts<'a> {
+pub(super) struct RunInfo<'a> {
     pub(super) plan: &'a Plan,
     /// The start time since the Unix epoch.
     pub(super) started: Duration,
@@ -68,29 +68,29 @@ pub(super) struct Facts<'a> {
 }
 
 impl Report {
-    pub(super) fn new(tally: &Tally, facts: &Facts<'_>) -> Self {
-        let seconds = tally.seconds().last().map_or(0.0, |second| second.at.as_secs_f64());
-        let each_second = tally.seconds().iter().map(|second| Line {
+    pub(super) fn new(stats: &Stats, info: &RunInfo<'_>) -> Self {
+        let seconds = stats.seconds().last().map_or(0.0, |second| second.at.as_secs_f64());
+        let each_second = stats.seconds().iter().map(|second| Line {
             at: rounded(second.at),
             operations: second.operations,
             errors: second.errors,
             acquire: second.latency,
         });
         Self {
-            started: rounded(facts.started),
+            started: rounded(info.started),
             seconds,
-            connections: facts.plan.connections,
-            window: facts.plan.window,
-            rate: facts.plan.rate.map(std::num::NonZeroU32::get),
-            keys: facts.plan.keys(),
-            operations: tally.operations(),
-            operations_per_second: (tally.operations() as f64 / seconds.max(f64::EPSILON)).round(),
-            not_begun: facts.not_begun,
-            acquire: tally.acquires(),
-            release: tally.releases(),
-            errors: tally.errors().collect(),
-            cpu_seconds: rounded(facts.cpu),
-            violation: facts.evidence.as_ref().map(Violation::new),
+            connections: info.plan.connections,
+            window: info.plan.window,
+            rate: info.plan.rate.map(std::num::NonZeroU32::get),
+            keys: info.plan.keys(),
+            operations: stats.operations(),
+            operations_per_second: (stats.operations() as f64 / seconds.max(f64::EPSILON)).round(),
+            not_begun: info.not_begun,
+            acquire: stats.acquires(),
+            release: stats.releases(),
+            errors: stats.errors().collect(),
+            cpu_seconds: rounded(info.cpu),
+            violation: info.evidence.as_ref().map(Violation::new),
             each_second: each_second.collect(),
         }
     }
@@ -111,7 +111,7 @@ impl Violation {
         let violation = evidence.violation;
         let (fault, valid_until) = match violation.fault {
             Fault::HeldTwice { until } => ("held_twice", Some(evidence.seconds(until))),
-            Fault::NotRisen => ("token_not_risen", None),
+            Fault::NotIncreasing => ("token_not_risen", None),
             Fault::Repeated => ("token_repeated", None),
         };
         let grants = [violation.earlier, violation.later].map(|grant| Granted {

@@ -33,7 +33,7 @@ impl Timer {
     }
 
     /// Consumes an expiration.
-    pub(super) fn ring(&mut self) -> nix::Result<()> {
+    pub(super) fn acknowledge(&mut self) -> nix::Result<()> {
         self.armed = None;
         self.system.wait()
     }

@@ -15,7 +15,7 @@ use ticketing_proto::wire::extended::{self, Features};
 use ticketing_proto::wire::v3::{Greeting, Place, WELCOME};
 use ticketing_proto::wire::{Acquire, Release, Request};
 
-use crate::connection::transport::Patience;
+use crate::connection::transport::StepTimeout;
 use crate::connection::{Connection, Failed, Step};
 use crate::exit::{NO_SECRET, WRONG_SECRET};
 
@@ -49,7 +49,7 @@ pub(super) enum Answer {
     /// The outcome is indeterminate.
     Unknown,
     /// The node is unavailable or is not the leader.
-    Elsewhere,
+    Redirected,
 }
 
 impl Wire {
@@ -62,9 +62,9 @@ impl Wire {
         secret: &Secret,
         timeout: Duration,
     ) -> Result<Connection, Failed> {
-        let mut connection = Connection::reach(address, socket, tls, timeout)?;
+        let mut connection = Connection::open(address, socket, tls, timeout)?;
         match self {
-            Self::V3 => greet(&mut connection, secret, &mut Patience::new(timeout))?,
+            Self::V3 => v3_handshake(&mut connection, secret, &mut StepTimeout::new(timeout))?,
             Self::Extended => {
                 connection
                     .negotiate(secret, Features::EXTENDED, timeout)
@@ -132,27 +132,31 @@ fn frame(op: u8, fields: &[&[u8]], out: &mut Vec<u8>) {
 
 /// Performs the V3 handshake with a standalone server (`W3-1` to `W3-3`). Only a rejected secret is reported
 /// as [`Step::Authenticate`].
-fn greet(connection: &mut Connection, secret: &Secret, patience: &mut Patience) -> Result<(), Failed> {
+fn v3_handshake(
+    connection: &mut Connection,
+    secret: &Secret,
+    deadline: &mut StepTimeout,
+) -> Result<(), Failed> {
     let broken = |why| Failed(Step::Connect, why);
     let mut greeting = [0; GREETING_LEN];
     let mut read = 0;
     while read < GREETING_LEN {
-        read += connection.read(&mut greeting[read..], patience).map_err(broken)?;
+        read += connection.read(&mut greeting[read..], deadline).map_err(broken)?;
     }
-    let nonce = *greeting.last_chunk().expect("it is longer");
+    let nonce = *greeting.last_chunk().expect("the greeting is longer than its nonce");
     let expected = Greeting::new(Place::Single, nonce);
-    let mut of_one_alone = Vec::new();
-    expected.encode(&mut of_one_alone);
-    if greeting[..MAGIC_LEN] != of_one_alone[..MAGIC_LEN] {
+    let mut standalone = Vec::new();
+    expected.encode(&mut standalone);
+    if greeting[..MAGIC_LEN] != standalone[..MAGIC_LEN] {
         return Err(broken("not a V3 listener; use the server's --listen-v3 address".to_owned()));
     }
-    if greeting != of_one_alone[..] {
+    if greeting != standalone[..] {
         return Err(broken("--wire v3 does not support cluster nodes; use --wire text".to_owned()));
     }
     let proof = expected.proof(secret);
     connection.stream.write_all(&proof).map_err(|error| broken(error.to_string()))?;
     let mut verdict = [0];
-    connection.read(&mut verdict, patience).map_err(broken)?;
+    connection.read(&mut verdict, deadline).map_err(broken)?;
     match verdict {
         [WELCOME] => Ok(()),
         _ if secret.is_empty() => Err(Failed(Step::Authenticate, NO_SECRET.to_owned())),
@@ -185,7 +189,7 @@ pub(super) fn next_answer(bytes: &mut &[u8]) -> Result<Option<(u64, Answer)>, St
             (b'T', []) => Some(Answer::TimedOut),
             (b'B', []) => Some(Answer::Busy),
             (b'I', []) => Some(Answer::Unknown),
-            (b'M', [_]) | (b'E', [3 | 4]) => Some(Answer::Elsewhere),
+            (b'M', [_]) | (b'E', [3 | 4]) => Some(Answer::Redirected),
             _ => None,
         };
         let answer = answer.ok_or_else(|| format!("invalid response: opcode {op:#04x} with {len} bytes"))?;
@@ -201,7 +205,7 @@ mod tests {
 
     /// `W3-4`, `W3-5`
     #[test]
-    fn answers_of_v3_are_understood_however_they_were_split() {
+    fn v3_replies_are_decoded_at_any_split() {
         let mut sent = Vec::new();
         let token = Token::new(9).expect("not 0");
         for reply in [
@@ -224,22 +228,22 @@ mod tests {
             Answer::TimedOut,
             Answer::Busy,
             Answer::Unknown,
-            Answer::Elsewhere,
-            Answer::Elsewhere,
+            Answer::Redirected,
+            Answer::Redirected,
         ];
-        let (mut come, mut understood) = (Vec::new(), Vec::new());
+        let (mut received, mut understood) = (Vec::new(), Vec::new());
         for byte in sent {
-            come.push(byte);
-            let mut rest = &come[..];
+            received.push(byte);
+            let mut rest = &received[..];
             while let Some(answer) = next_answer(&mut rest).expect("answers") {
                 understood.push(answer);
             }
-            come = rest.to_vec();
+            received = rest.to_vec();
         }
-        assert!(understood.into_iter().eq((1..).zip(expected)) && come.is_empty());
+        assert!(understood.into_iter().eq((1..).zip(expected)) && received.is_empty());
 
         let mut bad_key = Vec::new();
         Reply::Error { id: 1, code: ErrorCode::BadKey }.encode(&mut bad_key);
-        assert!(next_answer(&mut &bad_key[..]).is_err(), "the key is one");
+        assert!(next_answer(&mut &bad_key[..]).is_err(), "bench sends only valid keys");
     }
 }

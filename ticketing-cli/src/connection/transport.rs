@@ -8,36 +8,36 @@ use ticketing_proto::tls::ClientTls;
 
 use super::Failed;
 
-pub(crate) const NO_ANSWER: &str = "timed out waiting for a response";
+pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
 pub(crate) const CLOSED: &str = "the server closed the connection";
 
 /// The number of reads allowed after a deadline, and the timeout of each.
 const LATE_READS: u8 = 16;
-const GLANCE: Duration = Duration::from_millis(1);
+const LATE_READ_TIMEOUT: Duration = Duration::from_millis(1);
 
 pub(crate) enum Transport {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Tls(Box<inside::Stream>),
+    Tls(Box<tls_stream::Stream>),
 }
 
 /// The deadline of one connection step.
-pub(crate) struct Patience {
+pub(crate) struct StepTimeout {
     deadline: Instant,
     late_reads: u8,
 }
 
-impl Patience {
+impl StepTimeout {
     pub(crate) fn new(timeout: Duration) -> Self {
         Self { deadline: Instant::now() + timeout, late_reads: 0 }
     }
 
     /// Returns the timeout for the next read. A few short reads are allowed after the deadline, because the
     /// reply may have arrived in time while this process was stopped.
-    fn of_next_read(&mut self) -> Result<Duration, String> {
+    fn next_read_timeout(&mut self) -> Result<Duration, String> {
         left_until(self.deadline).or_else(|why| {
             self.late_reads += 1;
-            if self.late_reads > LATE_READS { Err(why) } else { Ok(GLANCE) }
+            if self.late_reads > LATE_READS { Err(why) } else { Ok(LATE_READ_TIMEOUT) }
         })
     }
 
@@ -50,11 +50,11 @@ impl Patience {
         mut read: impl FnMut(&mut S) -> io::Result<usize>,
     ) -> Result<usize, String> {
         loop {
-            let left = self.of_next_read()?;
+            let left = self.next_read_timeout()?;
             socket(source).set_read_timeout(Some(left)).map_err(|error| error.to_string())?;
             match read(source) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                result => return result.map_err(|error| why(&error)),
+                result => return result.map_err(|error| describe_error(&error)),
             }
         }
     }
@@ -62,42 +62,41 @@ impl Patience {
 
 impl Transport {
     /// Reads with a deadline. Returns 0 at the end of the stream.
-    pub(crate) fn read(&mut self, buffer: &mut [u8], patience: &mut Patience) -> Result<usize, String> {
+    pub(crate) fn read(&mut self, buffer: &mut [u8], deadline: &mut StepTimeout) -> Result<usize, String> {
         match self {
-            Self::Plain(stream) => patience.read(stream, |stream| stream, |stream| stream.read(buffer)),
+            Self::Plain(stream) => deadline.read(stream, |stream| stream, |stream| stream.read(buffer)),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => {
-                patience.read(&mut **stream, |stream| &stream.sock, |stream| stream.read(buffer))
+                deadline.read(&mut **stream, |stream| &stream.sock, |stream| stream.read(buffer))
             }
         }
     }
 
     /// Performs the TLS handshake with the server at `address`.
     #[cfg(feature = "tls")]
-    pub(crate) fn shake_hands(
+    pub(crate) fn tls_handshake(
         self,
         tls: &ClientTls,
         address: &str,
-        patience: &mut Patience,
+        deadline: &mut StepTimeout,
     ) -> Result<Self, Failed> {
         match self {
-            Self::Plain(stream) => {
-                inside::shake_hands(stream, tls, address, patience).map(|stream| Self::Tls(Box::new(stream)))
-            }
+            Self::Plain(stream) => tls_stream::tls_handshake(stream, tls, address, deadline)
+                .map(|stream| Self::Tls(Box::new(stream))),
             Self::Tls(_) => Ok(self),
         }
     }
 
     /// Unreachable: `ClientTls` is uninhabited without the `tls` feature.
     #[cfg(not(feature = "tls"))]
-    pub(crate) fn shake_hands(self, tls: &ClientTls, _: &str, _: &mut Patience) -> Result<Self, Failed> {
+    pub(crate) fn tls_handshake(self, tls: &ClientTls, _: &str, _: &mut StepTimeout) -> Result<Self, Failed> {
         match *tls {}
     }
 }
 
-/// Non-blocking I/O for event loops. Call [`stop_blocking`](Self::stop_blocking) first.
+/// Non-blocking I/O for event loops. Call [`set_nonblocking`](Self::set_nonblocking) first.
 impl Transport {
-    pub(crate) fn stop_blocking(&self) -> io::Result<()> {
+    pub(crate) fn set_nonblocking(&self) -> io::Result<()> {
         self.socket().set_nonblocking(true)
     }
 
@@ -115,7 +114,7 @@ impl Transport {
         match self {
             Self::Plain(stream) => stream.read(space),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => inside::receive(stream, space),
+            Self::Tls(stream) => tls_stream::receive(stream, space),
         }
     }
 
@@ -126,7 +125,7 @@ impl Transport {
                 Self::Plain(_) if bytes.is_empty() => return Ok(true),
                 Self::Plain(stream) => stream.write(bytes),
                 #[cfg(feature = "tls")]
-                Self::Tls(stream) => match inside::send(stream, bytes) {
+                Self::Tls(stream) => match tls_stream::send(stream, bytes) {
                     Ok(_) if bytes.is_empty() => return Ok(true),
                     sent => sent,
                 },
@@ -161,9 +160,9 @@ impl Write for Transport {
 }
 
 /// Describes a transport error.
-pub(crate) fn why(error: &io::Error) -> String {
+pub(crate) fn describe_error(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => NO_ANSWER.to_owned(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => NO_RESPONSE.to_owned(),
         // The peer closed TLS without `close_notify` (`TR-12`).
         ErrorKind::UnexpectedEof => CLOSED.to_owned(),
         _ => error.to_string(),
@@ -172,11 +171,11 @@ pub(crate) fn why(error: &io::Error) -> String {
 
 fn left_until(deadline: Instant) -> Result<Duration, String> {
     let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() { Err(NO_ANSWER.to_owned()) } else { Ok(left) }
+    if left.is_zero() { Err(NO_RESPONSE.to_owned()) } else { Ok(left) }
 }
 
 #[cfg(feature = "tls")]
-mod inside {
+mod tls_stream {
     use std::io::{self, ErrorKind, Read as _, Write as _};
     use std::net::TcpStream;
 
@@ -184,27 +183,27 @@ mod inside {
     use ticketing_proto::tls::{ClientTls, TlsError};
 
     use super::super::{Failed, Step};
-    use super::{CLOSED, Patience, why};
+    use super::{CLOSED, StepTimeout, describe_error};
 
     pub(crate) type Stream = StreamOwned<ClientConnection, TcpStream>;
 
-    pub(crate) fn shake_hands(
+    pub(crate) fn tls_handshake(
         mut stream: TcpStream,
         tls: &ClientTls,
         address: &str,
-        patience: &mut Patience,
+        deadline: &mut StepTimeout,
     ) -> Result<Stream, Failed> {
         let failed = |why| Failed(Step::Tls, why);
         let mut connection = tls.connection(address).map_err(refused)?;
         loop {
             while connection.wants_write() {
-                connection.write_tls(&mut stream).map_err(|error| failed(why(&error)))?;
+                connection.write_tls(&mut stream).map_err(|error| failed(describe_error(&error)))?;
             }
             if !connection.is_handshaking() {
                 return Ok(StreamOwned::new(connection, stream));
             }
             let is_first = connection.protocol_version().is_none();
-            let read = patience.read(&mut stream, |stream| stream, |stream| connection.read_tls(stream));
+            let read = deadline.read(&mut stream, |stream| stream, |stream| connection.read_tls(stream));
             if read.map_err(failed)? == 0 {
                 return Err(failed(CLOSED.to_owned()));
             }

@@ -16,14 +16,14 @@ use self::advice::{majority, tolerance};
 use self::args::{ChangeArgs, ClusterArgs, ClusterCommand, ReplaceArgs};
 use self::status::status;
 use super::confirm::{is_confirmed, operator};
-use super::endpoint::Endpoint;
+use super::endpoint::AdminClient;
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 
 const PATH: &str = "/api/cluster";
 /// The polling interval while a node catches up.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a leader before giving up. Most elections take far less.
-const ELECTION: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the subcommand and returns the exit code.
 pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
@@ -40,16 +40,16 @@ pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
 
 /// The context of one change, including the cluster's state before it.
 struct Session {
-    endpoint: Endpoint,
+    endpoint: AdminClient,
     cluster: Cluster,
-    is_sure: bool,
+    skips_prompt: bool,
 }
 
 impl Session {
     fn new(args: &ChangeArgs) -> Result<Self, Failure> {
-        let endpoint = Endpoint::new(&args.endpoint)?;
-        let cluster = endpoint.look(PATH)?;
-        Ok(Self { endpoint, cluster, is_sure: args.yes })
+        let endpoint = AdminClient::new(&args.endpoint)?;
+        let cluster = endpoint.fetch(PATH)?;
+        Ok(Self { endpoint, cluster, skips_prompt: args.yes })
     }
 
     fn add(&self, id: u64, peer: &str) -> Result<(), Failure> {
@@ -99,7 +99,7 @@ impl Session {
         let now = self.cluster.leader.map(|leader| format!(" instead of node {leader}")).unwrap_or_default();
         self.confirm(&format!("{whom} will become the leader{now}."))?;
         self.order(Order::Transfer { to })?;
-        let (leader, _) = self.led()?;
+        let (leader, _) = self.wait_for_leader()?;
         if to.map_or(self.cluster.leader == Some(leader), |to| to != leader) {
             let why = format!(
                 "the transfer did not last: node {leader} is the leader; see `ticketing cluster status`"
@@ -110,10 +110,10 @@ impl Session {
     }
 
     /// Waits for an election if necessary. Returns the leader's id and its view of the cluster.
-    fn led(&self) -> Result<(u64, Cluster), Failure> {
-        let until = Instant::now() + ELECTION;
+    fn wait_for_leader(&self) -> Result<(u64, Cluster), Failure> {
+        let until = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            let cluster: Cluster = self.endpoint.look(PATH)?;
+            let cluster: Cluster = self.endpoint.fetch(PATH)?;
             if let Some(leader) = cluster.leader {
                 return Ok((leader, cluster));
             }
@@ -122,7 +122,7 @@ impl Session {
                  voters is running";
                 return Err(Failure::new(NOT_ACQUIRED, why));
             }
-            thread::sleep(PAUSE / 10);
+            thread::sleep(POLL_INTERVAL / 10);
         }
     }
 
@@ -142,7 +142,9 @@ impl Session {
     }
 
     fn confirm(&self, what: &str) -> Result<(), Failure> {
-        if self.is_sure || is_confirmed(&format!("{what} Continue?"), "pass --yes to change the cluster")? {
+        if self.skips_prompt
+            || is_confirmed(&format!("{what} Continue?"), "pass --yes to change the cluster")?
+        {
             return Ok(());
         }
         Err(Failure::new(NOT_ACQUIRED, "cancelled; the cluster is unchanged"))
@@ -150,14 +152,14 @@ impl Session {
 
     fn order(&self, change: Order) -> Result<(), Failure> {
         let change = Change { change, by: operator() };
-        self.endpoint.act::<Order>(PATH, &change).map(drop)
+        self.endpoint.post::<Order>(PATH, &change).map(drop)
     }
 
     /// Waits until a node that was added has caught up.
     fn wait_for(&self, id: u64) -> Result<(), Failure> {
         let mut told = None;
         loop {
-            let (_, cluster) = self.led()?;
+            let (_, cluster) = self.wait_for_leader()?;
             let member = cluster.members.iter().find(|member| member.id == id);
             let fault = member.and_then(|member| member.fault.as_ref());
             if let Some(fault) = fault {
@@ -174,7 +176,7 @@ impl Session {
                 say(format_args!("waiting for node {id} to catch up: {lag} entries behind"));
                 told = Some(lag);
             }
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }

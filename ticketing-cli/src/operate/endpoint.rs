@@ -26,12 +26,12 @@ use crate::operate::args::EndpointArgs;
 use crate::tls;
 
 /// Timeout for connecting, and separately for the response.
-const EXCHANGE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The response size limit in bytes, enough for 1000 locks with the longest keys.
 const MAX_BODY: usize = 4 << 20;
 
 /// The admin API's address and credentials.
-pub(super) struct Endpoint {
+pub(super) struct AdminClient {
     /// `host:port`
     pub(super) address: String,
     tls: Option<ClientTls>,
@@ -39,7 +39,7 @@ pub(super) struct Endpoint {
     runtime: Runtime,
 }
 
-impl Endpoint {
+impl AdminClient {
     pub(super) fn new(args: &EndpointArgs) -> Result<Self, Failure> {
         let invalid = |why| Failure::usage(format_args!("invalid --admin address: {why}"));
         let HttpAddress { authority: address, is_https, .. } =
@@ -61,28 +61,28 @@ impl Endpoint {
         Ok(Self { address, tls, token, runtime })
     }
 
-    pub(super) fn look<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+    pub(super) fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.parse(&self.get(path)?)
     }
 
     /// Returns the unparsed body of a successful GET request.
     pub(super) fn get(&self, path: &str) -> Result<String, Failure> {
-        self.ask(Method::GET, path, Bytes::new())
+        self.request(Method::GET, path, Bytes::new())
     }
 
     pub(super) fn parse<T: DeserializeOwned>(&self, body: &str) -> Result<T, Failure> {
-        serde_json::from_str(body).map_err(|error| self.no_endpoint(&error))
+        serde_json::from_str(body).map_err(|error| self.unexpected_response(&error))
     }
 
-    pub(super) fn act<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T, Failure> {
-        self.parse(&self.ask(
+    pub(super) fn post<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T, Failure> {
+        self.parse(&self.request(
             Method::POST,
             path,
             serde_json::to_vec(what).map_err(Failure::internal)?.into(),
         )?)
     }
 
-    fn ask(&self, method: Method, path: &str, body: Bytes) -> Result<String, Failure> {
+    fn request(&self, method: Method, path: &str, body: Bytes) -> Result<String, Failure> {
         let (status, body) = self.runtime.block_on(self.exchange(method, path, body))?;
         let body = String::from_utf8_lossy(&body).into_owned();
         if status.is_success() {
@@ -127,9 +127,10 @@ impl Endpoint {
             request.headers_mut().insert(AUTHORIZATION, token);
         }
         let is_change = request.method() == Method::POST;
-        let late = |_| format!("no response within {} s", EXCHANGE.as_secs());
-        let mut sender =
-            timeout(EXCHANGE, self.connect()).await.map_err(|error| self.unreachable(late(error)))??;
+        let late = |_| format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
+        let mut sender = timeout(REQUEST_TIMEOUT, self.connect())
+            .await
+            .map_err(|error| self.unreachable(late(error)))??;
         let exchange = async {
             let response = sender
                 .send_request(request)
@@ -139,7 +140,7 @@ impl Endpoint {
             let body = Limited::new(response.into_body(), MAX_BODY).collect().await;
             body.map(|body| (status, body.to_bytes())).map_err(|error| error.to_string())
         };
-        let answer = timeout(EXCHANGE, exchange).await.unwrap_or_else(|error| Err(late(error)));
+        let answer = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|error| Err(late(error)));
         answer.map_err(|why| match is_change {
             true => Failure::new(
                 UNKNOWN,
@@ -152,7 +153,7 @@ impl Endpoint {
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Failure> {
         let stream = TcpStream::connect(&self.address).await.map_err(|error| self.unreachable(error))?;
         match &self.tls {
-            None => self.greet(stream).await,
+            None => self.http_handshake(stream).await,
             #[cfg(feature = "tls")]
             Some(tls) => {
                 let name = tls.name_at(&self.address).ok_or_else(|| {
@@ -163,14 +164,14 @@ impl Endpoint {
                 })?;
                 let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::clone(tls.config()));
                 let stream = connector.connect(name, stream).await;
-                self.greet(stream.map_err(|error| self.refused(&error))?).await
+                self.http_handshake(stream.map_err(|error| self.refused(&error))?).await
             }
             #[cfg(not(feature = "tls"))]
             Some(tls) => match *tls {},
         }
     }
 
-    async fn greet(
+    async fn http_handshake(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Result<SendRequest<Full<Bytes>>, Failure> {
@@ -197,7 +198,7 @@ impl Endpoint {
         Failure::new(code, format_args!("{}: TLS handshake failed: {error}", self.address))
     }
 
-    fn no_endpoint(&self, error: &serde_json::Error) -> Failure {
+    fn unexpected_response(&self, error: &serde_json::Error) -> Failure {
         Failure::internal(format_args!(
             "unexpected response from {}: {error}; check --admin and the server's version",
             self.address

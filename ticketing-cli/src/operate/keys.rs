@@ -7,16 +7,16 @@ use ticketing_program::admin::{LabeledDetails, LabeledLocks};
 use ticketing_program::unescape_key;
 
 use super::args::KeyArgs;
-use super::endpoint::{Endpoint, encoded};
+use super::endpoint::{AdminClient, encoded};
 use crate::exit::{Failure, NOT_ACQUIRED, USAGE};
 
-pub(super) fn find(endpoint: &Endpoint, key: &str) -> Result<LabeledDetails, Failure> {
-    endpoint.look(&format!("/api/locks/{}", encoded(key)))
+pub(super) fn find(endpoint: &AdminClient, key: &str) -> Result<LabeledDetails, Failure> {
+    endpoint.fetch(&format!("/api/locks/{}", encoded(key)))
 }
 
 /// Returns the key that `args` names. With a `token`, the exact key wins only if that token holds it.
 pub(super) fn resolve_key(
-    endpoint: &Endpoint,
+    endpoint: &AdminClient,
     args: &KeyArgs,
     token: Option<u64>,
 ) -> Result<String, Failure> {
@@ -32,9 +32,9 @@ pub(super) fn resolve_key(
     Ok(if is_exact { args.key.clone() } else { decoded })
 }
 
-pub(super) fn resolve_prefix(endpoint: &Endpoint, text: &str) -> Result<String, Failure> {
+pub(super) fn resolve_prefix(endpoint: &AdminClient, text: &str) -> Result<String, Failure> {
     let decoded = unescape_key(text);
     let path = format!("/api/locks?limit=1&order=key&prefix={}", encoded(text));
-    let is_exact = decoded == text || !endpoint.look::<LabeledLocks>(&path)?.locks.is_empty();
+    let is_exact = decoded == text || !endpoint.fetch::<LabeledLocks>(&path)?.locks.is_empty();
     Ok(if is_exact { text.to_owned() } else { decoded })
 }

@@ -9,7 +9,7 @@ use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_cl
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
-use super::endpoint::{Endpoint, encoded};
+use super::endpoint::{AdminClient, encoded};
 use super::keys::{find, resolve_key, resolve_prefix};
 use super::table::{self, peer, span};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
@@ -28,7 +28,7 @@ pub(crate) fn locks(args: &LocksArgs) -> Result<u8, Failure> {
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let order = args.order.map(|order| format!("&order={}", order.as_str())).unwrap_or_default();
     let limit = if args.all { PAGE } else { args.limit };
     let prefix = resolve_prefix(&endpoint, &args.prefix)?;
@@ -38,7 +38,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut is_headed = args.json;
     while let Some(place) = from {
         let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}", encoded(&prefix));
-        let LabeledLocks { locks, next, behind, .. } = endpoint.look(&path)?;
+        let LabeledLocks { locks, next, behind, .. } = endpoint.fetch(&path)?;
         let mut text = String::new();
         if !is_headed && !locks.is_empty() {
             text = format!("{}\n", table::head(has_labels));
@@ -68,23 +68,22 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 }
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let found = find(&endpoint, &resolve_key(&endpoint, &args.key, None)?)?;
     if args.json {
         return output(format_args!("{}\n", json(&found)?));
     }
-    output(format_args!("{}", described(&found)))
+    output(format_args!("{}", render(&found)))
 }
 
 fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let key = resolve_key(&endpoint, &args.key, args.token)?;
     let token = match (args.token, args.yes) {
         (Some(token), true) => token,
         (given, _) => {
             let found = find(&endpoint, &key)?;
-            let question =
-                || format!("{}The holder may still be working. Break the lock?", described(&found));
+            let question = || format!("{}The holder may still be working. Break the lock?", render(&found));
             if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
                 return Err(Failure::new(NOT_ACQUIRED, "cancelled; the lock was not broken"));
             }
@@ -93,7 +92,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     };
     let path = format!("/api/locks/{}/break", encoded(&key));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
-    let Broken { key, token, others } = endpoint.act(&path, &what)?;
+    let Broken { key, token, others } = endpoint.post(&path, &what)?;
     let mut text = format!("{}: revoked the hold with token {token}\n", EscapedKey(&key));
     for other in &others {
         text += &format!("{}: also revoked (same token)\n", EscapedKey(other));
@@ -101,7 +100,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     output(format_args!("{text}"))
 }
 
-fn described(found: &LabeledDetails) -> String {
+fn render(found: &LabeledDetails) -> String {
     let Lock {
         key, token, others, held_since, held_seconds, lease_left_seconds, waiters, connection, ..
     } = &found.lock.inner;

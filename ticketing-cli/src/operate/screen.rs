@@ -9,13 +9,13 @@ use super::status::readiness;
 use super::table::{self, span};
 
 /// The number of header and footer rows.
-pub(super) const OTHERS: u16 = 8;
+pub(super) const RESERVED_ROWS: u16 = 8;
 
 /// The data for one frame.
 pub(super) struct View<'a> {
     pub(super) address: &'a str,
     /// The reason why the data is out of date.
-    pub(super) trouble: Option<&'a str>,
+    pub(super) error: Option<&'a str>,
     pub(super) status: &'a Status,
     /// The time since the previous sample, and that sample's totals.
     pub(super) before: Option<(Duration, &'a Totals)>,
@@ -27,9 +27,9 @@ pub(super) struct View<'a> {
 pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let status = view.status;
     let mut lines = vec![
-        match view.trouble {
+        match view.error {
             None => format!("ticketing {} on {}: {}", status.version, view.address, readiness(status)),
-            Some(trouble) => format!("OUT OF DATE: {trouble}"),
+            Some(error) => format!("OUT OF DATE: {error}"),
         },
         format!(
             "locks {}   waiting {}   oldest wait {}   connections {}   in flight {}",
@@ -50,7 +50,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         false => format!("AT CAPACITY, rejecting new: {}", closed.join(", ")),
     });
     lines.push(table::SHORT_HEAD.to_owned());
-    let room = usize::from(rows.saturating_sub(OTHERS));
+    let room = usize::from(rows.saturating_sub(RESERVED_ROWS));
     lines.extend(view.locks.iter().take(room).map(table::short_line));
     lines.resize(usize::from(rows.saturating_sub(1)), String::new());
     let marked =
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_fits_a_small_terminal_and_shows_rates() {
+    fn the_screen_fits_a_small_terminal_and_shows_rates() {
         let gate = |used, is_closed| Gate { used, limit: 10, is_closed };
         let totals = |count| Totals {
             granted_at_once: 100 * count,
@@ -131,7 +131,7 @@ mod tests {
         let before = totals(1);
         let view = View {
             address: "127.0.0.1:5226",
-            trouble: None,
+            error: None,
             status: &status,
             before: Some((Duration::from_secs(2), &before)),
             order: Order::Queue,
@@ -144,7 +144,7 @@ mod tests {
             lines[4].ends_with("rejecting new: locks") && lines[23].contains("[w most waiters]"),
             "{lines:#?}"
         );
-        assert_eq!(lines.iter().filter(|line| line.contains("kkk")).count(), 24 - usize::from(OTHERS));
+        assert_eq!(lines.iter().filter(|line| line.contains("kkk")).count(), 24 - usize::from(RESERVED_ROWS));
         super::lines(&view, 1, 1);
     }
 }

@@ -5,19 +5,19 @@ use ticketing_program::output;
 
 use super::args::StatusArgs;
 use super::diagnostics;
-use super::endpoint::Endpoint;
+use super::endpoint::AdminClient;
 use super::table::span;
 use crate::exit::{Failure, NOT_ACQUIRED};
 
 /// Prints the server's status and returns the exit code.
 pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let body = endpoint.get("/api/status")?;
     let Diagnosed::<Status> { inner: status, diagnostics, .. } = endpoint.parse(&body)?;
     if args.json {
         output(format_args!("{}\n", body.trim_end()))?;
     } else {
-        output(format_args!("{}{}", described(&status), diagnostics::lines(&diagnostics)))?;
+        output(format_args!("{}{}", render(&status), diagnostics::lines(&diagnostics)))?;
     }
     Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
 }
@@ -28,7 +28,7 @@ pub(super) fn readiness(status: &Status) -> String {
     status.reason.as_ref().map_or_else(|| word.to_owned(), |why| format!("{word}: {why}"))
 }
 
-fn described(status: &Status) -> String {
+fn render(status: &Status) -> String {
     let gate = |gate: &Gate| {
         let closed = if gate.is_closed { ": at capacity, rejecting new ones" } else { "" };
         format!("{} of {}{closed}", gate.used, gate.limit)

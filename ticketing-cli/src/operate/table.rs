@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_under_their_heads() {
+    fn columns_align_with_their_headers() {
         let (header, line) = (head(true), line(&example("job/a", 4444), true));
         for (head, value) in [("HELD", "12.3s"), ("LEFT", "237.7s"), ("WAITING", "4444"), ("OLDEST", "3.2s")]
         {

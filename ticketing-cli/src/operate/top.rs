@@ -19,22 +19,22 @@ use signal_hook::consts::{SIGHUP, SIGTERM};
 use ticketing_program::admin::{Labeled, LabeledLocks, Lock, Status, Totals};
 
 use super::args::{Order, TopArgs};
-use super::endpoint::Endpoint;
-use super::screen::{OTHERS, View, lines};
+use super::endpoint::AdminClient;
+use super::screen::{RESERVED_ROWS, View, lines};
 use crate::exit::{self, Failure, SYSTEM};
 
 /// The refresh interval.
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long a refresh may be overdue before the display is marked as out of date.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALE_AFTER: Duration = Duration::from_secs(2);
 /// How long each loop iteration waits for keyboard input.
-const NAP: Duration = Duration::from_millis(50);
+const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The sort order and the number of locks to fetch.
-type Question = (Order, u16);
+type Query = (Order, u16);
 
 /// The server's state at one instant.
-struct Seen {
+struct Sample {
     at: Instant,
     status: Status,
     locks: Vec<Labeled<Lock>>,
@@ -46,106 +46,108 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         return Err(Failure::usage("`top` requires a terminal; use `ticketing status --json` in scripts"));
     }
     let failed = |error: io::Error| Failure::new(SYSTEM, format_args!("terminal I/O failed: {error}"));
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let address = endpoint.address.clone();
     let mut order = args.order;
-    let limit = || size().map(|(_, rows)| rows.saturating_sub(OTHERS).clamp(1, 1000)).map_err(failed);
+    let limit = || size().map(|(_, rows)| rows.saturating_sub(RESERVED_ROWS).clamp(1, 1000)).map_err(failed);
     // Fetch before switching screens, so that an initial error is printed normally.
-    let mut seen = look(&endpoint, (order, limit()?))?;
+    let mut sample = fetch(&endpoint, (order, limit()?))?;
     let mut before: Option<(Instant, Totals)> = None;
-    let (questions, answers) = look_beside(endpoint);
-    let (mut due, mut is_answered, mut trouble) = (Instant::now() + PERIOD, true, None);
-    let told = Arc::new(AtomicUsize::new(0));
+    let (queries, answers) = spawn_poller(endpoint);
+    let (mut due, mut is_answered, mut error) = (Instant::now() + PERIOD, true, None);
+    let received_signal = Arc::new(AtomicUsize::new(0));
     for signal in [SIGTERM, SIGHUP] {
-        let number = usize::try_from(signal).expect("it is positive");
-        signal_hook::flag::register_usize(signal, Arc::clone(&told), number).map_err(failed)?;
+        let number = usize::try_from(signal).expect("signal numbers are positive");
+        signal_hook::flag::register_usize(signal, Arc::clone(&received_signal), number).map_err(failed)?;
     }
     let terminal = Terminal::take().map_err(failed)?;
-    let mut is_old = true;
+    let mut needs_redraw = true;
     loop {
-        if is_old {
+        if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
-            let since = before.as_ref().map(|(then, totals)| (seen.at - *then, totals));
-            let Seen { status, locks, .. } = &seen;
-            let trouble = trouble.as_deref();
-            let view = View { address: &address, trouble, status, before: since, order, locks };
+            let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
+            let Sample { status, locks, .. } = &sample;
+            let error = error.as_deref();
+            let view = View { address: &address, error, status, before: since, order, locks };
             terminal.draw(&lines(&view, columns, rows)).map_err(failed)?;
-            is_old = false;
+            needs_redraw = false;
         }
-        let wish = wait(Instant::now() + NAP).map_err(failed)?;
-        match (wish, told.load(Ordering::Relaxed)) {
-            (Wish::Leave, 0) => return Ok(0),
+        let action = wait(Instant::now() + INPUT_POLL_INTERVAL).map_err(failed)?;
+        match (action, received_signal.load(Ordering::Relaxed)) {
+            (KeyAction::Quit, 0) => return Ok(0),
             (_, signal @ 1..) => return Ok(exit::by_signal(i32::try_from(signal).unwrap_or(SIGTERM))),
-            (Wish::Order(wanted), _) => (order, is_old, due) = (wanted, true, Instant::now()),
-            (Wish::Nothing, _) => {}
+            (KeyAction::Order(wanted), _) => (order, needs_redraw, due) = (wanted, true, Instant::now()),
+            (KeyAction::Nothing, _) => {}
         }
         if let Ok(answer) = answers.try_recv() {
-            (is_answered, is_old) = (true, true);
-            trouble = answer
+            (is_answered, needs_redraw) = (true, true);
+            error = answer
                 .map(|new| {
-                    let old = std::mem::replace(&mut seen, new);
+                    let old = std::mem::replace(&mut sample, new);
                     before = Some((old.at, old.status.totals));
                 })
                 .err()
                 .map(|failure| failure.message);
         }
         let now = Instant::now();
-        if !is_answered && trouble.is_none() && now >= due + PATIENCE {
-            (trouble, is_old) = (Some(format!("{address} is not responding")), true);
+        if !is_answered && error.is_none() && now >= due + STALE_AFTER {
+            (error, needs_redraw) = (Some(format!("{address} is not responding")), true);
         }
         if is_answered && now >= due {
             (due, is_answered) = (now + PERIOD, false);
-            questions.send((order, limit()?)).map_err(Failure::internal)?;
+            queries.send((order, limit()?)).map_err(Failure::internal)?;
         }
     }
 }
 
 /// Runs queries on a background thread, so that the user can quit while the server hangs.
-fn look_beside(endpoint: Endpoint) -> (Sender<Question>, Receiver<Result<Seen, Failure>>) {
-    let (questions, asked) = channel();
+fn spawn_poller(endpoint: AdminClient) -> (Sender<Query>, Receiver<Result<Sample, Failure>>) {
+    let (queries, asked) = channel();
     let (answer, answers) = channel();
     thread::spawn(move || {
-        for question in asked {
-            if answer.send(look(&endpoint, question)).is_err() {
+        for query in asked {
+            if answer.send(fetch(&endpoint, query)).is_err() {
                 return;
             }
         }
     });
-    (questions, answers)
+    (queries, answers)
 }
 
-fn look(endpoint: &Endpoint, (order, limit): Question) -> Result<Seen, Failure> {
-    let status = endpoint.look("/api/status")?;
+fn fetch(endpoint: &AdminClient, (order, limit): Query) -> Result<Sample, Failure> {
+    let status = endpoint.fetch("/api/status")?;
     let at = Instant::now();
     let LabeledLocks { locks, .. } =
-        endpoint.look(&format!("/api/locks?limit={limit}&order={}", order.as_str()))?;
-    Ok(Seen { at, status, locks })
+        endpoint.fetch(&format!("/api/locks?limit={limit}&order={}", order.as_str()))?;
+    Ok(Sample { at, status, locks })
 }
 
 /// The action bound to a key.
-enum Wish {
+enum KeyAction {
     Nothing,
-    Leave,
+    Quit,
     Order(Order),
 }
 
 /// Waits for a key press until the deadline.
-fn wait(until: Instant) -> io::Result<Wish> {
+fn wait(until: Instant) -> io::Result<KeyAction> {
     while poll(until.saturating_duration_since(Instant::now()))? {
         let Event::Key(key) = read()? else { continue };
         if key.kind == KeyEventKind::Release {
             continue;
         }
         match key.code {
-            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(Wish::Leave),
-            KeyCode::Char('q') | KeyCode::Esc => return Ok(Wish::Leave),
-            KeyCode::Char('a') => return Ok(Wish::Order(Order::Age)),
-            KeyCode::Char('w') => return Ok(Wish::Order(Order::Queue)),
-            KeyCode::Char('l') => return Ok(Wish::Order(Order::Lease)),
+            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
+                return Ok(KeyAction::Quit);
+            }
+            KeyCode::Char('q') | KeyCode::Esc => return Ok(KeyAction::Quit),
+            KeyCode::Char('a') => return Ok(KeyAction::Order(Order::Age)),
+            KeyCode::Char('w') => return Ok(KeyAction::Order(Order::Queue)),
+            KeyCode::Char('l') => return Ok(KeyAction::Order(Order::Lease)),
             _ => {}
         }
     }
-    Ok(Wish::Nothing)
+    Ok(KeyAction::Nothing)
 }
 
 /// Keeps the terminal in raw mode on the alternate screen, and restores it when dropped.

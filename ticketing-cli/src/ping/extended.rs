@@ -8,10 +8,10 @@ use ticketing_proto::label::Label;
 use ticketing_proto::wire::FromServer;
 use ticketing_proto::wire::extended::{Acquire, Decoder, Reason, Reply, Request};
 
-use super::{Answer, LEASE};
+use super::{LEASE, Response};
 use crate::connection::Connection;
 
-pub(super) fn acquire(wire: &mut Connection, key: &Key, timeout: Duration) -> Result<Answer, String> {
+pub(super) fn acquire(wire: &mut Connection, key: &Key, timeout: Duration) -> Result<Response, String> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
     bytes[0] |= 1;
@@ -31,7 +31,7 @@ pub(super) fn acquire(wire: &mut Connection, key: &Key, timeout: Duration) -> Re
         })
     };
     match call(wire, &copy(0), timeout)? {
-        Answer::Stale(stamp) => call(wire, &copy(stamp), timeout),
+        Response::Stale(stamp) => call(wire, &copy(stamp), timeout),
         answer => Ok(answer),
     }
 }
@@ -41,34 +41,34 @@ pub(super) fn release(
     key: &Key,
     token: u64,
     timeout: Duration,
-) -> Result<Answer, String> {
+) -> Result<Response, String> {
     call(wire, &Request::Release { id: 2, token, key: key.as_key_ref() }, timeout)
 }
 
-fn call(wire: &mut Connection, request: &Request<'_>, timeout: Duration) -> Result<Answer, String> {
+fn call(wire: &mut Connection, request: &Request<'_>, timeout: Duration) -> Result<Response, String> {
     let (mut bytes, mut decoder) = (Vec::new(), Decoder::<FromServer>::new());
     request.encode(&mut bytes);
     wire.exchange(&bytes, timeout, |input| {
         let Some(frame) = decoder.next(input).map_err(|error| error.to_string())? else { return Ok(None) };
         Ok(Some(match Reply::parse(frame).map_err(|error| error.to_string())? {
             Reply::LeaderChanged { .. } | Reply::Queued { .. } => return Ok(None),
-            Reply::Acquired { token, .. } => Answer::Granted(token.value()),
-            Reply::Released { .. } => Answer::Released,
-            Reply::Moved { leader, .. } => Answer::Moved(leader.to_owned()),
-            Reply::Stale { stamp, .. } => Answer::Stale(stamp),
-            Reply::TimedOut { .. } => Answer::Held,
-            Reply::Busy { .. } => Answer::Busy,
-            Reply::NotHeld { .. } | Reply::Finished { .. } => Answer::NotHeld,
+            Reply::Acquired { token, .. } => Response::Granted(token.value()),
+            Reply::Released { .. } => Response::Released,
+            Reply::Moved { leader, .. } => Response::Moved(leader.to_owned()),
+            Reply::Stale { stamp, .. } => Response::Stale(stamp),
+            Reply::TimedOut { .. } => Response::Held,
+            Reply::Busy { .. } => Response::Busy,
+            Reply::NotHeld { .. } | Reply::Finished { .. } => Response::NotHeld,
             Reply::Unknown { .. } => {
                 return Err("the outcome is unknown, because the leader has changed".to_owned());
             }
-            Reply::Error { reason: Reason::AuthFailed, .. } => Answer::WrongSecret,
-            Reply::Error { reason: Reason::Forbidden, .. } => Answer::Forbidden,
-            Reply::Error { reason: Reason::StorageFailed, .. } => Answer::StorageFailed,
-            Reply::Error { reason: Reason::NotActive, .. } => Answer::NotActive,
-            Reply::Error { reason: Reason::NoLeader, .. } => Answer::NoLeader,
-            Reply::Error { reason, .. } => Answer::Error(reason.to_string()),
-            _ => Answer::Mismatch,
+            Reply::Error { reason: Reason::AuthFailed, .. } => Response::WrongSecret,
+            Reply::Error { reason: Reason::Forbidden, .. } => Response::Forbidden,
+            Reply::Error { reason: Reason::StorageFailed, .. } => Response::StorageFailed,
+            Reply::Error { reason: Reason::NotActive, .. } => Response::NotActive,
+            Reply::Error { reason: Reason::NoLeader, .. } => Response::NoLeader,
+            Reply::Error { reason, .. } => Response::Error(reason.to_string()),
+            _ => Response::Mismatch,
         }))
     })
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::Args;
 use ticketing_program::Escaped;
 
+use super::mistakes::{self, FORM};
 use super::search::find;
-use super::slips::{self, FORM};
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
 use crate::values::seconds;
@@ -236,7 +236,7 @@ impl RunArgs {
             warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
         } else if !follows_separator
             && env::args_os().rev().nth(self.command.len()).is_some_and(|word| word != "--")
-            && let Some(warning) = slips::warning(&self.key, &self.command, !self.lock.keys.is_empty())
+            && let Some(warning) = mistakes::warning(&self.key, &self.command, !self.lock.keys.is_empty())
         {
             warn(format_args!("warning: {warning}"));
         }

@@ -9,10 +9,10 @@ use ticketing_tokio::now;
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
 use super::lock::{Held, Outcome};
-use super::report::Facts;
-use super::rules::seconds;
+use super::plan::seconds;
+use super::report::ReportFields;
 use super::signals::Signals;
-use super::work::{self, Others};
+use super::work::{self, Leftovers};
 use super::{End, Run};
 use crate::exit;
 
@@ -27,17 +27,17 @@ impl Run<'_> {
         end: &work::End,
         guard: &Guard,
         signals: &mut Signals,
-        facts: &mut Facts,
+        fields: &mut ReportFields,
     ) -> End {
-        (facts.status, facts.lease_over) = (Some(end.status), Some(end.lease_over));
+        (fields.status, fields.lease_over) = (Some(end.status), Some(end.lease_over));
         if !end.lease_over && end.seen_at >= held.valid_until() && !held.is_lost() {
             self.detail("the command exited on its own, but this was noticed after the lease expired");
         }
         let mut stop_message = end.lease_over.then(|| self.stop_message(&held, end));
-        if end.others == Others::Dying {
+        if end.others == Leftovers::Dying {
             self.warn("some of the command's processes had not exited when the lease expired");
         }
-        let has_failed_hold = if matches!(end.others, Others::GoOn | Others::Dying) {
+        let has_failed_hold = if matches!(end.others, Leftovers::StillRunning | Leftovers::Dying) {
             held.keep();
             false
         } else {
@@ -45,10 +45,10 @@ impl Run<'_> {
             if MinimumHold::new(&held, self.plan).is_pending() {
                 stop_message.take().inspect(|message| self.warn(message));
             }
-            self.hold_and_release(held, end, guard, signals, facts).await
+            self.hold_and_release(held, end, guard, signals, fields).await
         };
-        if end.others == Others::Ended {
-            self.voice.detail(format_args!(
+        if end.others == Leftovers::Ended {
+            self.verbosity.detail(format_args!(
                 "the command left processes in its group or below it; they have now exited"
             ));
         }
@@ -57,7 +57,7 @@ impl Run<'_> {
             End::Code(exit::LEASE_OVER)
         } else if let Some(interrupt) = end.interrupted {
             End::Interrupted(interrupt)
-        } else if (has_failed_hold || facts.lost == Some(true)) && end.status.success() {
+        } else if (has_failed_hold || fields.lost == Some(true)) && end.status.success() {
             End::Code(exit::LOST)
         } else {
             End::Code(code(end.status))
@@ -71,23 +71,23 @@ impl Run<'_> {
         end: &work::End,
         guard: &Guard,
         signals: &mut Signals,
-        facts: &mut Facts,
+        fields: &mut ReportFields,
     ) -> bool {
         let (hold, work_ended) = (MinimumHold::new(&held, self.plan), now());
         let hold_end = self.hold(&held, &hold, end, guard, signals).await;
         let was_protected = hold.was_held_at(work_ended);
         let is_early = hold_end != Some(HoldEnd::Elapsed) && !hold.remaining().is_zero();
-        facts.lost = was_protected.then_some(false);
+        fields.lost = was_protected.then_some(false);
         // The server may count an expired lease as longer, and a release would cut that short.
         match hold_end {
             Some(HoldEnd::LeftToExpire) => {
                 held.keep();
-                facts.min_hold_kept = Some(true);
+                fields.min_hold_kept = Some(true);
                 return false;
             }
             Some(HoldEnd::Expired(shortfall)) => {
                 held.keep();
-                facts.min_hold_kept = Some(false);
+                fields.min_hold_kept = Some(false);
                 let early = seconds(shortfall);
                 self.warn(&format!(
                     "the lease was not renewed in time and expired {early} before --hold-at-least had passed; \
@@ -101,13 +101,13 @@ impl Run<'_> {
         let outcome = self.release(held, signals).await;
         let has_failed = hold_end.is_some() && outcome == Outcome::Lost;
         if has_failed {
-            facts.lost = Some(!was_protected);
+            fields.lost = Some(!was_protected);
             let when = if was_protected { "after the command exited," } else { "while the command ran or" };
             self.warn(&format!("the lock was lost {when} during --hold-at-least; {RERUN}"));
         } else {
-            facts.lost = self.report_release(outcome, end.lease_over).or(facts.lost);
+            fields.lost = self.report_release(outcome, end.lease_over).or(fields.lost);
         }
-        facts.min_hold_kept = match outcome {
+        fields.min_hold_kept = match outcome {
             _ if is_early || has_failed => Some(false),
             // The loss may have come before or after the minimum time.
             Outcome::Lost => None,
@@ -131,7 +131,7 @@ impl Run<'_> {
         }
         // SIGHUP counts only if the command died of it, because many programs reload on it.
         let hung_up = end.status.signal() == Some(Signal::SIGHUP as i32);
-        if end.interrupted.is_some() || signals.has_ending || hung_up {
+        if end.interrupted.is_some() || signals.has_exit_request || hung_up {
             return Some(HoldEnd::Interrupted);
         }
         if now() < held.valid_until() {
@@ -142,7 +142,7 @@ impl Run<'_> {
     }
 
     pub(super) async fn release(&self, held: Held, signals: &mut Signals) -> Outcome {
-        let outcome = held.release(signals.next_passed_on()).await;
+        let outcome = held.release(signals.next_terminating()).await;
         signals.note_pending().await;
         outcome
     }
@@ -174,7 +174,7 @@ impl Run<'_> {
             ("the lease expired", "; use --renew for longer jobs")
         };
         let became = match end.others {
-            Others::GoOn => {
+            Leftovers::StillRunning => {
                 "the command's processes owned by another user are still running without the lock"
             }
             _ if end.out_of_reach => "the command kept running until it exited on its own",

@@ -22,7 +22,7 @@ use super::linux;
 /// The signals that were ignored when the program started, one bit each.
 static IGNORED: AtomicU64 = AtomicU64::new(0);
 
-#[expect(unsafe_code, reason = "only here it can be seen before the standard library changes it")]
+#[expect(unsafe_code, reason = "the dispositions must be read before the standard library changes them")]
 // SAFETY: the loader calls the functions in `.init_array` before `main`. The C ABI allows `note` to ignore
 // any arguments.
 #[used]
@@ -40,7 +40,7 @@ pub(crate) fn was_ignored(signal: i32) -> bool {
 }
 
 /// Restores a signal's default action and returns the previous one.
-#[expect(unsafe_code, reason = "the runtime that takes signals never gives them back")]
+#[expect(unsafe_code, reason = "tokio never uninstalls its signal handlers")]
 pub(crate) fn reset(name: Signal) -> nix::Result<SigAction> {
     let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
     // SAFETY: this installs no handler.
@@ -49,7 +49,7 @@ pub(crate) fn reset(name: Signal) -> nix::Result<SigAction> {
 
 /// Stops `processes`, which include the caller, with SIGTSTP and returns once the caller is resumed. The
 /// signal has no effect in an orphaned process group, or if it was ignored at startup.
-#[expect(unsafe_code, reason = "what takes the signal is in the way, and is to be there again afterwards")]
+#[expect(unsafe_code, reason = "the handler must be removed temporarily for the signal to stop the process")]
 pub(crate) fn suspend(processes: Pid) -> nix::Result<()> {
     if was_ignored(Signal::SIGTSTP as i32) {
         return Ok(());
@@ -63,7 +63,7 @@ pub(crate) fn suspend(processes: Pid) -> nix::Result<()> {
 }
 
 /// Sets the signal mask of a child. This also makes the standard library use `fork` instead of `posix_spawn`.
-#[expect(unsafe_code, reason = "the standard library has no other way to keep them")]
+#[expect(unsafe_code, reason = "only `pre_exec` can set a child's signal mask")]
 pub(crate) fn set_mask(command: &mut Command, mask: SigSet) {
     // SAFETY: the closure only sets the signal mask, which is async-signal-safe.
     unsafe { command.pre_exec(move || Ok(mask.thread_set_mask()?)) };
@@ -71,7 +71,7 @@ pub(crate) fn set_mask(command: &mut Command, mask: SigSet) {
 
 /// Executes a command with additional `variables`, and sets whether it ignores SIGPIPE. The caller must be
 /// single-threaded.
-#[expect(unsafe_code, reason = "the standard library would set what it thinks right")]
+#[expect(unsafe_code, reason = "`CommandExt::exec` would reset the signal state")]
 pub(crate) fn become_command(
     command: Vec<OsString>,
     variables: impl Iterator<Item = (&'static str, OsString)>,

@@ -28,11 +28,11 @@ use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, se
 use ticketing_tokio::{Instant, now};
 
 pub(super) use self::handle::{Guard, State};
-use self::message::{Event, Message as _, Order};
+use self::message::{Event, Instruction, Message as _};
 use self::witness::Witness;
-use super::give_back::{GiveBack, take};
-use super::lease::{Act, Ends, Watch};
+use super::lease::{Deadlines, StopSchedule, StopSignal};
 use super::linux::{self, SignalQueue};
+use super::release::{ReleaseRequest, take};
 use super::signals::Hangup;
 use super::target::{Scope, Target};
 use super::terminal::Terminal;
@@ -43,7 +43,7 @@ use crate::clock::from_argument;
 pub(crate) const GUARD: &str = "__guard";
 /// The first argument of an idle process: the one that creates a process group for the guard, or a
 /// [`Witness`].
-pub(crate) const REFUGE: &str = "__refuge";
+pub(crate) const IDLE: &str = "__refuge";
 
 /// The guard's process name. It must not match `pkill -f ticketing`, which would kill both supervisors.
 const NAME: &CStr = c"lock-guard";
@@ -70,21 +70,22 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     _ = linux::resume_when_orphaned();
     _ = linux::set_name(NAME);
     let mut next_pipe = || pipe::receive(&arguments.next()?);
-    let (mut orders, events, launch) = (next_pipe()?, next_pipe()?, next_pipe()?);
+    let (mut instructions, events, launch) = (next_pipe()?, next_pipe()?, next_pipe()?);
     let _kill_switch = (next_pipe()?, next_pipe()?);
-    let (ends, mut lock) = (read_ends(&mut orders)?, GiveBack::read(&mut orders)?);
+    let (deadlines, mut lock) =
+        (read_deadlines(&mut instructions)?, ReleaseRequest::read(&mut instructions)?);
     // `run` makes the guard a group leader. One started by hand would signal the shell's group.
     if getpgrp() != getpid() {
         return None;
     }
-    pipe::set_nonblocking(&orders).and(pipe::set_nonblocking(&events)).ok()?;
+    pipe::set_nonblocking(&instructions).and(pipe::set_nonblocking(&events)).ok()?;
     let signals = SignalQueue::new().ok()?;
     let command = pid(&start::spawn(launch, inherited_mask).ok()?);
     detach().ok()?;
     let mut supervisor = Supervisor {
         target: Target::new(getpid(), command),
-        watch: Watch::new(ends),
-        orders: Some(orders),
+        watch: StopSchedule::new(deadlines),
+        instructions: Some(instructions),
         events,
         unsent: VecDeque::new(),
         signals,
@@ -98,15 +99,15 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     };
     supervisor.report(Event::Ready(command));
     if supervisor.supervise(&mut lock.until) {
-        lock.give_back();
+        lock.release();
     }
     Some(())
 }
 
-/// Reads the deadlines that [`Guard::entrust`] writes.
-fn read_ends(from: &mut File) -> Option<Ends> {
+/// Reads the deadlines that [`Guard::send_lock`] writes.
+fn read_deadlines(from: &mut File) -> Option<Deadlines> {
     let mut next = || from_argument(&String::from_utf8(take(from)?).ok()?);
-    Some(Ends { term_at: next()?, kill_at: next()?, grace: next()?.since_origin() })
+    Some(Deadlines { term_at: next()?, kill_at: next()?, grace: next()?.since_origin() })
 }
 
 /// Leaves the process group, working directory and standard streams to the command.
@@ -114,16 +115,16 @@ fn detach() -> io::Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null")?;
     dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null))?;
     // The only group that a process can create has its own pid as the ID, and the command is using that one.
-    let mut refuge = Command::new(linux::program());
-    let mut refuge = refuge.arg0("ticketing").arg(REFUGE).process_group(0).stdin(Stdio::piped()).spawn()?;
-    setpgid(getpid(), pid(&refuge))?;
-    refuge.kill()?;
-    refuge.wait()?;
+    let mut idle = Command::new(linux::program());
+    let mut idle = idle.arg0("ticketing").arg(IDLE).process_group(0).stdin(Stdio::piped()).spawn()?;
+    setpgid(getpid(), pid(&idle))?;
+    idle.kill()?;
+    idle.wait()?;
     env::set_current_dir("/")
 }
 
-/// Runs the refuge, which waits until the guard kills it or exits.
-pub(crate) fn refuge() -> u8 {
+/// Runs an idle process, which waits until the guard kills it or exits.
+pub(crate) fn idle() -> u8 {
     drop(io::copy(&mut io::stdin(), &mut io::sink()));
     0
 }
@@ -131,9 +132,9 @@ pub(crate) fn refuge() -> u8 {
 /// The state of the guard process.
 struct Supervisor {
     target: Target,
-    watch: Watch,
+    watch: StopSchedule,
     /// `None` once `run` has died.
-    orders: Option<File>,
+    instructions: Option<File>,
     events: File,
     /// Events that did not fit in the pipe of a stopped `run`.
     unsent: VecDeque<Event>,
@@ -158,7 +159,7 @@ impl Supervisor {
             // Read the clock first, so that after a pause every queued renewal and exit is seen before
             // acting.
             let now = now();
-            if !self.read_orders(now, until) {
+            if !self.read_instructions(now, until) {
                 return false;
             }
             self.relay_signals();
@@ -169,31 +170,33 @@ impl Supervisor {
             if let Some(act) = act.filter(|_| !is_finished) {
                 self.enforce(act);
             }
-            if self.orders.is_none() && (is_finished || (now >= *until && self.watch.is_kill_overdue(now))) {
+            if self.instructions.is_none()
+                && (is_finished || (now >= *until && self.watch.is_kill_overdue(now)))
+            {
                 return is_finished;
             }
             self.flush();
-            self.wait((!is_finished || !self.unsent.is_empty()).then(|| self.watch.nap(now)));
+            self.wait((!is_finished || !self.unsent.is_empty()).then(|| self.watch.sleep_interval(now)));
         }
     }
 
     /// Applies the waiting orders. Returns `false` if the guard is to exit.
-    fn read_orders(&mut self, now: Instant, until: &mut Instant) -> bool {
-        while let Some(orders) = &self.orders {
-            match Order::read(orders) {
+    fn read_instructions(&mut self, now: Instant, until: &mut Instant) -> bool {
+        while let Some(instructions) = &self.instructions {
+            match Instruction::read(instructions) {
                 Ok(None) => break,
-                Ok(Some(Order::Extend(valid_until))) => {
+                Ok(Some(Instruction::Extend(valid_until))) => {
                     self.watch.extend(valid_until.saturating_since(*until));
                     *until = valid_until.max(*until);
                 }
-                Ok(Some(Order::Stop)) => self.watch.end_now(now),
-                Ok(Some(Order::Interrupted)) => self.was_interrupted = true,
-                Ok(Some(Order::Hangup)) if self.status.is_some() => self.was_interrupted = true,
-                Ok(Some(Order::Hangup)) => self.hangup.record(now),
-                Ok(Some(Order::Exit)) => return false,
+                Ok(Some(Instruction::Stop)) => self.watch.stop_now(now),
+                Ok(Some(Instruction::Interrupted)) => self.was_interrupted = true,
+                Ok(Some(Instruction::Hangup)) if self.status.is_some() => self.was_interrupted = true,
+                Ok(Some(Instruction::Hangup)) => self.hangup.record(now),
+                Ok(Some(Instruction::Exit)) => return false,
                 Err(_) => {
-                    self.orders = None;
-                    self.watch.end_now(now);
+                    self.instructions = None;
+                    self.watch.stop_now(now);
                 }
             }
         }
@@ -251,7 +254,7 @@ impl Supervisor {
         self.report(Event::Exited(status));
     }
 
-    fn enforce(&mut self, act: Act) {
+    fn enforce(&mut self, act: StopSignal) {
         if self.status.is_none() && !mem::replace(&mut self.has_signalled, true) {
             // Report first, so that `run` knows why the command exited.
             self.report(Event::Terminating);
@@ -279,7 +282,7 @@ impl Supervisor {
 
     /// Waits for an order or a signal, such as SIGCHLD, for at most `limit`.
     fn wait(&self, limit: Option<Duration>) {
-        let sources = self.orders.iter().map(File::as_fd).chain([self.signals.as_fd()]);
+        let sources = self.instructions.iter().map(File::as_fd).chain([self.signals.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         _ = poll(&mut sources, limit.map_or(PollTimeout::NONE, timeout));
     }

@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use super::guard::Guard;
 use super::lock::Held;
-use super::rules::Plan;
+use super::plan::Plan;
 use super::signals::Signals;
-use crate::clock::nap;
+use crate::clock::sleep_interval;
 
 const MIN_LEASE: Duration = Duration::from_secs(1);
 /// The pause after a failed renewal.
@@ -93,7 +93,7 @@ impl<'a> MinimumHold<'a> {
     pub(super) async fn finish(&self, guard: &Guard, signals: &mut Signals) -> HoldEnd {
         tokio::select! {
             biased;
-            _ = signals.next_passed_on() => HoldEnd::Interrupted,
+            _ = signals.next_terminating() => HoldEnd::Interrupted,
             end = self.watch(guard) => end,
             never = self.renew_repeatedly() => match never {},
         }
@@ -119,7 +119,7 @@ impl<'a> MinimumHold<'a> {
                 guard.extend(valid_until);
                 reported = valid_until;
             }
-            sleep(nap(now, self.until.min(valid_until))).await;
+            sleep(sleep_interval(now, self.until.min(valid_until))).await;
         }
     }
 

@@ -17,23 +17,23 @@ use ticketing_tokio::{
 use tokio::time::sleep;
 
 use super::lease::kill_ahead;
+use super::plan::{Plan, seconds};
 use super::request::Request;
-use super::rules::{Plan, seconds};
-use super::unusable::{Unusable, is_nobody_to_be_trusted};
+use super::unusable::{Unusable, are_all_certificates_rejected};
 use crate::exit::{self, Failure};
 
 /// How long to retry a release while nodes respond but none is the leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// The interval for polling connection failures.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long no server must be available before a waiting command prints why, and how often it repeats that.
 const OUTAGE_DELAY: Duration = Duration::from_secs(3);
 const OUTAGE_REPEAT: Duration = Duration::from_secs(60);
 
 /// The error message for servers that respond but grant no locks.
-const UNSERVED: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
+const NOT_SERVING: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
  may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
 /// A lock client, with the context that its error messages need.
@@ -56,19 +56,19 @@ pub(crate) struct Held {
 
 /// The lock was not acquired.
 #[derive(Debug)]
-pub(crate) enum Missed {
+pub(crate) enum NotAcquired {
     /// The wait timed out or the server was busy. The lock is definitely not held.
-    Certain(AcquireError),
+    Definite(AcquireError),
     /// The grant arrived with only `left` of the lease remaining, but the work requires `needed`.
     TooLate { left: Duration, needed: Duration },
     /// Any other error, including an indeterminate outcome.
-    Otherwise(Failure),
+    Other(Failure),
 }
 
-impl Missed {
+impl NotAcquired {
     /// Returns whether the lock is definitely not held.
-    pub(crate) fn is_certain(&self) -> bool {
-        !matches!(self, Self::Otherwise(failure) if failure.code == exit::UNKNOWN)
+    pub(crate) fn is_definite(&self) -> bool {
+        !matches!(self, Self::Other(failure) if failure.code == exit::UNKNOWN)
     }
 }
 
@@ -117,15 +117,15 @@ impl Client {
     }
 
     /// Acquires the lock. Calls `warn` about outages and persistent connection errors while it waits.
-    pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, Missed> {
+    pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, NotAcquired> {
         tokio::select! {
             biased;
             outcome = self.inner.acquire_with(&request.keys, &request.options) => match outcome {
                 Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
-                Err(error) => Err(self.missed(error, request)),
+                Err(error) => Err(self.describe_failure(error, request)),
             },
             never = self.report_outages(warn), if request.may_wait() => match never {},
-            why = self.none_to_trust(warn) => Err(Missed::Otherwise(Failure::new(exit::AUTH, why))),
+            why = self.all_certificates_rejected(warn) => Err(NotAcquired::Other(Failure::new(exit::AUTH, why))),
         }
     }
 
@@ -133,14 +133,14 @@ impl Client {
     async fn report_outages(&self, warn: &impl Fn(&str)) -> Infallible {
         let mut due = now() + OUTAGE_DELAY;
         loop {
-            sleep(LOOK).await;
-            // `none_to_trust` reports the servers that respond but cannot be used.
+            sleep(POLL_INTERVAL).await;
+            // `all_certificates_rejected` reports the servers that respond but cannot be used.
             if self.is_ready() || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
                 due = due.max(now() + OUTAGE_DELAY);
             } else if now() >= due {
                 let is_unserved = self.inner.last_failure() == Some(ticketing_tokio::Failure::Redirected);
                 let why = if is_unserved {
-                    UNSERVED.to_owned()
+                    NOT_SERVING.to_owned()
                 } else {
                     self.unreached(self.inner.connect_error())
                 };
@@ -152,30 +152,30 @@ impl Client {
 
     /// Resolves if every server's certificate is rejected and no connection has ever succeeded, since
     /// retrying would not help. Until then, warns once about each persistent connection error.
-    async fn none_to_trust(&self, warn: &impl Fn(&str)) -> String {
-        let (mut said, mut seen) = (Vec::new(), Vec::new());
+    async fn all_certificates_rejected(&self, warn: &impl Fn(&str)) -> String {
+        let (mut reported, mut seen) = (Vec::new(), Vec::new());
         loop {
             self.was_extended.set(self.has_used_extension());
             let failures = self.inner.failures();
             let unusable = Unusable::among(&failures, self.has_secret);
-            if self.inner.stats().sessions == 0 && is_nobody_to_be_trusted(&failures) {
+            if self.inner.stats().sessions == 0 && are_all_certificates_rejected(&failures) {
                 let reasons: Vec<String> = unusable.iter().map(ToString::to_string).collect();
                 return format!("{}; nothing was sent", reasons.join("; "));
             }
             for server in &unusable {
                 // Wait one more poll before reporting a refused secret: rereading its file may fix it.
-                if !said.contains(server) && (!server.refuses_secret() || seen.contains(server)) {
+                if !reported.contains(server) && (!server.refuses_secret() || seen.contains(server)) {
                     warn(&format!("{server}; retrying"));
-                    said.push(server.clone());
+                    reported.push(server.clone());
                 }
             }
             seen = unusable;
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Releases the lock of a process that has died, whose lease lasts until `valid_until`.
-    pub(crate) async fn give_back(&self, key: &str, token: Token, valid_until: Instant) {
+    pub(crate) async fn release_with_retries(&self, key: &str, token: Token, valid_until: Instant) {
         if self.release(key, token).await.is_err() {
             retry_release(&self.inner, key, token, valid_until).await;
         }
@@ -260,26 +260,28 @@ impl Client {
         }
     }
 
-    fn missed(&self, error: AcquireError, request: &Request) -> Missed {
+    fn describe_failure(&self, error: AcquireError, request: &Request) -> NotAcquired {
         let code = match error {
             AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
-                return Missed::Otherwise(unlisted(&leader));
+                return NotAcquired::Other(unlisted(&leader));
             }
             AcquireError::Timeout { unreached: Some(unreached) } if unreached.is_unserved() => {
-                return Missed::Otherwise(Failure::new(exit::NO_SERVER, UNSERVED));
+                return NotAcquired::Other(Failure::new(exit::NO_SERVER, NOT_SERVING));
             }
             AcquireError::Timeout { unreached: Some(unreached) } => {
                 let why = self.unreached(unreached.connect_error);
-                return Missed::Otherwise(Failure::new(exit::NO_SERVER, why));
+                return NotAcquired::Other(Failure::new(exit::NO_SERVER, why));
             }
-            AcquireError::Timeout { .. } | AcquireError::Busy => return Missed::Certain(error),
-            AcquireError::InsufficientLease { left, needed, .. } => return Missed::TooLate { left, needed },
+            AcquireError::Timeout { .. } | AcquireError::Busy => return NotAcquired::Definite(error),
+            AcquireError::InsufficientLease { left, needed, .. } => {
+                return NotAcquired::TooLate { left, needed };
+            }
             AcquireError::InvalidKey(_) | AcquireError::UnsupportedDuration(_) => exit::USAGE,
             AcquireError::Auth if !self.has_secret => {
-                return Missed::Otherwise(Failure::new(exit::AUTH, exit::NO_SECRET));
+                return NotAcquired::Other(Failure::new(exit::AUTH, exit::NO_SECRET));
             }
             AcquireError::Auth => {
-                return Missed::Otherwise(Failure::new(
+                return NotAcquired::Other(Failure::new(
                     exit::AUTH,
                     format_args!("{error}{}", self.secret_advice),
                 ));
@@ -287,7 +289,7 @@ impl Client {
             AcquireError::StorageFailed => exit::STORAGE_FAILED,
             AcquireError::Forbidden => exit::AUTH,
             AcquireError::Unsupported => {
-                return Missed::Otherwise(unsupported(request.extended_feature.unwrap_or("the request")));
+                return NotAcquired::Other(unsupported(request.extended_feature.unwrap_or("the request")));
             }
             AcquireError::Protocol(_) => exit::NO_SERVER,
             AcquireError::Indeterminate => {
@@ -295,11 +297,11 @@ impl Client {
                      lease expires";
                 let is_refused = self.inner.last_failure() == Some(ticketing_tokio::Failure::Auth);
                 let cause = if is_refused { "the server refused the secret, and " } else { "" };
-                return Missed::Otherwise(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}")));
+                return NotAcquired::Other(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}")));
             }
             _ => exit::INTERNAL,
         };
-        Missed::Otherwise(Failure::new(code, error))
+        NotAcquired::Other(Failure::new(code, error))
     }
 }
 
@@ -343,7 +345,7 @@ async fn retry_release(
     while now() < deadline && responds() {
         let Ok(releasing) = client.release(key, token) else { break };
         match releasing.await {
-            Err(ReleaseError::Unconfirmed) => sleep(LOOK).await,
+            Err(ReleaseError::Unconfirmed) => sleep(POLL_INTERVAL).await,
             result => return result.is_ok(),
         }
     }

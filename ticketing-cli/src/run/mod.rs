@@ -6,14 +6,14 @@
 //! run ── guard ── command ── descendants
 //! ```
 //!
-//! - **The guard** ([`guard`]) is this binary, started before the acquire and told of the grant first. It is a
-//!   subreaper, so no descendant of the command can leave its subtree, and it has no children exactly when the
-//!   work has ended. It polls a clock that includes suspend, and sends SIGTERM and SIGKILL. It notifies `run`
-//!   before signalling a live command, so `run` can distinguish expiry (exit code 79) from a normal exit however
-//!   late it is scheduled.
-//! - **`run`** ([`work`]) takes over if the guard is killed or stopped, and is a subreaper for that purpose. When
-//!   the command exits, both terminate the remaining processes ([`target`]), and `run` releases the lock.
-//!   SIGKILL can take time, so it waits for that until the lease expires.
+//! - **The guard** ([`guard`]) is this binary, started before the acquire and told of the grant first. It is
+//!   a subreaper, so no descendant of the command can leave its subtree, and it has no children exactly when
+//!   the work has ended. It polls a clock that includes suspend, and sends SIGTERM and SIGKILL. It notifies
+//!   `run` before signalling a live command, so `run` can distinguish expiry (exit code 79) from a normal
+//!   exit however late it is scheduled.
+//! - **`run`** ([`work`]) takes over if the guard is killed or stopped, and is a subreaper for that purpose.
+//!   When the command exits, both terminate the remaining processes ([`target`]), and `run` releases the
+//!   lock. SIGKILL can take time, so it waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary, and calls `exec` directly to preserve inherited
 //!   signal state ([`dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
 //!   the ID cannot be reused while it may still be signalled.
@@ -24,14 +24,15 @@
 //!
 //! The client in `run` renews the lease, and `run` sends each confirmed expiry to the guard. The guard never
 //! renews. If `run` freezes or is cut off, the guard therefore acts on the last confirmed lease. A refused
-//! renewal stops the command immediately. Once SIGTERM has been sent, a late renewal does not postpone SIGKILL.
+//! renewal stops the command immediately. Once SIGTERM has been sent, a late renewal does not postpone
+//! SIGKILL.
 //!
 //! # If `run` is killed
 //!
-//! The guard sees EOF on its pipe and terminates the command and its descendants.
-//! Once they are dead, it releases the lock ([`give_back`]), retrying during a leader
-//! election. Addresses, secret and TLS options reach the guard through the pipe, never
-//! through arguments or the environment, and its core dumps are disabled.
+//! The guard sees EOF on its pipe and terminates the command and its descendants. Once they are dead, it
+//! releases the lock ([`release`]), retrying during a leader election. Addresses, secret and TLS options
+//! reach the guard through the pipe, never through arguments or the environment, and its core dumps are
+//! disabled.
 //!
 //! If the guard is killed too, the kernel kills the command's process group ([`linux::kill_on_close`]).
 //!
@@ -42,25 +43,25 @@
 //! stops its own job so that the shell notices. When Ctrl-C kills the command, `run` also dies by SIGINT,
 //! because a shell aborts its script only in that case.
 
+pub(crate) mod acquire;
 pub(crate) mod args;
-pub(crate) mod ask;
 mod conclusion;
 mod dispositions;
-mod give_back;
 pub(crate) mod guard;
 mod hold;
 mod lease;
 mod linux;
 pub(crate) mod lock;
+mod mistakes;
 mod pipe;
+pub(crate) mod plan;
 mod progress;
 mod reaper;
+mod release;
 pub(crate) mod report;
 pub(crate) mod request;
-pub(crate) mod rules;
 mod search;
 pub(crate) mod signals;
-mod slips;
 pub(crate) mod start;
 mod target;
 mod terminal;
@@ -76,18 +77,18 @@ use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, Secret, now};
 
+use self::acquire::{AcquireFailure, Acquisition, Verbosity};
 use self::args::RunArgs;
-use self::ask::{Asking, Voice, Without};
-use self::give_back::GiveBack;
 use self::guard::Guard;
 use self::hold::MinimumHold;
-use self::lease::{Ends, Watch};
+use self::lease::{Deadlines, StopSchedule};
 use self::linux::ProcessTable;
 use self::lock::{Client, Held, block_on};
+use self::plan::Plan;
 use self::reaper::Reaper;
-use self::report::{Facts, Report};
+use self::release::ReleaseRequest;
+use self::report::{Report, ReportFields};
 use self::request::Request;
-use self::rules::Plan;
 use self::signals::Signals;
 use self::start::LockInfo;
 use self::terminal::Terminal;
@@ -100,13 +101,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     // Truncate the report first, so that an earlier run's report is never mistaken for this one's.
     let report = args.report.as_deref().map(Report::create).transpose()?;
     let plan = Plan::new(args)?;
-    let voice = Voice::new(args.quiet, args.verbose);
-    let (key, command) = args.key_and_command(|warning| voice.warn(warning))?;
+    let verbosity = Verbosity::new(args.quiet, args.verbose);
+    let (key, command) = args.key_and_command(|warning| verbosity.warn(warning))?;
     let request = Request::new(key, &args.lock, plan, getpid())?;
-    let secret = args.client.secret(|warning| voice.detail(warning))?;
+    let secret = args.client.secret(|warning| verbosity.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;
-    let run = Run { args, request, command, plan, voice, secret: &secret };
-    let mut facts = Facts { has_min_hold: !plan.hold_at_least.is_zero(), ..Facts::default() };
+    let run = Run { args, request, command, plan, verbosity, secret: &secret };
+    let mut fields = ReportFields { has_min_hold: !plan.hold_at_least.is_zero(), ..ReportFields::default() };
     let end = block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
@@ -125,7 +126,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
         let reaper = Reaper::new(guard.pid());
         let processes = Processes { guard, launch, reaper: &reaper, is_subreaper };
         tokio::select! {
-            end = run.whole(&client, processes, &mut signals, &mut facts) => Ok(end),
+            end = run.run_to_completion(&client, processes, &mut signals, &mut fields) => Ok(end),
             never = reaper.run() => match never {},
         }
     })?;
@@ -134,9 +135,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
         End::Interrupted(_) => exit::by_signal(Signal::SIGINT as i32),
     };
     if let Some(report) = report
-        && let Err(error) = report.write(run.request.key(), &facts, code)
+        && let Err(error) = report.write(run.request.key(), &fields, code)
     {
-        run.voice.warn(format_args!("cannot write the report: {error}"));
+        run.verbosity.warn(format_args!("cannot write the report: {error}"));
         code = if code == 0 { exit::INTERNAL } else { code };
     }
     Ok(match end {
@@ -166,32 +167,32 @@ struct Run<'a> {
     request: Request,
     command: Vec<OsString>,
     plan: Plan,
-    voice: Voice,
+    verbosity: Verbosity,
     secret: &'a Secret,
 }
 
 impl Run<'_> {
-    async fn whole(
+    async fn run_to_completion(
         &self,
         client: &Client,
         mut processes: Processes<'_>,
         signals: &mut Signals,
-        facts: &mut Facts,
+        fields: &mut ReportFields,
     ) -> End {
         let (request, conflict) = (&self.request, self.args.conflict_exit_code);
-        let asking = Asking { request, plan: self.plan, voice: self.voice, conflict };
+        let acquisition = Acquisition { request, plan: self.plan, verbosity: self.verbosity, conflict };
         let mut granted_until = Instant::ORIGIN;
-        let entrust = |held: &Held| {
+        let send_lock = |held: &Held| {
             granted_until = held.valid_until();
-            processes.guard.entrust(self.ends(granted_until), &self.give_back(held));
+            processes.guard.send_lock(self.deadlines(granted_until), &self.release_request(held));
         };
-        let held = match asking.ask(client, signals, facts, entrust).await {
+        let held = match acquisition.acquire(client, signals, fields, send_lock).await {
             Ok(held) => held,
-            Err(without) => {
+            Err(failure) => {
                 processes.guard.end();
-                return match without {
-                    Without::Code(code) => End::Code(code),
-                    Without::Signal(signal) => broken_off(signal),
+                return match failure {
+                    AcquireFailure::Code(code) => End::Code(code),
+                    AcquireFailure::Signal(signal) => end_after_signal(signal),
                 };
             }
         };
@@ -202,26 +203,26 @@ impl Run<'_> {
             never = hold.maintain() => match never {},
         };
         let end = match result {
-            Ok(end) => self.conclude(held, &end, &processes.guard, signals, facts).await,
+            Ok(end) => self.conclude(held, &end, &processes.guard, signals, fields).await,
             Err(failure) => {
                 let outcome = self.release(held, signals).await;
-                facts.lost = self.report_release(outcome, false);
-                self.voice.warn(format_args!("{}", failure.message));
+                fields.lost = self.report_release(outcome, false);
+                self.verbosity.warn(format_args!("{}", failure.message));
                 End::Code(failure.code)
             }
         };
         processes.guard.end();
         // The shell also received the Ctrl-C, but aborts its script only if `run` dies by SIGINT.
-        if signals.has_interrupt && is_job_in_front() { End::Interrupted(Interrupt::OfJob) } else { end }
+        if signals.has_interrupt && is_job_in_foreground() { End::Interrupted(Interrupt::OfJob) } else { end }
     }
 
-    fn ends(&self, valid_until: Instant) -> Ends {
-        Ends::of(valid_until, self.plan.lease, self.plan.grace)
+    fn deadlines(&self, valid_until: Instant) -> Deadlines {
+        Deadlines::of(valid_until, self.plan.lease, self.plan.grace)
     }
 
-    fn give_back(&self, held: &Held) -> GiveBack {
+    fn release_request(&self, held: &Held) -> ReleaseRequest {
         let (key, secret) = (self.request.key(), self.secret.clone());
-        GiveBack::new(key, held.token(), held.valid_until(), self.args, secret)
+        ReleaseRequest::new(key, held.token(), held.valid_until(), self.args, secret)
     }
 
     /// Runs the command. `valid_until` is the end of the lease as the guard knows it.
@@ -242,8 +243,8 @@ impl Run<'_> {
             .wait_until_ready()
             .map_err(|error| Failure::internal(format_args!("the guard process failed: {error}")))?;
         let terminal = Terminal::open();
-        let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_held_by(getpgrp()))
-            && terminal::is_for_command();
+        let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_foreground(getpgrp()))
+            && terminal::should_start_in_foreground();
         let info = LockInfo {
             key: self.request.key(),
             keys: &self.request.keys,
@@ -253,13 +254,13 @@ impl Run<'_> {
         // Handle stop signals before the command starts, so that it cannot keep running while `run` is
         // suspended.
         signals
-            .take_stops()
+            .handle_job_control()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let watch = Watch::new(self.ends(valid_until));
+        let watch = StopSchedule::new(self.deadlines(valid_until));
         let mut work = Work::new(command, guard, reaper, watch, valid_until, held, terminal);
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
-        drop(start::launch(launch, &self.command, &info, self.ends(held.valid_until()), foreground));
+        drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
         work.finish(signals, &|text| self.warn(text))
             .await
             .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
@@ -267,17 +268,19 @@ impl Run<'_> {
 
     /// Prints a warning about the lock, even while the command has the terminal.
     fn warn(&self, text: &str) {
-        terminal::from_behind(|| self.voice.warn(format_args!("{}: {text}", Escaped(self.request.key()))));
+        terminal::with_sigttou_blocked(|| {
+            self.verbosity.warn(format_args!("{}: {text}", Escaped(self.request.key())));
+        });
     }
 
     fn detail(&self, text: &str) {
-        self.voice.detail(format_args!("{}: {text}", Escaped(self.request.key())));
+        self.verbosity.detail(format_args!("{}: {text}", Escaped(self.request.key())));
     }
 }
 
 /// Returns how `run` exits after a signal interrupted the acquire.
-fn broken_off(signal: signals::Signal) -> End {
-    if signal == signals::Signal::INT && is_job_in_front() {
+fn end_after_signal(signal: signals::Signal) -> End {
+    if signal == signals::Signal::INT && is_job_in_foreground() {
         End::Interrupted(Interrupt::OfJob)
     } else {
         End::Code(exit::by_signal(signal.number()))
@@ -285,8 +288,8 @@ fn broken_off(signal: signals::Signal) -> End {
 }
 
 /// Returns whether `run`'s process group is in the terminal's foreground.
-fn is_job_in_front() -> bool {
-    Terminal::open().is_some_and(|terminal| terminal.is_held_by(getpgrp()))
+fn is_job_in_foreground() -> bool {
+    Terminal::open().is_some_and(|terminal| terminal.is_foreground(getpgrp()))
 }
 
 /// Converts a future instant to Unix seconds, rounded down.

@@ -12,17 +12,17 @@ use tokio::time::sleep;
 use crate::exit::say;
 
 /// The delay before progress is first shown.
-const QUIET: Duration = Duration::from_secs(1);
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
 /// The refresh interval of the terminal's status line.
-const COUNT: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between lines if stderr is not a terminal.
-const LINE: Duration = Duration::from_secs(10);
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Moves the cursor to the start of the line and clears the line.
 const CLEAR: &str = "\r\x1b[K";
 
 /// The kind of progress output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Wanted {
+pub(super) enum ProgressMode {
     Nothing,
     /// Only the status line on a terminal.
     Count,
@@ -34,36 +34,36 @@ pub(super) enum Wanted {
 pub(super) struct Progress<'a> {
     key: &'a str,
     wait: Duration,
-    begun: Instant,
-    wanted: Wanted,
+    started: Instant,
+    mode: ProgressMode,
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(key: &'a str, wait: Duration, wanted: Wanted) -> Self {
-        Self { key, wait, begun: now(), wanted }
+    pub(super) fn new(key: &'a str, wait: Duration, mode: ProgressMode) -> Self {
+        Self { key, wait, started: now(), mode }
     }
 
     /// Prints progress until cancelled. The status line is drawn only while the process is in the foreground.
     pub(super) async fn show(&self, is_reached: impl Fn() -> bool) {
-        sleep(QUIET).await;
+        sleep(INITIAL_DELAY).await;
         let mut next_line = now();
         loop {
-            if self.is_counting() {
+            if self.shows_status_line() {
                 write(&format!("{CLEAR}ticketing: {}", self.text(is_reached())));
-            } else if self.wanted == Wanted::Lines && now() >= next_line {
-                next_line = next_line + LINE;
+            } else if self.mode == ProgressMode::Lines && now() >= next_line {
+                next_line = next_line + LINE_INTERVAL;
                 say(format_args!("{}", self.text(is_reached())));
             }
-            sleep(COUNT).await;
+            sleep(STATUS_INTERVAL).await;
         }
     }
 
     /// Clears the status line and prints a message.
     pub(super) fn interrupt(&self, text: &str) {
-        if self.is_counting() {
+        if self.shows_status_line() {
             write(CLEAR);
         }
-        if self.wanted != Wanted::Nothing {
+        if self.mode != ProgressMode::Nothing {
             say(format_args!("{text}"));
         }
     }
@@ -73,15 +73,15 @@ impl<'a> Progress<'a> {
             let why = if is_reached { "no response yet" } else { "no server available" };
             return format!("trying to acquire {}: {why}", Escaped(self.key));
         }
-        let waited = now().saturating_since(self.begun).as_secs();
+        let waited = now().saturating_since(self.started).as_secs();
         let (key, wait) = (Escaped(self.key), self.wait.as_secs());
         let (waited, left) = (waited.min(wait), wait.saturating_sub(waited));
         let server = if is_reached { "" } else { "; no server available" };
         format!("waiting for {key}: {waited} of {wait} s, {left} s left{server}")
     }
 
-    fn is_counting(&self) -> bool {
-        self.wanted != Wanted::Nothing
+    fn shows_status_line(&self) -> bool {
+        self.mode != ProgressMode::Nothing
             && io::stderr().is_terminal()
             && tcgetpgrp(io::stderr()) == Ok(getpgrp())
     }
@@ -89,7 +89,7 @@ impl<'a> Progress<'a> {
 
 impl Drop for Progress<'_> {
     fn drop(&mut self) {
-        if now().saturating_since(self.begun) >= QUIET && self.is_counting() {
+        if now().saturating_since(self.started) >= INITIAL_DELAY && self.shows_status_line() {
             write(CLEAR);
         }
     }

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 
 /// The fields of the report. `None` means unknown or not applicable.
 #[derive(Default)]
-pub(crate) struct Facts {
+pub(crate) struct ReportFields {
     pub(crate) acquired: Option<bool>,
     pub(crate) waited: Option<Duration>,
     pub(crate) token: Option<u64>,
@@ -51,8 +51,8 @@ impl Report {
     }
 
     /// Writes the report with a single call, so that a reader never sees a partial report.
-    pub(super) fn write(mut self, key: &str, facts: &Facts, code: u8) -> io::Result<()> {
-        let line = line(key, facts, code);
+    pub(super) fn write(mut self, key: &str, fields: &ReportFields, code: u8) -> io::Result<()> {
+        let line = line(key, fields, code);
         match self.0.write(line.as_bytes())? {
             len if len == line.len() => Ok(()),
             _ => Err(io::ErrorKind::WriteZero.into()),
@@ -60,22 +60,23 @@ impl Report {
     }
 }
 
-fn line(key: &str, facts: &Facts, code: u8) -> String {
+fn line(key: &str, fields: &ReportFields, code: u8) -> String {
     let seconds = |span: Option<Duration>| span.map(|span| format!("{:.3}", span.as_secs_f64()));
-    let min_hold = facts.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(facts.min_hold_kept)));
+    let min_hold =
+        fields.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(fields.min_hold_kept)));
     format!(
         "{{\"key\":{},\"acquired\":{},\"waited\":{},\"token\":{},\"lease_left\":{},\"lost\":{},\"lease_over\":{},\
          {}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
         Json(key),
-        OrNull(facts.acquired),
-        OrNull(seconds(facts.waited)),
-        OrNull(facts.token),
-        OrNull(seconds(facts.lease_left)),
-        OrNull(facts.lost),
-        OrNull(facts.lease_over),
+        OrNull(fields.acquired),
+        OrNull(seconds(fields.waited)),
+        OrNull(fields.token),
+        OrNull(seconds(fields.lease_left)),
+        OrNull(fields.lost),
+        OrNull(fields.lease_over),
         min_hold.unwrap_or_default(),
-        OrNull(facts.status.and_then(|status| status.code())),
-        OrNull(facts.status.and_then(|status| status.signal())),
+        OrNull(fields.status.and_then(|status| status.code())),
+        OrNull(fields.status.and_then(|status| status.signal())),
     )
 }
 

@@ -8,7 +8,7 @@ use ticketing_proto::label::MAX_LABEL_LEN;
 use ticketing_tokio::LockOptions;
 
 use super::args::LockArgs;
-use super::rules::Plan;
+use super::plan::Plan;
 use crate::exit::Failure;
 
 /// How long to wait past the deadline for a reply, so that an ordinary timeout is definite (`CA-12`).

@@ -126,7 +126,7 @@ impl Recent {
 /// The signal streams. Handled signals do not have their default effect on `run`.
 #[derive(Debug)]
 pub(crate) struct Signals {
-    passed_on: Vec<(Signal, Stream)>,
+    forwarded: Vec<(Signal, Stream)>,
     /// Only while the command runs.
     job_control: Vec<(Name, Stream)>,
     child: Stream,
@@ -134,16 +134,16 @@ pub(crate) struct Signals {
     relayed: VecDeque<Signal>,
     recent: Recent,
     /// A signal has requested an exit.
-    pub(super) has_ending: bool,
+    pub(super) has_exit_request: bool,
     /// SIGINT arrived after the command exited, so it is meant for `run` itself.
     pub(super) has_interrupt: bool,
 }
 
 /// A received signal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Came {
+pub(crate) enum SignalEvent {
     /// A signal to forward to the command.
-    PassOn(Signal),
+    Forward(Signal),
     /// A request to stop or resume the job.
     JobControl(Name),
     /// A child exited, stopped or resumed.
@@ -154,28 +154,28 @@ impl Signals {
     /// Installs the handlers. A signal that was ignored at startup, as under `nohup` or in a script's
     /// background job, stays ignored for both `run` and the command.
     pub(crate) fn install() -> io::Result<Self> {
-        let mut passed_on = take(TERMINATING.into_iter().chain(HARMLESS).map(Signal::from))?;
+        let mut forwarded = take(TERMINATING.into_iter().chain(HARMLESS).map(Signal::from))?;
         // Emulators and debuggers reserve some real-time signals.
-        passed_on.extend(linux::extra_signals().flat_map(|number| take([Signal(number)])).flatten());
+        forwarded.extend(linux::extra_signals().flat_map(|number| take([Signal(number)])).flatten());
         Ok(Self {
-            passed_on,
+            forwarded,
             job_control: Vec::new(),
             child: signal(SignalKind::child())?,
             relayed: VecDeque::new(),
             recent: Recent::default(),
-            has_ending: false,
+            has_exit_request: false,
             has_interrupt: false,
         })
     }
 
     /// Starts handling job control signals, so that they no longer stop `run`.
-    pub(super) fn take_stops(&mut self) -> io::Result<()> {
+    pub(super) fn handle_job_control(&mut self) -> io::Result<()> {
         self.job_control = take(JOB_CONTROL)?;
         Ok(())
     }
 
     /// Restores the default action of the job control signals.
-    pub(super) fn leave_stops(&mut self) {
+    pub(super) fn restore_job_control(&mut self) {
         for (name, _) in self.job_control.drain(..) {
             match reset(name) {
                 Ok(_) | Err(_) => {}
@@ -184,35 +184,35 @@ impl Signals {
     }
 
     /// Waits for the next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Came {
+    pub(crate) async fn next(&mut self) -> SignalEvent {
         loop {
-            let (came, route) = poll_fn(|context| self.poll(context)).await;
-            if let Came::PassOn(signal) = came {
+            let (event, route) = poll_fn(|context| self.poll(context)).await;
+            if let SignalEvent::Forward(signal) = event {
                 if self.recent.is_duplicate(signal, route, now()) {
                     continue;
                 }
-                self.has_ending |= signal.is_exit_request();
+                self.has_exit_request |= signal.is_exit_request();
                 self.has_interrupt |= signal == Signal::INT;
             }
-            return came;
+            return event;
         }
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<(Came, Route)> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<(SignalEvent, Route)> {
         if let Some(signal) = self.relayed.pop_front() {
-            return Poll::Ready((Came::PassOn(signal), Route::Guard));
+            return Poll::Ready((SignalEvent::Forward(signal), Route::Guard));
         }
-        for (signal, stream) in &mut self.passed_on {
+        for (signal, stream) in &mut self.forwarded {
             if stream.poll_recv(context).is_ready() {
-                return Poll::Ready((Came::PassOn(*signal), Route::Direct));
+                return Poll::Ready((SignalEvent::Forward(*signal), Route::Direct));
             }
         }
         for (name, stream) in &mut self.job_control {
             if stream.poll_recv(context).is_ready() {
-                return Poll::Ready((Came::JobControl(*name), Route::Direct));
+                return Poll::Ready((SignalEvent::JobControl(*name), Route::Direct));
             }
         }
-        self.child.poll_recv(context).map(|_| (Came::Child, Route::Direct))
+        self.child.poll_recv(context).map(|_| (SignalEvent::Child, Route::Direct))
     }
 
     /// Records the signals that have already arrived.
@@ -227,9 +227,9 @@ impl Signals {
     }
 
     /// Waits for a signal that would have terminated `run`. Cancel-safe.
-    pub(crate) async fn next_passed_on(&mut self) -> Signal {
+    pub(crate) async fn next_terminating(&mut self) -> Signal {
         loop {
-            if let Came::PassOn(signal) = self.next().await
+            if let SignalEvent::Forward(signal) = self.next().await
                 && !HARMLESS.map(Signal::from).contains(&signal)
             {
                 return signal;
@@ -239,7 +239,7 @@ impl Signals {
 
     /// Queues a signal that the guard received, if it is one that `run` forwards.
     pub(super) fn relay(&mut self, number: i32) {
-        if self.passed_on.iter().any(|(signal, _)| signal.0 == number) {
+        if self.forwarded.iter().any(|(signal, _)| signal.0 == number) {
             self.relayed.push_back(Signal(number));
         }
     }

@@ -18,8 +18,8 @@ use nix::sys::signal::{SigSet, Signal};
 use ticketing_program::Escaped;
 
 use super::dispositions::{become_command, set_mask, was_ignored};
-use super::give_back::{put, take};
-use super::lease::Ends;
+use super::lease::Deadlines;
+use super::release::{put, take};
 use super::search::find;
 use super::terminal::Terminal;
 use super::{linux, pipe};
@@ -58,11 +58,11 @@ pub(super) fn launch(
     mut pipe: &PipeWriter,
     command: &[OsString],
     info: &LockInfo<'_>,
-    ends: Ends,
+    deadlines: Deadlines,
     foreground: bool,
 ) -> io::Result<()> {
     let mut fields = Vec::new();
-    put(&mut fields, to_argument(ends.term_at).as_bytes());
+    put(&mut fields, to_argument(deadlines.term_at).as_bytes());
     put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
     for value in [info.key, &info.keys.join(" "), &info.fence.to_string(), &info.valid_until.to_string()] {
         put(&mut fields, value.as_bytes());

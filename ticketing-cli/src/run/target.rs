@@ -7,7 +7,7 @@ use nix::sys::signal::{SIGKILL, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
-use super::lease::Act;
+use super::lease::StopSignal;
 use super::linux::{Handle, Process, ProcessTable};
 
 /// Which processes must exit before the lock is released.
@@ -77,10 +77,10 @@ impl Target {
         _ = kill_process_group(group, signal);
     }
 
-    pub(super) fn apply(&self, act: Act) {
+    pub(super) fn apply(&self, act: StopSignal) {
         match act {
-            Act::Term => self.term(),
-            Act::Kill => self.kill(),
+            StopSignal::Term => self.term(),
+            StopSignal::Kill => self.kill(),
         }
     }
 

@@ -28,19 +28,19 @@ impl Terminal {
     }
 
     /// Returns the foreground process group.
-    pub(crate) fn holder(&self) -> Option<Pid> {
+    pub(crate) fn foreground_group(&self) -> Option<Pid> {
         tcgetpgrp(&self.file).ok()
     }
 
     /// Returns whether `group` is in the foreground.
-    pub(crate) fn is_held_by(&self, group: Pid) -> bool {
-        self.holder() == Some(group)
+    pub(crate) fn is_foreground(&self, group: Pid) -> bool {
+        self.foreground_group() == Some(group)
     }
 
     /// Restores the saved modes, which a killed command could not do itself.
     pub(crate) fn restore(&self) {
         if let Some(modes) = &self.modes {
-            match from_behind(|| tcsetattr(&self.file, SetArg::TCSADRAIN, modes)) {
+            match with_sigttou_blocked(|| tcsetattr(&self.file, SetArg::TCSADRAIN, modes)) {
                 Ok(()) | Err(_) => {}
             }
         }
@@ -53,7 +53,7 @@ impl Terminal {
 
     /// Puts `group` into the foreground. On failure, the group stays in the background.
     pub(crate) fn give(&self, group: Pid) {
-        match from_behind(|| tcsetpgrp(&self.file, group)) {
+        match with_sigttou_blocked(|| tcsetpgrp(&self.file, group)) {
             Ok(()) | Err(_) => {}
         }
     }
@@ -61,7 +61,7 @@ impl Terminal {
 
 /// Runs `act` with SIGTTOU blocked, so that a background process can write to the terminal or change its
 /// settings without being stopped.
-pub(crate) fn from_behind<T>(act: impl FnOnce() -> T) -> T {
+pub(crate) fn with_sigttou_blocked<T>(act: impl FnOnce() -> T) -> T {
     let stop: SigSet = [Signal::SIGTTOU].into_iter().collect();
     let was_blocked = SigSet::thread_get_mask().is_ok_and(|mask| mask.contains(Signal::SIGTTOU));
     let is_blocked = stop.thread_block().is_ok();
@@ -78,7 +78,7 @@ pub(crate) fn from_behind<T>(act: impl FnOnce() -> T) -> T {
 ///
 /// It should not in a pipeline, where a pager or a prompt may need the terminal, nor in a script's background
 /// job, where the script keeps running.
-pub(crate) fn is_for_command() -> bool {
+pub(crate) fn should_start_in_foreground() -> bool {
     let copy = io::stdout().as_fd().try_clone_to_owned();
     let is_piped = copy.and_then(|fd| File::from(fd).metadata()).is_ok_and(|metadata| {
         let kind = metadata.file_type();

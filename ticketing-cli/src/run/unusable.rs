@@ -27,7 +27,7 @@ impl Unusable {
             let all = failures
                 .iter()
                 .filter(|(other, _)| other == address)
-                .all(|(_, failure)| is_lasting(*failure));
+                .all(|(_, failure)| is_persistent(*failure));
             if let (Some(failure), true) =
                 (*failure, all && found.iter().all(|known| known.address != *address))
             {
@@ -64,12 +64,12 @@ impl fmt::Display for Unusable {
 }
 
 /// Returns whether every server's certificate was rejected, so that retrying would not help.
-pub(super) fn is_nobody_to_be_trusted(failures: &Failures) -> bool {
+pub(super) fn are_all_certificates_rejected(failures: &Failures) -> bool {
     let is_refused = |failure| matches!(failure, Some(Failure::Tls(error)) if error.is_about_certificate());
     failures.iter().all(|&(_, failure)| is_refused(failure))
 }
 
-const fn is_lasting(failure: Option<Failure>) -> bool {
+const fn is_persistent(failure: Option<Failure>) -> bool {
     matches!(failure, Some(Failure::Auth | Failure::Tls(_) | Failure::Protocol(_)))
 }
 
@@ -99,10 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_to_be_trusted_when_every_certificate_is_refused() {
-        assert!(is_nobody_to_be_trusted(&failures(&[("a:1", EXPIRED), ("b:2", EXPIRED)])));
+    fn retrying_stops_only_if_every_certificate_is_rejected() {
+        assert!(are_all_certificates_rejected(&failures(&[("a:1", EXPIRED), ("b:2", EXPIRED)])));
         for other in [None, NOT_TLS, Some(Failure::Lost), Some(Failure::Auth)] {
-            assert!(!is_nobody_to_be_trusted(&failures(&[("a:1", EXPIRED), ("b:2", other)])), "{other:?}");
+            assert!(
+                !are_all_certificates_rejected(&failures(&[("a:1", EXPIRED), ("b:2", other)])),
+                "{other:?}"
+            );
         }
     }
 }

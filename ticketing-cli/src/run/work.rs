@@ -16,16 +16,16 @@ use tokio::time::sleep;
 
 use super::dispositions::suspend;
 use super::guard::{Guard, State};
-use super::lease::{Act, Watch};
+use super::lease::{StopSchedule, StopSignal};
 use super::lock::Held;
 use super::reaper::Reaper;
-use super::signals::{self, Came, Hangup, Signals};
+use super::signals::{self, Hangup, SignalEvent, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
 
 /// The delay before resuming a stopped command, which avoids a busy loop if `run`'s own job cannot be
 /// stopped.
-const UNSTOPPED: Duration = Duration::from_millis(50);
+const RESUME_DELAY: Duration = Duration::from_millis(50);
 
 /// The argument of `kill` for the caller's process group.
 const OWN_JOB: Pid = Pid::from_raw(0);
@@ -41,20 +41,20 @@ pub(crate) struct End {
     pub(crate) interrupted: Option<Interrupt>,
     /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
-    pub(crate) others: Others,
+    pub(crate) others: Leftovers,
     /// The command ran as another user, so it could not be signalled.
     pub(crate) out_of_reach: bool,
 }
 
 /// The outcome for the other processes that had to exit with the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Others {
+pub(crate) enum Leftovers {
     /// There were no such processes.
     None,
     /// They have exited.
     Ended,
     /// They belong to another user and were still running when the lease expired.
-    GoOn,
+    StillRunning,
     /// They were killed, but had not exited when the lease expired.
     Dying,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Work<'a> {
     reaper: &'a Reaper,
     held: &'a Held,
     target: Target,
-    watch: Watch,
+    watch: StopSchedule,
     /// The last result of [`Reaper::unrelated`] from before the guard's death.
     unrelated: Vec<Pid>,
     /// The end of the last confirmed lease.
@@ -86,7 +86,7 @@ pub(crate) struct Work<'a> {
     /// The command runs as another user.
     out_of_reach: bool,
     /// `run` received a stop signal and forwarded it to the command.
-    is_stop_passed_on: bool,
+    is_stop_forwarded: bool,
     /// The command was asked to exit.
     was_interrupted: bool,
     hangup: Hangup,
@@ -117,7 +117,7 @@ impl<'a> Work<'a> {
         command: Pid,
         guard: &'a mut Guard,
         reaper: &'a Reaper,
-        watch: Watch,
+        watch: StopSchedule,
         valid_until: Instant,
         held: &'a Held,
         terminal: Option<Terminal>,
@@ -134,7 +134,7 @@ impl<'a> Work<'a> {
             terminal,
             int: None,
             out_of_reach: false,
-            is_stop_passed_on: false,
+            is_stop_forwarded: false,
             was_interrupted: false,
             hangup: Hangup::default(),
             finished: false,
@@ -156,15 +156,15 @@ impl<'a> Work<'a> {
         let interrupted = self.interrupt(status);
         self.was_interrupted |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
         self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
-        let foreground = self.terminal.as_ref().and_then(Terminal::holder);
+        let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
-        signals.leave_stops();
+        signals.restore_job_control();
         let others = self.sweep(signals, warn).await;
         if self.target.scope == Scope::All {
             // A descendant's job may have had the terminal.
             self.take_terminal_back(foreground, status);
         }
-        let lease_over = lease_over || others == Others::GoOn;
+        let lease_over = lease_over || others == Leftovers::StillRunning;
         self.finished = true;
         Ok(End { status, lease_over, interrupted, seen_at, others, out_of_reach: self.out_of_reach })
     }
@@ -192,7 +192,7 @@ impl<'a> Work<'a> {
                 // `run` cannot forward keyboard signals to this command, so let the terminal send them
                 // directly.
                 if let Some(terminal) =
-                    self.terminal.as_ref().filter(|terminal| terminal.is_held_by(getpgrp()))
+                    self.terminal.as_ref().filter(|terminal| terminal.is_foreground(getpgrp()))
                 {
                     terminal.give(self.target.group());
                 }
@@ -208,13 +208,13 @@ impl<'a> Work<'a> {
             self.follow_renewal();
             let now = now();
             if self.held.is_lost() && !mem::replace(&mut is_lost, true) {
-                self.watch.end_now(now);
+                self.watch.stop_now(now);
                 self.guard.stop();
             }
             let act = self.watch.act(now);
             let has_exited = self.target.has_command_exited();
             match act {
-                Some(Act::Term) if guarded => {}
+                Some(StopSignal::Term) if guarded => {}
                 // The command exited by itself, and its status decides what else must exit.
                 Some(_) if has_exited && !was_signalled => {}
                 Some(act) => {
@@ -225,13 +225,13 @@ impl<'a> Work<'a> {
                 None => {}
             }
             // Only the guard can collect the command's status.
-            if state == State::Stopped && (has_exited || act == Some(Act::Kill)) {
+            if state == State::Stopped && (has_exited || act == Some(StopSignal::Kill)) {
                 self.guard.resume();
             }
             match self.next_signal(signals, now).await {
-                Some(Came::PassOn(signal)) => self.pass_on(signal),
-                Some(Came::JobControl(signal)) => self.pass_stop_on(signal),
-                Some(Came::Child) | None => {}
+                Some(SignalEvent::Forward(signal)) => self.forward(signal),
+                Some(SignalEvent::JobControl(signal)) => self.forward_job_control(signal),
+                Some(SignalEvent::Child) | None => {}
             }
         }
     }
@@ -270,11 +270,11 @@ impl<'a> Work<'a> {
 
     /// Waits for a signal. Returns `None` on an event from the guard, or when the deadlines need another
     /// check.
-    async fn next_signal(&self, signals: &mut Signals, now: Instant) -> Option<Came> {
+    async fn next_signal(&self, signals: &mut Signals, now: Instant) -> Option<SignalEvent> {
         tokio::select! {
-            came = signals.next() => Some(came),
+            event = signals.next() => Some(event),
             () = self.guard.changed() => None,
-            () = sleep(self.watch.nap(now)) => None,
+            () = sleep(self.watch.sleep_interval(now)) => None,
         }
     }
 
@@ -284,7 +284,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn pass_on(&mut self, signal: signals::Signal) {
+    fn forward(&mut self, signal: signals::Signal) {
         if signal == signals::Signal::INT {
             self.int = Some(self.origin());
         }
@@ -311,20 +311,20 @@ impl<'a> Work<'a> {
     }
 
     /// Handles a job control signal that `run` received.
-    fn pass_stop_on(&mut self, signal: Signal) {
+    fn forward_job_control(&mut self, signal: Signal) {
         let Some(terminal) = &self.terminal else {
             // Without a terminal, these signals come from `kill`. Some servers use them as commands.
-            self.is_stop_passed_on = signal != Signal::SIGCONT;
+            self.is_stop_forwarded = signal != Signal::SIGCONT;
             return self.send(signal);
         };
         // `follow_stop` resumes the command, after it has handed over the terminal.
         if signal == Signal::SIGCONT {
             return;
         }
-        let has_command_terminal = terminal.is_held_by(self.target.group());
-        if signal == Signal::SIGTSTP || !(has_command_terminal || terminal.is_held_by(getpgrp())) {
+        let has_command_terminal = terminal.is_foreground(self.target.group());
+        if signal == Signal::SIGTSTP || !(has_command_terminal || terminal.is_foreground(getpgrp())) {
             // `follow_stop` suspends `run` once the command has stopped.
-            self.is_stop_passed_on = true;
+            self.is_stop_forwarded = true;
             self.send(Signal::SIGTSTP);
             return;
         }
@@ -333,36 +333,36 @@ impl<'a> Work<'a> {
         if has_command_terminal {
             terminal.take();
         }
-        let_job_go_on();
+        resume_own_job();
     }
 
     /// Mirrors a stop of the command by suspending `run`'s own job, so that the shell notices. Resumes the
     /// command when the shell resumes the job.
     async fn follow_stop(&mut self, signal: Signal) {
         let Some(terminal) = &self.terminal else {
-            if mem::take(&mut self.is_stop_passed_on) {
+            if mem::take(&mut self.is_stop_forwarded) {
                 // The SIGCONT that resumes `run` is forwarded too.
                 _ = suspend(getpid());
             }
             return;
         };
-        let had_terminal = terminal.is_held_by(self.target.group());
+        let had_terminal = terminal.is_foreground(self.target.group());
         let wants_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
-        let is_told = mem::take(&mut self.is_stop_passed_on) || had_terminal;
+        let is_told = mem::take(&mut self.is_stop_forwarded) || had_terminal;
         if signal == Signal::SIGSTOP && !is_told {
             // Whoever sent this SIGSTOP will also resume the command. After Ctrl-Z, however, some programs
             // send SIGSTOP to themselves, and that does stop the job.
             return;
         }
-        if !(wants_terminal && terminal.is_held_by(getpgrp())) {
+        if !(wants_terminal && terminal.is_foreground(getpgrp())) {
             if had_terminal {
                 terminal.take();
             }
             match suspend(OWN_JOB) {
-                Ok(()) | Err(_) => sleep(UNSTOPPED).await,
+                Ok(()) | Err(_) => sleep(RESUME_DELAY).await,
             }
         }
-        if (had_terminal || wants_terminal) && terminal.is_held_by(getpgrp()) {
+        if (had_terminal || wants_terminal) && terminal.is_foreground(getpgrp()) {
             terminal.give(self.target.group());
         }
         self.send(Signal::SIGCONT);
@@ -371,7 +371,7 @@ impl<'a> Work<'a> {
     /// Returns the origin of a SIGINT that `run` has just received.
     fn origin(&self) -> Origin {
         match &self.terminal {
-            Some(terminal) if terminal.is_held_by(getpgrp()) => Origin::Keyboard,
+            Some(terminal) if terminal.is_foreground(getpgrp()) => Origin::Keyboard,
             _ => Origin::Elsewhere,
         }
     }
@@ -384,30 +384,32 @@ impl<'a> Work<'a> {
         match self.int {
             Some(Origin::Keyboard) => Some(Interrupt::OfJob),
             Some(Origin::Elsewhere) => None,
-            None => self.terminal.as_ref()?.is_held_by(self.target.group()).then_some(Interrupt::OfCommand),
+            None => {
+                self.terminal.as_ref()?.is_foreground(self.target.group()).then_some(Interrupt::OfCommand)
+            }
         }
     }
 
     /// Takes the terminal back if `foreground` still has it and is the command's group, or one that is gone.
     fn take_terminal_back(&self, foreground: Option<Pid>, status: ExitStatus) {
         if let Some((terminal, group)) = self.terminal.as_ref().zip(foreground)
-            && terminal.is_held_by(group)
+            && terminal.is_foreground(group)
             && ([self.target.group(), self.target.command()].contains(&group) || is_gone(group))
         {
             terminal.take();
             if status.signal().is_some() {
                 terminal.restore();
             }
-            let_job_go_on();
+            resume_own_job();
         }
     }
 
     /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
     /// because a killed process can take time to die.
-    async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Others {
+    async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Leftovers {
         let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
         let mut has_warned = false;
-        self.watch.end_now(now());
+        self.watch.stop_now(now());
         // With `hidepid`, only the guard can list its children.
         self.guard.stop();
         loop {
@@ -416,22 +418,24 @@ impl<'a> Work<'a> {
                 self.guard.resume();
             }
             if self.target.confirm_finished(self.guard.observed.is_childless) {
-                return if has_others { Others::Ended } else { Others::None };
+                return if has_others { Leftovers::Ended } else { Leftovers::None };
             }
             let now = now();
-            if let Some(act) = self.watch.act(now).filter(|&act| act == Act::Kill || state == State::Dead) {
+            if let Some(act) =
+                self.watch.act(now).filter(|&act| act == StopSignal::Kill || state == State::Dead)
+            {
                 self.target.apply(act);
             }
             if self.watch.is_kill_overdue(now) {
-                let goes_on = self.target.has_others_out_of_reach();
-                if goes_on && !mem::replace(&mut has_warned, true) {
+                let is_still_running = self.target.has_others_out_of_reach();
+                if is_still_running && !mem::replace(&mut has_warned, true) {
                     warn(
                         "cannot stop leftover processes owned by another user; holding the lock until \
                          they exit or the lease expires",
                     );
                 }
                 if now >= self.valid_until {
-                    return if goes_on { Others::GoOn } else { Others::Dying };
+                    return if is_still_running { Leftovers::StillRunning } else { Leftovers::Dying };
                 }
             }
             // No command is left to forward signals to, so they are only recorded.
@@ -441,6 +445,6 @@ impl<'a> Work<'a> {
 }
 
 /// Resumes the processes in `run`'s job that were stopped for accessing the terminal.
-fn let_job_go_on() {
+fn resume_own_job() {
     _ = kill(OWN_JOB, Signal::SIGCONT);
 }

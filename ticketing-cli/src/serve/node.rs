@@ -25,11 +25,11 @@ use tracing::{error, info, warn};
 
 use super::http::{self, LocalBackend};
 use super::reload::Hooks;
-use super::{tunnels, until_the_end};
+use super::{serve_until_shutdown, tunnels};
 use crate::exit::{self, Failure};
 
 /// How long shutdown waits for the Raft log to be flushed. A hung disk would otherwise block it forever.
-const STOP: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on concurrent `/api/cluster` requests, each of which opens peer connections.
 const CLUSTER_REQUESTS: usize = 4;
 /// Descriptors for Raft log segments and snapshots.
@@ -42,7 +42,7 @@ const PEER_DESCRIPTORS: usize = 5;
 const FORWARDING_DESCRIPTORS: usize = 64;
 
 /// The validated configuration of this node and its cluster.
-pub(super) struct Place {
+pub(super) struct NodeSetup {
     cluster: ClusterConfig,
     /// The cluster file.
     path: PathBuf,
@@ -57,7 +57,7 @@ pub(super) struct Place {
     refusal: Option<String>,
 }
 
-impl Place {
+impl NodeSetup {
     /// Reads the cluster file and finds `node` by its id or peer address. Adds warnings to `settings`. The
     /// Raft log is stored in the state directory.
     pub(super) fn read(
@@ -72,7 +72,7 @@ impl Place {
         let Some(node) = cluster.nodes.iter().find(is_named).cloned() else {
             return Err(wrong(format!("--node {node:?} matches no `id` or `peer` in the file")));
         };
-        check_wires(&cluster, settings).map_err(wrong)?;
+        check_protocols(&cluster, settings).map_err(wrong)?;
         let is_open = matches!(cluster.security, Security::Secret(_)) && !cluster.unencrypted_network;
         if let Some(address) = listen_peers.filter(|address| is_open && !address.ip().is_loopback()) {
             return Err(wrong(format!(
@@ -84,7 +84,7 @@ impl Place {
             .state_dir
             .clone()
             .ok_or_else(|| Failure::usage("a cluster node requires --state-dir for its Raft log"))?;
-        let Loaded { certificate_end, mut refusal, warnings, .. } = judge(&cluster.security_files)?;
+        let Loaded { certificate_end, mut refusal, warnings, .. } = validate(&cluster.security_files)?;
         settings.loaded.warnings.extend(warnings);
         settings.loaded.warnings.extend(secrets::extra_warnings(&cluster)?);
         if let (Security::Tls(tls), SecurityFiles::Tls { certificate, .. }) =
@@ -129,7 +129,7 @@ impl Place {
             )),
         }
         settings.check_node_files()?;
-        Node::check(&self.config(None)).map_err(not_started)
+        Node::check(&self.config(None)).map_err(start_failure)
     }
 
     /// Validates the bind addresses, for both `--check-config` and the start.
@@ -153,7 +153,7 @@ impl Place {
     }
 
     /// Warns if the node's hostname resolves to loopback, which other hosts cannot reach. Blocks on DNS.
-    fn warn_of_loopback(&self, settings: &Settings) {
+    fn warn_if_loopback(&self, settings: &Settings) {
         let clients = (&self.node.client, settings.is_listen_given, "--listen");
         let peers = (&self.node.peer, self.listen_peers.is_some(), "--listen-peers");
         for (name, _, option) in [clients, peers].into_iter().filter(|&(_, is_given, _)| !is_given) {
@@ -172,7 +172,7 @@ impl Place {
     }
 }
 
-fn not_started(error: StartError) -> Failure {
+fn start_failure(error: StartError) -> Failure {
     match &error {
         // The directory belongs to another node, so a restart would not help.
         StartError::Storage(storage) if storage.kind() == io::ErrorKind::InvalidInput => {
@@ -183,7 +183,7 @@ fn not_started(error: StartError) -> Failure {
 }
 
 /// Validates the peer secret or certificate with the same checks as client credentials.
-fn judge(files: &SecurityFiles) -> Result<Loaded, Failure> {
+fn validate(files: &SecurityFiles) -> Result<Loaded, Failure> {
     let credentials = match files.clone() {
         SecurityFiles::Secret(path) => Credentials::new(SecretSource::File(path), None, None)?,
         SecurityFiles::Tls { certificate, key } if cfg!(feature = "tls") => {
@@ -195,7 +195,7 @@ fn judge(files: &SecurityFiles) -> Result<Loaded, Failure> {
 }
 
 /// Checks that the cluster file supports redirects for every protocol that the node listens on.
-fn check_wires(cluster: &ClusterConfig, settings: &Settings) -> Result<(), String> {
+fn check_protocols(cluster: &ClusterConfig, settings: &Settings) -> Result<(), String> {
     let listens = |wire| settings.listen_over.iter().any(|&(other, _)| other == wire);
     let count = cluster.nodes.len();
     if listens(Wire::V3) && count != 3 && count != 5 {
@@ -215,41 +215,41 @@ pub(super) async fn serve(
     http: &HttpSettings,
     log: &LogHandle,
     mut hooks: Hooks,
-    place: Place,
+    setup: NodeSetup,
     runtime: &Handle,
 ) -> Result<u8, Failure> {
-    let id = place.node.id;
+    let id = setup.node.id;
     let system = |error: &dyn std::fmt::Display| Failure::new(exit::SYSTEM, error);
-    let client = place.node.client.clone();
-    let listen = place.listen(settings).map_err(|error| {
+    let client = setup.node.client.clone();
+    let listen = setup.listen(settings).map_err(|error| {
         system(&format_args!("failed to resolve client address {client}: {error}; fix it or set --listen"))
     })?;
-    place.check_listen(settings, http, &listen)?;
-    place.warn_of_loopback(settings);
-    if let Some(refusal) = &place.refusal {
+    setup.check_listen(settings, http, &listen)?;
+    setup.warn_if_loopback(settings);
+    if let Some(refusal) = &setup.refusal {
         error!(error = %refusal, "peers will reject this node's certificate");
     }
     // Keep `start` alive while the node runs: its lock keeps a standalone server out of the state directory.
     let start = settings.node_start()?;
     let mut server_config = settings.node_server_config()?;
     let listens_v3 = settings.listen_over.iter().any(|&(wire, _)| wire == Wire::V3);
-    let v3_fingerprint = listens_v3.then(|| hexadecimal(&place.cluster.fingerprint()));
-    server_config.wires.nodes = Some(place.cluster.known_to_clients());
+    let v3_fingerprint = listens_v3.then(|| hexadecimal(&setup.cluster.fingerprint()));
+    server_config.wires.nodes = Some(setup.cluster.known_to_clients());
     // Separate clusters often have the same name, so the id also depends on their addresses.
-    let cluster_id = format!("{}-{}", place.cluster.name, hexadecimal(&place.cluster.fingerprint()[..4]));
+    let cluster_id = format!("{}-{}", setup.cluster.name, hexadecimal(&setup.cluster.fingerprint()[..4]));
     hooks.add_metrics(move |page| {
         let help = "Always 1, labeled with the cluster's name and a hash of its client addresses.";
         page.gauges("ticketing_cluster_info", help, "cluster_id", [(&cluster_id, 1)]);
     });
-    let certificate_end = place.certificate_end;
-    let reloaded_file = matches!(place.cluster.security, Security::Secret(_)).then(|| place.path.clone());
-    let mut config = place.config(start.first_token);
+    let certificate_end = setup.certificate_end;
+    let reloaded_file = matches!(setup.cluster.security, Security::Secret(_)).then(|| setup.path.clone());
+    let mut config = setup.config(start.first_token);
     config.least_token = start.least_token;
     config.earlier_leases = start.earlier_leases;
     let bound = ClusterServer::bind_node(listen.as_slice(), server_config, &client).await;
     let (server, lead) = bound.map_err(|error| system(&error))?;
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;
-    let node = node.map_err(not_started)?;
+    let node = node.map_err(start_failure)?;
     // The server may accept a connection before `drive` first runs.
     lead.offer_extension(node.offers_extension());
     if let Some(path) = reloaded_file {
@@ -260,14 +260,14 @@ pub(super) async fn serve(
 
     let (handle, role) = (server.handle(), node.role());
     let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
-    let shown = Arc::new(Shown {
+    let view = Arc::new(AdminView {
         node: node.handle(),
         runtime: runtime.clone(),
         requests: Arc::new(Semaphore::new(CLUSTER_REQUESTS)),
         v3_fingerprint,
         certificate_end,
     });
-    hooks.node = Some(shown);
+    hooks.node = Some(view);
     tunnels::attach(node.handle(), &handle, &lead);
     http::start(http, settings, LocalBackend::for_node(handle.clone(), node.handle()), &mut hooks)?;
     let (leave, leaves) = oneshot::channel::<()>();
@@ -279,7 +279,7 @@ pub(super) async fn serve(
                 error!(%why, "the node has stopped; shutting down the server");
                 handle.shut_down();
             }
-            if timeout(STOP, node.stop()).await.is_err() {
+            if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
                 warn!("timed out flushing the Raft log; exiting anyway");
             }
             driven
@@ -297,11 +297,13 @@ pub(super) async fn serve(
         }
     });
     let mut driven = None;
-    let hand_over = async || {
+    let transfer_leadership = async || {
         leave.send(()).ok();
         driven = Some((&mut driving).await);
     };
-    let code = until_the_end(settings, log, &handle, hooks, &ready, server.serve(), hand_over).await?;
+    let code =
+        serve_until_shutdown(settings, log, &handle, hooks, &ready, server.serve(), transfer_leadership)
+            .await?;
     if code != 0 {
         // A second signal asked for an immediate exit, so do not wait for the node.
         return Ok(code);
@@ -320,7 +322,7 @@ pub(super) async fn serve(
 }
 
 /// Exposes the node to the admin API.
-struct Shown {
+struct AdminView {
     node: NodeHandle,
     /// The node's runtime. The admin API runs on a different one.
     runtime: Handle,
@@ -332,7 +334,7 @@ struct Shown {
     certificate_end: Option<u64>,
 }
 
-impl Shown {
+impl AdminView {
     fn ask<T: Send + 'static>(
         &self,
         question: impl Future<Output = Result<T, NotDone>> + Send + 'static,
@@ -350,13 +352,13 @@ impl Shown {
     }
 }
 
-impl Clustered for Shown {
+impl Clustered for AdminView {
     fn look(&self) -> Option<NodeView> {
         let status = self.node.status()?;
         let others = status.members.iter().filter(|member| member.id != status.id);
         let others = others.filter_map(|member| Some((member.id, member.lag?, member.silent_for))).collect();
         let certificate_end = self.certificate_end;
-        Some(NodeView { status: shown(&status), writes: status.writes, others, certificate_end })
+        Some(NodeView { status: node_status(&status), writes: status.writes, others, certificate_end })
     }
 
     fn diagnostics(&self) -> Option<Diagnostics> {
@@ -400,7 +402,7 @@ impl Clustered for Shown {
     }
 }
 
-fn shown(status: &Status) -> NodeStatus {
+fn node_status(status: &Status) -> NodeStatus {
     NodeStatus {
         id: status.id,
         is_ready: status.is_ready,

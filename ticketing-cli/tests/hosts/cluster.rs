@@ -12,9 +12,9 @@ use tempfile::TempDir;
 use crate::docker::{Host, Network, image};
 
 /// The timeout for expected events, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of nodes.
-const MOST: usize = 6;
+const MAX_NODES: usize = 6;
 /// The uid that the image runs as.
 const USER: u32 = 65532;
 /// The directory of the cluster file in each container.
@@ -22,13 +22,13 @@ const CONFIG: &str = "/etc/ticketing";
 const STATE: &str = "/var/lib/ticketing";
 
 /// Polls until the closure returns a value. Panics on timeout.
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn eventually<T>(what: &str, mut inspect: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(seen) = look() {
+        if let Some(seen) = inspect() {
             return seen;
         }
-        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        assert!(start.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}");
         sleep(Duration::from_millis(50));
     }
 }
@@ -39,7 +39,7 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     directory: TempDir,
     image: String,
-    founders: usize,
+    initial_nodes: usize,
 }
 
 impl Cluster {
@@ -50,20 +50,20 @@ impl Cluster {
 
     /// Starts the nodes of a prepared cluster.
     pub(crate) fn run(mut self) -> Self {
-        self.nodes = (1..=self.founders).map(|id| self.host(id)).collect();
-        self.is_whole();
+        self.nodes = (1..=self.initial_nodes).map(|id| self.host(id)).collect();
+        self.wait_until_ready();
         self
     }
 
     /// Prepares the network and files without starting any node.
-    pub(crate) fn prepare(founders: usize) -> Self {
+    pub(crate) fn prepare(initial_nodes: usize) -> Self {
         let image = image().unwrap_or_else(|error| panic!("{error}"));
         let directory = tempfile::tempdir().expect("a directory");
-        let cluster = Self { nodes: Vec::new(), network: Network::new(), directory, image, founders };
+        let cluster = Self { nodes: Vec::new(), network: Network::new(), directory, image, initial_nodes };
         let config = cluster.config();
         fs::create_dir(&config).expect("a directory");
         fs::write(config.join("peers.secret"), "a secret of the tests\n").expect("a file");
-        cluster.list(founders);
+        cluster.list(initial_nodes);
         cluster
     }
 
@@ -87,7 +87,7 @@ impl Cluster {
         let disk = self.directory.path().join(format!("disk{id}"));
         if !disk.exists() {
             fs::create_dir(&disk).expect("a directory");
-            chown(&disk, Some(USER), Some(USER)).expect("root may");
+            chown(&disk, Some(USER), Some(USER)).expect("root can chown");
         }
         disk
     }
@@ -111,12 +111,12 @@ impl Cluster {
     }
 
     /// Waits until every node is ready.
-    pub(crate) fn is_whole(&self) {
-        self.are_ready(&self.others(usize::MAX));
+    pub(crate) fn wait_until_ready(&self) {
+        self.wait_for_nodes(&self.others(usize::MAX));
     }
 
     /// Waits until the given nodes are ready.
-    pub(crate) fn are_ready(&self, nodes: &[usize]) {
+    pub(crate) fn wait_for_nodes(&self, nodes: &[usize]) {
         for &node in nodes {
             eventually("the nodes are ready", || self.nodes[node].run(&["status"]).ok());
         }
@@ -124,7 +124,7 @@ impl Cluster {
 
     /// Returns the client addresses of all current and future nodes (`CL-19`).
     pub(crate) fn addresses(&self) -> String {
-        (1..=MOST).map(|id| format!("node{id}:5225")).collect::<Vec<_>>().join(",")
+        (1..=MAX_NODES).map(|id| format!("node{id}:5225")).collect::<Vec<_>>().join(",")
     }
 
     /// Waits for a leader and returns its index. No node may be paused.
@@ -161,13 +161,13 @@ impl Load {
     pub(crate) fn lock(&self, cluster: &Cluster, name: &str) -> u64 {
         let (addresses, mut tries) = (cluster.addresses(), 0);
         // A brief loss of quorum can leave an acquire indeterminate, so each attempt uses a new key.
-        let said = eventually(name, || {
+        let output = eventually(name, || {
             tries += 1;
             let key = format!("{name}-{tries}");
             let acquire = ["acquire", "--server", &addresses, "--wait", "60", "--lease", "120", &key];
             self.0.run(&acquire).inspect_err(|error| println!("{error}")).ok()
         });
-        said.split_whitespace().next().and_then(|token| token.parse().ok()).expect("a token")
+        output.split_whitespace().next().and_then(|token| token.parse().ok()).expect("a token")
     }
 
     /// Runs a short job in the clients' container. Panics if the lock is not granted within 10 s.
@@ -184,8 +184,13 @@ impl Load {
             self.0.signal("INT");
         }
         let code = self.0.wait();
-        assert!([0, 130].contains(&code), "the clients ended with {code}: {}{}", self.0.said(), self.0.log());
-        let report: Value = serde_json::from_str(&self.0.said()).expect("a report");
+        assert!(
+            [0, 130].contains(&code),
+            "the clients ended with {code}: {}{}",
+            self.0.stdout(),
+            self.0.log()
+        );
+        let report: Value = serde_json::from_str(&self.0.stdout()).expect("a report");
         assert!(report["operations"].as_u64() > Some(0), "{report}");
         println!("{} operations, errors {}", report["operations"], report["errors"]);
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const PREFIX: &str = "ticketing-test-";
 
 /// Runs a program and returns its stdout, or its stderr if it fails.
-fn say(program: &str, arguments: &[&str]) -> Result<String, String> {
+fn run_program(program: &str, arguments: &[&str]) -> Result<String, String> {
     // The Docker client has no timeout of its own.
     let mut command = Command::new("timeout");
     let output =
@@ -22,7 +22,7 @@ fn say(program: &str, arguments: &[&str]) -> Result<String, String> {
 }
 
 pub(crate) fn docker(arguments: &[&str]) -> Result<String, String> {
-    say("docker", arguments)
+    run_program("docker", arguments)
 }
 
 /// Returns the image to test, or the reason why containers cannot be used.
@@ -33,12 +33,12 @@ pub(crate) fn image() -> Result<String, String> {
     if !rustix::process::geteuid().is_root() {
         return Err("only root can cut hosts off from each other".to_owned());
     }
-    remove_left_behind();
+    remove_stale();
     Ok(image)
 }
 
 /// Removes the containers and networks of tests that were killed.
-fn remove_left_behind() {
+fn remove_stale() {
     let filter = format!("name={PREFIX}");
     let is_over = |name: &&str| {
         let number = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next());
@@ -97,12 +97,12 @@ impl Host {
     }
 
     /// Returns the output of `docker inspect` for a format string.
-    fn look(&self, what: &str) -> String {
+    fn inspect(&self, what: &str) -> String {
         docker(&["inspect", "--format", what, &self.name]).expect("the host is there")
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.look("{{.State.Running}}") == "true"
+        self.inspect("{{.State.Running}}") == "true"
     }
 
     pub(crate) fn signal(&self, signal: &str) {
@@ -121,7 +121,7 @@ impl Host {
     }
 
     /// Restarts the container with its existing volumes.
-    pub(crate) fn start_again(&self) {
+    pub(crate) fn restart(&self) {
         docker(&["start", &self.name]).expect("it starts");
     }
 
@@ -131,7 +131,7 @@ impl Host {
     }
 
     /// Returns the container's stdout.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn stdout(&self) -> String {
         docker(&["logs", &self.name]).expect("a log")
     }
 
@@ -142,44 +142,44 @@ impl Host {
     }
 
     /// Silently drops all packets from `other`.
-    pub(crate) fn ignore(&self, other: &Self) {
+    pub(crate) fn drop_packets_from(&self, other: &Self) {
         self.firewall(&["--append", "INPUT", "--source", &other.address(), "--jump", "DROP"]);
     }
 
     /// Resets all connections from `other`.
-    pub(crate) fn refuse(&self, other: &Self) {
+    pub(crate) fn reset_connections_from(&self, other: &Self) {
         let reset = ["--protocol", "tcp", "--jump", "REJECT", "--reject-with", "tcp-reset"];
         self.firewall(&[&["--append", "INPUT", "--source", &other.address()][..], &reset].concat());
     }
 
     /// Drops one in `packets` incoming packets at random.
-    pub(crate) fn lose_one_of(&self, packets: u32) {
+    pub(crate) fn drop_one_in(&self, packets: u32) {
         let share = (1.0 / f64::from(packets)).to_string();
         let chance = ["--match", "statistic", "--mode", "random", "--probability", &share];
         self.firewall(&[&["--append", "INPUT"][..], &chance, &["--jump", "DROP"]].concat());
     }
 
     fn address(&self) -> String {
-        self.look("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}")
+        self.inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}")
     }
 
     /// Removes all firewall rules.
-    pub(crate) fn ignore_nobody(&self) {
+    pub(crate) fn clear_firewall(&self) {
         self.firewall(&["--flush", "INPUT"]);
     }
 
     fn firewall(&self, rule: &[&str]) {
-        let network = format!("--net=/proc/{}/ns/net", self.look("{{.State.Pid}}"));
-        say("nsenter", &[&[&network, "iptables", "--wait"], rule].concat()).expect("a rule");
+        let network = format!("--net=/proc/{}/ns/net", self.inspect("{{.State.Pid}}"));
+        run_program("nsenter", &[&[&network, "iptables", "--wait"], rule].concat()).expect("a rule");
     }
 
     /// Connects the container to its network, or disconnects it.
-    pub(crate) fn plug(&self, Network(network): &Network, name: &str, is_in: bool) {
-        let arguments = match is_in {
+    pub(crate) fn set_connected(&self, Network(network): &Network, name: &str, is_connected: bool) {
+        let arguments = match is_connected {
             true => &["network", "connect", "--alias", name, network, &self.name][..],
             false => &["network", "disconnect", network, &self.name],
         };
-        docker(arguments).expect("a cable");
+        docker(arguments).expect("the network change succeeds");
     }
 }
 

@@ -5,6 +5,6 @@
 mod cluster;
 mod disks;
 mod docker;
-mod losses;
+mod failures;
 mod members;
 mod partitions;

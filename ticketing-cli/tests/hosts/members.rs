@@ -13,7 +13,7 @@ impl Cluster {
     }
 
     /// Starts a new node and returns its id.
-    fn newcomer(&mut self) -> String {
+    fn start_new_node(&mut self) -> String {
         let id = self.nodes.len() + 1;
         self.list(id);
         self.nodes.push(self.host(id));
@@ -23,11 +23,11 @@ impl Cluster {
 
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_cluster_grows_to_five_nodes_outlives_two_of_them_and_replaces_one() {
+fn a_cluster_grows_to_five_nodes_survives_two_failures_and_replaces_a_node() {
     let mut cluster = Cluster::start(3);
     let load = cluster.load(600);
     for _ in 0..2 {
-        let id = cluster.newcomer();
+        let id = cluster.start_new_node();
         cluster.change(0, &["add", &id, &format!("node{id}:5301")]);
         cluster.change(0, &["promote", &id]);
     }
@@ -43,10 +43,10 @@ fn a_cluster_grows_to_five_nodes_outlives_two_of_them_and_replaces_one() {
     let second = load.lock(&cluster, "three-of-five");
     assert!(second > first, "{second} after {first}");
 
-    let id = cluster.newcomer();
+    let id = cluster.start_new_node();
     cluster.change(left[0], &["replace", &(lost + 1).to_string(), &id, &format!("node{id}:5301")]);
-    cluster.nodes[leader].start_again();
-    cluster.are_ready(&[left, &[leader, 5]].concat());
+    cluster.nodes[leader].restart();
+    cluster.wait_for_nodes(&[left, &[leader, 5]].concat());
     let third = load.lock(&cluster, "five-again");
     assert!(third > second, "{third} after {second}");
     load.end();

@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(8);
 
 /// Partitions the leader from its peers, checks that it is replaced, and heals the partition. Clients can
 /// still reach the old leader.
-fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
+fn partition_leader(cut: impl Fn(&Cluster, usize, usize)) {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
@@ -25,49 +25,49 @@ fn without_their_leader(cut: impl Fn(&Cluster, usize, usize)) {
     // The old leader rejects clients, which then find the new one (`CL-12`).
     let second = load.lock(&cluster, "later");
     assert!(second > first, "{second} after {first}");
-    cluster.nodes.iter().for_each(Host::ignore_nobody);
-    cluster.is_whole();
+    cluster.nodes.iter().for_each(Host::clear_firewall);
+    cluster.wait_until_ready();
     load.end();
 }
 
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_leader_that_no_other_node_hears_or_reaches_is_replaced() {
-    without_their_leader(|cluster, leader, other| {
-        cluster.nodes[leader].ignore(&cluster.nodes[other]);
-        cluster.nodes[other].ignore(&cluster.nodes[leader]);
+fn a_fully_partitioned_leader_is_replaced() {
+    partition_leader(|cluster, leader, other| {
+        cluster.nodes[leader].drop_packets_from(&cluster.nodes[other]);
+        cluster.nodes[other].drop_packets_from(&cluster.nodes[leader]);
     });
 }
 
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_leader_that_no_other_node_hears_is_replaced() {
-    without_their_leader(|cluster, leader, other| cluster.nodes[other].ignore(&cluster.nodes[leader]));
+fn a_leader_that_cannot_send_is_replaced() {
+    partition_leader(|cluster, leader, other| cluster.nodes[other].drop_packets_from(&cluster.nodes[leader]));
 }
 
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_leader_that_hears_no_other_node_is_replaced() {
-    without_their_leader(|cluster, leader, other| cluster.nodes[leader].ignore(&cluster.nodes[other]));
+fn a_leader_that_cannot_receive_is_replaced() {
+    partition_leader(|cluster, leader, other| cluster.nodes[leader].drop_packets_from(&cluster.nodes[other]));
 }
 
 /// A node that alone loses contact with the leader must not depose it, whether its connections are reset or
 /// go silent.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
+fn a_partial_partition_does_not_change_the_leader() {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
     let cut_off = cluster.others(leader)[0];
-    cluster.nodes[leader].refuse(&cluster.nodes[cut_off]);
-    cluster.nodes[cut_off].refuse(&cluster.nodes[leader]);
+    cluster.nodes[leader].reset_connections_from(&cluster.nodes[cut_off]);
+    cluster.nodes[cut_off].reset_connections_from(&cluster.nodes[leader]);
     let mut last = 0;
     for time in 1..=10 {
         if time == 4 {
-            cluster.nodes.iter().for_each(Host::ignore_nobody);
-            cluster.nodes[leader].ignore(&cluster.nodes[cut_off]);
-            cluster.nodes[cut_off].ignore(&cluster.nodes[leader]);
+            cluster.nodes.iter().for_each(Host::clear_firewall);
+            cluster.nodes[leader].drop_packets_from(&cluster.nodes[cut_off]);
+            cluster.nodes[cut_off].drop_packets_from(&cluster.nodes[leader]);
         }
         let token = load.lock(&cluster, &format!("through-the-third-{time}"));
         assert!(token > last, "{token} after {last}");
@@ -75,18 +75,18 @@ fn two_nodes_that_only_the_third_one_hears_leave_the_lead_where_it_is() {
         sleep(Duration::from_secs(1));
     }
     assert_eq!(cluster.leader(), leader);
-    cluster.nodes.iter().for_each(Host::ignore_nobody);
-    cluster.is_whole();
+    cluster.nodes.iter().for_each(Host::clear_firewall);
+    cluster.wait_until_ready();
     load.end();
 }
 
 /// Retransmissions delay all later data on the connection.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
+fn the_cluster_stays_safe_and_available_under_packet_loss() {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
-    cluster.nodes.iter().for_each(|node| node.lose_one_of(30));
+    cluster.nodes.iter().for_each(|node| node.drop_one_in(30));
     let mut last = 0;
     for time in 1..=10 {
         let token = load.lock(&cluster, &format!("in-spite-of-it-{time}"));
@@ -94,24 +94,24 @@ fn a_network_that_loses_packets_takes_no_lock_and_no_node() {
         last = token;
     }
     sleep(LONG);
-    cluster.is_whole();
+    cluster.wait_until_ready();
     load.end();
 }
 
 /// The leader is cut off from its clients too.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_leader_whose_cable_is_out_is_replaced_and_comes_back() {
+fn a_disconnected_leader_is_replaced_and_rejoins() {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
     let leader = cluster.leader();
     let name = format!("node{}", leader + 1);
-    cluster.nodes[leader].plug(&cluster.network, &name, false);
+    cluster.nodes[leader].set_connected(&cluster.network, &name, false);
     cluster.leader_among(&cluster.others(leader));
     let first = load.lock(&cluster, "between");
     sleep(LONG);
-    cluster.nodes[leader].plug(&cluster.network, &name, true);
-    cluster.is_whole();
+    cluster.nodes[leader].set_connected(&cluster.network, &name, true);
+    cluster.wait_until_ready();
     let second = load.lock(&cluster, "after-it");
     assert!(second > first, "{second} after {first}");
     load.end();

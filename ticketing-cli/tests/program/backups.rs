@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use ticketing_program::Settings;
 
 use crate::input::{assert_exit, check_config};
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::restarts::{end, refusal, take};
 use crate::serve::single_node;
 use crate::support::{Evidence, Server, Wire, eventually, stderr, ticketing};
@@ -70,11 +70,11 @@ fn a_restored_backup_is_quarantined_across_restarts_and_failed_starts() {
     let failed = ticketing("serve").args(["--state-dir", &state, "--listen", &taken]).output();
     assert_exit(&failed.expect("it starts"), 71, &taken);
 
-    let operated = Operated::start(&["--state-dir", &state]);
-    eventually("a warning", || operated.evidence.read("log").contains("is a copy"));
-    assert_eq!(refusal(&operated.server).as_deref(), Some("not_active"));
+    let fixture = AdminServer::start(&["--state-dir", &state]);
+    eventually("a warning", || fixture.evidence.read("log").contains("is a copy"));
+    assert_eq!(refusal(&fixture.server).as_deref(), Some("not_active"));
     assert!(evidence.read("state/tokens").contains("leases up to 250 s"));
-    drop(operated);
+    drop(fixture);
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let server = Server::with(&["--state-dir", &state]);
         assert_eq!(refusal(&server).as_deref(), Some("not_active"));

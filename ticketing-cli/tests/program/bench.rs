@@ -24,7 +24,7 @@ fn report(output: &Output) -> Value {
 }
 
 /// Starts a faulty server that grants every acquire, with tokens from `next`.
-fn planted(next: impl FnMut() -> u64 + Send + 'static) -> String {
+fn faulty_server(next: impl FnMut() -> u64 + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let next = Arc::new(Mutex::new(next));
@@ -66,7 +66,7 @@ fn rising(from: u64) -> impl FnMut() -> u64 {
 }
 
 #[test]
-fn a_server_that_locks_passes_under_contention() {
+fn a_correct_server_passes_under_contention() {
     let server = Server::start();
     let evidence = Evidence::new();
     let plot = evidence.text("plot.svg");
@@ -93,18 +93,18 @@ fn a_server_that_locks_passes_under_contention() {
 }
 
 #[test]
-fn a_key_that_is_held_twice_is_seen() {
+fn a_double_hold_is_detected() {
     let output =
-        bench(&planted(rising(40)), &["-d", "60", "-c", "2", "-W", "1", "--keys", "1", "--hold", "5"]);
+        bench(&faulty_server(rising(40)), &["-d", "60", "-c", "2", "-W", "1", "--keys", "1", "--hold", "5"]);
     assert_eq!(output.status.code(), Some(81));
-    let said = stderr(&output);
-    assert!(said.contains("VIOLATION: bench-") && said.contains("-0 had two holders"), "{said}");
-    assert!(said.contains("token 40 (granted") && said.contains("token 41 (granted"), "{said}");
+    let text = stderr(&output);
+    assert!(text.contains("VIOLATION: bench-") && text.contains("-0 had two holders"), "{text}");
+    assert!(text.contains("token 40 (granted") && text.contains("token 41 (granted"), "{text}");
 }
 
 #[test]
-fn a_token_that_is_granted_twice_is_seen() {
-    let output = bench(&planted(|| 7), &["-d", "60", "--json"]);
+fn a_repeated_token_is_detected() {
+    let output = bench(&faulty_server(|| 7), &["-d", "60", "--json"]);
     assert_eq!(output.status.code(), Some(81));
     assert!(stderr(&output).contains("VIOLATION: token 7 was granted twice"), "{}", stderr(&output));
     let violation = &report(&output)["violation"];
@@ -116,24 +116,24 @@ fn a_token_that_is_granted_twice_is_seen() {
 }
 
 #[test]
-fn a_token_that_falls_is_seen() {
+fn a_decreasing_token_is_detected() {
     let mut next = 1_000_000;
     let falling = move || {
         next -= 1;
         next
     };
-    let output = bench(&planted(falling), &["-d", "60", "-c", "1", "-W", "1"]);
+    let output = bench(&faulty_server(falling), &["-d", "60", "-c", "1", "-W", "1"]);
     assert_eq!(output.status.code(), Some(81));
-    let said = stderr(&output);
-    assert!(said.contains("VIOLATION: tokens did not increase") && said.contains("999999"), "{said}");
+    let text = stderr(&output);
+    assert!(text.contains("VIOLATION: tokens did not increase") && text.contains("999999"), "{text}");
 }
 
 /// Waits until the server has granted a lock to another client, which shows as a gap in its tokens, or until
 /// `is_over` returns true.
-fn has_load(server: &Server, first_token: u64, mut is_over: impl FnMut() -> bool) {
+fn wait_for_load(server: &Server, first_token: u64, mut is_over: impl FnMut() -> bool) {
     let mut watch = Wire::connect(&server.address(), b"");
     let mut asked = 0;
-    eventually("a grant of the load's", || {
+    eventually("a grant to bench", || {
         asked += 1;
         let key = format!("watch-{asked}");
         watch.acquire(0, 1, asked, &key);
@@ -143,7 +143,7 @@ fn has_load(server: &Server, first_token: u64, mut is_over: impl FnMut() -> bool
 
 /// Runs `bench` across a restart that forgets all holds and resumes at `first_token`. Returns its exit code,
 /// report and stderr. Without `arguments`, `bench` is interrupted once it gets locks again.
-fn over_a_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, String) {
+fn bench_across_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, String) {
     let port = Port::reserve();
     let address = port.address().to_string();
     let start = |first_token: u64| Server::at(&address, &["--first-token", &first_token.to_string()]);
@@ -151,12 +151,12 @@ fn over_a_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, 
     let mut command = ticketing("bench");
     command.args(["--server", &address, "-d", "60", "-q", "--json"]).args(arguments).stdout(Stdio::piped());
     let mut load = Running::spawn_piped(&mut command);
-    has_load(&server, 1_000_000, || false);
+    wait_for_load(&server, 1_000_000, || false);
     // Shut down gracefully, so that `bench` receives its pending grants.
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");
     let server = start(first_token);
-    has_load(&server, first_token, || load.has_ended());
+    wait_for_load(&server, first_token, || load.has_ended());
     if arguments.is_empty() {
         load.signal(Signal::SIGINT);
     }
@@ -167,24 +167,24 @@ fn over_a_restart(first_token: u64, arguments: &[&str]) -> (Option<i32>, Value, 
 }
 
 #[test]
-fn it_goes_on_over_restarts_and_holds_the_server_to_what_that_promises() {
-    let (code, report, said) = over_a_restart(1, &[]);
-    assert_eq!(code, Some(130), "{said}");
+fn bench_survives_restarts_and_checks_the_requested_guarantees() {
+    let (code, report, text) = bench_across_restart(1, &[]);
+    assert_eq!(code, Some(130), "{text}");
     assert!(report["violation"].is_null(), "{report}");
-    assert!(said.contains("last connection error: 127.0.0.1:"), "{said}");
+    assert!(text.contains("last connection error: 127.0.0.1:"), "{text}");
 
-    let (code, report, said) = over_a_restart(1, &["--across-restarts", "tokens"]);
-    assert_eq!(code, Some(81), "{said}");
+    let (code, report, text) = bench_across_restart(1, &["--across-restarts", "tokens"]);
+    assert_eq!(code, Some(81), "{text}");
     assert_eq!(report["violation"]["fault"], "token_not_risen");
 
     let hold = ["--across-restarts", "holds", "--keys", "1", "--hold", "30", "--wait", "60"];
-    let (code, report, said) = over_a_restart(2_000_000, &hold);
-    assert_eq!(code, Some(81), "{said}");
+    let (code, report, text) = bench_across_restart(2_000_000, &hold);
+    assert_eq!(code, Some(81), "{text}");
     assert_eq!(report["violation"]["fault"], "held_twice");
 }
 
 #[test]
-fn in_an_open_loop_a_stall_is_everybodys_latency() {
+fn a_stall_delays_every_scheduled_operation_in_an_open_loop() {
     let mut tokens = rising(1);
     let stalling = move || {
         let token = tokens();
@@ -194,7 +194,7 @@ fn in_an_open_loop_a_stall_is_everybodys_latency() {
         token
     };
     let output =
-        bench(&planted(stalling), &["-d", "7", "-c", "1", "-W", "1", "--rate", "50", "--json", "-q"]);
+        bench(&faulty_server(stalling), &["-d", "7", "-c", "1", "-W", "1", "--rate", "50", "--json", "-q"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let report = report(&output);
     // A closed loop would record one slow operation. Here, all those scheduled during the stall are slow.
@@ -241,7 +241,7 @@ fn the_exit_code_says_why_there_was_no_load() {
 
 /// `W3-2`, `W3-4`, `W2-1`
 #[test]
-fn a_load_may_take_each_wire() {
+fn bench_supports_every_protocol() {
     let evidence = Evidence::new();
     let secret = evidence.write("secret", "one of many bytes");
     let others = ["--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"];

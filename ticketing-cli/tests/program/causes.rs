@@ -11,10 +11,10 @@ use crate::support::{Evidence, Running, eventually, ticketing};
 
 #[test]
 fn keys_outside_the_prefixes_are_reported_as_such() {
-    let operated = scoped(&[]);
+    let fixture = scoped(&[]);
     let call = |subcommand: &str, arguments: &[&str]| {
         let mut command = ticketing(subcommand);
-        command.args(["-s", &operated.server.address()]).args(arguments).env("TICKETING_SECRET", OLD);
+        command.args(["-s", &fixture.server.address()]).args(arguments).env("TICKETING_SECRET", OLD);
         command.output().expect("it starts")
     };
     assert_exit(&call("ping", &[]), 77, "the secret is valid, but does not cover the key");

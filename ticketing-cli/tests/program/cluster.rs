@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use crate::support::{Evidence, Server, eventually, quiet_serve, stderr, stdout, ticketing};
 
 /// The maximum number of nodes.
-const MOST: u8 = 5;
+const MAX_NODES: u8 = 5;
 
 /// A cluster whose nodes each have their own loopback address, so that fixed ports do not collide with other
 /// tests.
@@ -44,7 +44,7 @@ impl Cluster {
     /// Writes the files of a cluster with `count` nodes, without starting any.
     pub(crate) fn empty(count: usize) -> Self {
         static CLUSTERS: AtomicU8 = AtomicU8::new(0);
-        let first = 10 + MOST * CLUSTERS.fetch_add(1, Ordering::Relaxed);
+        let first = 10 + MAX_NODES * CLUSTERS.fetch_add(1, Ordering::Relaxed);
         let cluster = Self { evidence: Evidence::new(), first, nodes: Vec::new() };
         cluster.evidence.write("peers.secret", "a secret of all nodes");
         cluster.list(count);
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Returns the client addresses of all current and future nodes.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        (1..=usize::from(MOST)).map(|id| self.address(id)).collect()
+        (1..=usize::from(MAX_NODES)).map(|id| self.address(id)).collect()
     }
 
     pub(crate) fn node(&self, id: usize) -> Server {
@@ -109,9 +109,9 @@ impl Cluster {
     /// Acquires `key`, leaves it held, and returns its token.
     pub(crate) fn acquire(&self, key: &str) -> u64 {
         let output = self.ask("acquire", &["-w", "60", key]);
-        let said = stdout(&output);
-        let token = said.split_whitespace().next().and_then(|token| token.parse().ok());
-        token.unwrap_or_else(|| panic!("{said}{}", stderr(&output)))
+        let text = stdout(&output);
+        let token = text.split_whitespace().next().and_then(|token| token.parse().ok());
+        token.unwrap_or_else(|| panic!("{text}{}", stderr(&output)))
     }
 
     /// Waits for a leader and returns its index.
@@ -124,13 +124,13 @@ impl Cluster {
             });
             leader.is_some()
         });
-        leader.expect("just seen")
+        leader.expect("checked above")
     }
 }
 
 /// The exposure checks also cover addresses that come from the cluster file (`AU-9`, `CL-17`).
 #[test]
-fn a_node_that_strangers_could_use_is_refused() {
+fn an_exposed_node_without_authentication_is_rejected() {
     let cluster = Cluster::empty(1);
     let file =
         "cluster = \"tests\"\nsecret-file = \"peers.secret\"\n[[node]]\nid = 1\npeer = \"127.0.0.1:1\"\n";
@@ -141,17 +141,17 @@ fn a_node_that_strangers_could_use_is_refused() {
         let output = output.expect("it starts");
         (output.status.code(), stderr(&output))
     };
-    let (code, said) = check(&[]);
-    assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("192.0.2.1:5225 is not loopback and no secret is set"), "{said}");
-    let (code, said) = check(&["--allow-no-secret"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("peers.secret is accessible to other users"), "{said}");
-    let (code, said) = check(&["--allow-no-secret", "--listen-peers", "0.0.0.0:5301"]);
-    assert_eq!(code, Some(64), "{said}");
+    let (code, text) = check(&[]);
+    assert_eq!(code, Some(64), "{text}");
+    assert!(text.contains("192.0.2.1:5225 is not loopback and no secret is set"), "{text}");
+    let (code, text) = check(&["--allow-no-secret"]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("peers.secret is accessible to other users"), "{text}");
+    let (code, text) = check(&["--allow-no-secret", "--listen-peers", "0.0.0.0:5301"]);
+    assert_eq!(code, Some(64), "{text}");
     assert!(
-        said.contains("--listen-peers 0.0.0.0:5301: without [tls], peer traffic is unencrypted"),
-        "{said}"
+        text.contains("--listen-peers 0.0.0.0:5301: without [tls], peer traffic is unencrypted"),
+        "{text}"
     );
 }
 
@@ -166,17 +166,17 @@ fn a_node_is_named_by_its_id_or_by_its_address() {
         (output.status.code(), stderr(&output))
     };
     for known in ["2", &cluster.peer(2)] {
-        let (code, said) = check(known);
-        assert_eq!(code, Some(0), "{known}: {said}");
+        let (code, text) = check(known);
+        assert_eq!(code, Some(0), "{known}: {text}");
     }
     for unknown in ["3", &cluster.address(2)] {
-        let (code, said) = check(unknown);
-        assert!(code == Some(64) && said.contains(&format!("--node {unknown:?}")), "{unknown}: {said}");
+        let (code, text) = check(unknown);
+        assert!(code == Some(64) && text.contains(&format!("--node {unknown:?}")), "{unknown}: {text}");
     }
 }
 
 #[test]
-fn a_cluster_goes_on_without_its_leader_and_takes_it_back() {
+fn a_cluster_survives_a_leader_shutdown_and_the_node_rejoins() {
     fail_over(Signal::SIGTERM);
 }
 
@@ -198,12 +198,12 @@ fn fail_over(signal: Signal) {
     let refused = cluster.ask("run", &["-n", "held", "true"]);
     assert_eq!(refused.status.code(), Some(75), "held through {signal}: {}", stderr(&refused));
     cluster.nodes[leader] = Some(cluster.node(leader + 1));
-    cluster.is_well(leader + 1);
+    cluster.wait_until_healthy(leader + 1);
 }
 
 /// `CL-13`
 #[test]
-fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
+fn a_follower_is_ready_and_refers_lock_queries_to_the_leader() {
     let cluster = Cluster::start();
     cluster.acquire("held");
     let leader = cluster.leader() + 1;
@@ -213,7 +213,7 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
     };
     assert!(stdout(&ask(leader, "locks", &["list"])).contains("held"));
     let follower = leader % 3 + 1;
-    eventually("it knows who leads", || {
+    eventually("the follower knows the leader", || {
         let status = ask(follower, "status", &[]);
         status.status.success() && stdout(&status).contains("another node is the leader")
     });
@@ -248,7 +248,7 @@ fn a_node_that_does_not_lead_is_ready_and_says_that_it_knows_no_locks() {
 
 /// A standalone server would grant locks that the cluster's clients hold.
 #[test]
-fn a_server_alone_does_not_take_a_nodes_state() {
+fn a_standalone_server_rejects_a_node_state_directory() {
     let cluster = Cluster::start();
     let directory = cluster.evidence.text("1");
     let alone = ticketing("serve").args(["--listen", "127.0.0.1:0", "--state-dir", &directory]).output();

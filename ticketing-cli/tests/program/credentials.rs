@@ -7,7 +7,7 @@ use ticketing_testkit::peer::{Reply, Said};
 
 use crate::frames::{Frames, field};
 use crate::input::{assert_exit, check_config};
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::serve::single_node;
 use crate::support::{Evidence, Wire, eventually, stderr, stdout, ticketing};
 
@@ -16,16 +16,16 @@ pub(crate) const NEW: &str = "hunter2-the-new-one";
 const SHARED: &str = "hunter2-for-all-keys";
 
 /// Starts a server on which `OLD` covers the prefix `a/`.
-pub(crate) fn scoped(arguments: &[&str]) -> Operated {
+pub(crate) fn scoped(arguments: &[&str]) -> AdminServer {
     let files = Evidence::new();
     let file = files.write("credentials", format!("team-a {OLD} a/\n"));
-    let operated = Operated::with(files, &[&["--credentials-file", &file], arguments].concat());
-    eventually("ready", || operated.get("/readyz").0 == 200);
-    operated
+    let fixture = AdminServer::with(files, &[&["--credentials-file", &file], arguments].concat());
+    eventually("ready", || fixture.get("/readyz").0 == 200);
+    fixture
 }
 
-fn connect(operated: &Operated, secret: &str) -> Wire {
-    let mut client = Wire::connect(&operated.server.address(), secret.as_bytes());
+fn connect(fixture: &AdminServer, secret: &str) -> Wire {
+    let mut client = Wire::connect(&fixture.server.address(), secret.as_bytes());
     // A cluster node first announces its leader.
     let mut first = client.peer.release(0, "k");
     if matches!(first, Said::Reply(Reply::LeaderChanged { .. })) {
@@ -36,11 +36,11 @@ fn connect(operated: &Operated, secret: &str) -> Wire {
 }
 
 /// Replaces a file, sends SIGHUP, and waits for one more log line with `outcome`.
-pub(crate) fn reload(operated: &Operated, file: &str, content: &str, outcome: &str) {
-    let count = || operated.evidence.read("log").matches(outcome).count();
+pub(crate) fn reload(fixture: &AdminServer, file: &str, content: &str, outcome: &str) {
+    let count = || fixture.evidence.read("log").matches(outcome).count();
     let before = count();
-    operated.evidence.write(file, content);
-    operated.server.signal(Signal::SIGHUP);
+    fixture.evidence.write(file, content);
+    fixture.server.signal(Signal::SIGHUP);
     eventually(outcome, || count() > before);
 }
 
@@ -53,14 +53,14 @@ fn lock_and_unlock(client: &mut Wire, key: &str) {
 fn every_tcp_protocol_enforces_the_prefixes() {
     let files = Evidence::new();
     let shared = files.write("shared", SHARED);
-    let operated =
+    let fixture =
         scoped(&["--secret-file", &shared, "--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"]);
-    let [main, v3, t2] = operated.server.addresses[..] else { panic!("three listeners") };
+    let [main, v3, t2] = fixture.server.addresses[..] else { panic!("three listeners") };
     let mut owner = Frames::extended(main, SHARED);
     let held = &owner.acquire(&[1; 16], 0, "", &["b/held"]).1[..8];
     let token = u64::from_be_bytes(held.try_into().expect("8 bytes"));
 
-    let mut base = connect(&operated, OLD);
+    let mut base = connect(&fixture, OLD);
     for (key, reply) in [("b/free", b'B'), ("a", b'B'), ("a/base", b'A')] {
         base.acquire(0, 250, 1, key);
         assert_eq!(base.acquired(key).0, reply);
@@ -101,49 +101,49 @@ fn every_tcp_protocol_enforces_the_prefixes() {
         assert_eq!(reply, (b'E', b"forbidden".to_vec()));
     }
 
-    let page = operated.json("/api/locks?order=key");
+    let page = fixture.json("/api/locks?order=key");
     let keys: Vec<_> = page["locks"].as_array().expect("locks").iter().map(|lock| &lock["key"]).collect();
     assert_eq!(keys, ["a/base", "a/extended", "a/set", "a/t2", "a/v3", "b/held", "b/set"]);
-    eventually("the log names the credential", || operated.evidence.read("log").contains("team-a"));
+    eventually("the log names the credential", || fixture.evidence.read("log").contains("team-a"));
 }
 
 /// Runs `change` while new connections with `secret` keep taking a lock.
-fn under_load(operated: &Operated, secret: &str, change: impl FnOnce() + Send) {
+fn under_load(fixture: &AdminServer, secret: &str, change: impl FnOnce() + Send) {
     thread::scope(|scope| {
         let change = scope.spawn(change);
         while !change.is_finished() {
-            lock_and_unlock(&mut connect(operated, secret), "a/load");
+            lock_and_unlock(&mut connect(fixture, secret), "a/load");
         }
     });
-    lock_and_unlock(&mut connect(operated, secret), "a/load");
+    lock_and_unlock(&mut connect(fixture, secret), "a/load");
 }
 
-fn rotate(operated: &Operated) {
+fn rotate(fixture: &AdminServer) {
     let is_rejected = |secret: &str| {
-        Wire::connect(&operated.server.address(), secret.as_bytes()).last_word().as_deref()
+        Wire::connect(&fixture.server.address(), secret.as_bytes()).final_error().as_deref()
             == Some("auth_failed")
     };
-    let replace = |content: &str, outcome| reload(operated, "credentials", content, outcome);
+    let replace = |content: &str, outcome| reload(fixture, "credentials", content, outcome);
     assert!(is_rejected(NEW) && is_rejected(""));
-    let mut old = connect(operated, OLD);
+    let mut old = connect(fixture, OLD);
     let token = old.peer.take(0, 250, 1, "a/job");
-    under_load(operated, OLD, || {
+    under_load(fixture, OLD, || {
         replace("", "the file is empty");
         replace(&format!("team-a {NEW} a/\n{OLD}\n"), "line 2: expected");
         assert!(is_rejected(NEW), "a bad file is not applied in part");
         replace(&format!("team-a {OLD} a/\nteam-a {NEW} a/\n"), "credentials reloaded");
     });
     lock_and_unlock(&mut old, "a/other");
-    let mut new = connect(operated, NEW);
+    let mut new = connect(fixture, NEW);
     new.acquire(0, 250, 1, "b/job");
     assert_eq!(new.acquired("b/job").0, b'B');
 
-    under_load(operated, NEW, || replace(&format!("team-a {NEW} a/ b/\n"), "credentials reloaded"));
-    assert_eq!(old.last_word().as_deref(), Some("not_active"));
+    under_load(fixture, NEW, || replace(&format!("team-a {NEW} a/ b/\n"), "credentials reloaded"));
+    assert_eq!(old.final_error().as_deref(), Some("not_active"));
     assert!(is_rejected(OLD) && is_rejected(""));
     assert_eq!(new.peer.release(token, "a/job"), Said::released(token, "a/job"));
     lock_and_unlock(&mut new, "b/job");
-    assert!(!operated.evidence.read("log").contains("hunter2"));
+    assert!(!fixture.evidence.read("log").contains("hunter2"));
 }
 
 #[test]
@@ -178,28 +178,28 @@ fn the_read_only_token_reads_but_changes_nothing() {
     let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
     let node = ["--cluster", &file, "--node", "1", "--state-dir", &state];
     let tokens = ["--admin-token-file", &full, "--admin-read-token-file", &read];
-    let operated = Operated::with(files, &[&node[..], &tokens].concat());
-    eventually("ready", || operated.get("/readyz").0 == 200);
-    connect(&operated, "").peer.take(0, 250, 1, "k");
+    let fixture = AdminServer::with(files, &[&node[..], &tokens].concat());
+    eventually("ready", || fixture.get("/readyz").0 == 200);
+    connect(&fixture, "").peer.take(0, 250, 1, "k");
     let status = |request: &str, token: &str| {
-        operated.ask(&format!("{request} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}"), "").0
+        fixture.ask(&format!("{request} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}"), "").0
     };
     for request in ["GET /metrics", "GET /api/locks/k", "GET /api/cluster"] {
         assert_eq!([OLD, SHARED, NEW, ""].map(|token| status(request, token)), [200, 200, 401, 401]);
     }
     assert_eq!(status("POST /api/lock/break?key=k", OLD), 403);
     let run =
-        |command: &[&str], token| operated.run(&[command, &["--yes", "--admin-token-file", token]].concat());
+        |command: &[&str], token| fixture.run(&[command, &["--yes", "--admin-token-file", token]].concat());
     for command in [&["locks", "break", "k"][..], &["cluster", "transfer"]] {
         assert_exit(&run(command, &read), 77, "this admin token is read-only");
     }
     assert_exit(&run(&["locks", "break", "k"], &full), 0, "");
     run(&["cluster", "transfer"], &full);
     let audited = r#"change="transfer leadership to the most up-to-date voter""#;
-    eventually("the audit line", || operated.evidence.read("log").contains(audited));
+    eventually("the audit line", || fixture.evidence.read("log").contains(audited));
 
-    reload(&operated, "read", &format!("{SHARED} \n"), "must differ");
-    reload(&operated, "read", NEW, "credentials reloaded");
+    reload(&fixture, "read", &format!("{SHARED} \n"), "must differ");
+    reload(&fixture, "read", NEW, "credentials reloaded");
     assert_eq!([OLD, NEW].map(|token| status("GET /metrics", token)), [401, 200]);
 }
 
@@ -215,10 +215,10 @@ fn check_config_lists_the_prefixes_and_no_secret() {
 }
 
 #[test]
-fn a_reload_refuses_a_slip_and_keeps_the_prefixes() {
-    let operated = scoped(&[]);
-    reload(&operated, "credentials", &format!("team-a {OLD} a/ // by the ops team"), "line 1: field 4");
-    let mut client = connect(&operated, OLD);
+fn a_reload_rejects_a_malformed_line_and_keeps_the_prefixes() {
+    let fixture = scoped(&[]);
+    reload(&fixture, "credentials", &format!("team-a {OLD} a/ // by the ops team"), "line 1: field 4");
+    let mut client = connect(&fixture, OLD);
     client.acquire(0, 250, 1, "ops/k");
     assert_eq!(client.acquired("ops/k").0, b'B');
 }

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{Evidence, Wire, stderr, stdout, ticketing};
 
 const TOKEN: &str = "sixteen bytes or more";
@@ -21,10 +21,10 @@ fn admin_tokens_match_whatever_an_editor_added_on_either_side() {
     let files = Evidence::new();
     let forms = ["{}", "{} \n", "{}\r\n\r\n", "\u{feff}{}", "\n {}"].map(|form| form.replace("{}", TOKEN));
     for ours in &forms {
-        let operated = Operated::start(&["--admin-token-file", &files.write("server", ours)]);
+        let fixture = AdminServer::start(&["--admin-token-file", &files.write("server", ours)]);
         for theirs in &forms {
             assert_exit(
-                &operated.run(&["status", "--admin-token-file", &files.write("client", theirs)]),
+                &fixture.run(&["status", "--admin-token-file", &files.write("client", theirs)]),
                 0,
                 "",
             );
@@ -57,8 +57,8 @@ fn a_secret_keeps_its_invisible_bytes_and_the_server_names_them() {
     {
         let arguments = ["--secret-file", &files.write("secret", &secret)];
         assert_exit(&check_config(&arguments), 0, hint);
-        let operated = Operated::start(&arguments);
-        Wire::connect(&operated.server.address(), secret.as_bytes()).peer.take(0, 9, 1, "k");
+        let fixture = AdminServer::start(&arguments);
+        Wire::connect(&fixture.server.address(), secret.as_bytes()).peer.take(0, 9, 1, "k");
     }
 }
 
@@ -93,33 +93,32 @@ fn the_check_finds_overlapping_addresses() {
 
 #[test]
 fn the_admin_address_may_be_a_url() {
-    let operated = Operated::start(&[]);
+    let fixture = AdminServer::start(&[]);
     for (url, flag, code, message) in [
         ("http://{}/", "--json", 0, ""),
         ("https://{}", "--tls=false", 64, "conflicts"),
         ("http://{}/metrics", "--json", 64, "without a path"),
     ] {
-        let output =
-            ticketing("status").args(["--admin", &url.replace("{}", &operated.admin), flag]).output();
+        let output = ticketing("status").args(["--admin", &url.replace("{}", &fixture.admin), flag]).output();
         assert_exit(&output.expect("it starts"), code, message);
     }
 }
 
 #[test]
 fn show_and_break_accept_the_keys_that_list_prints() {
-    let operated = Operated::start(&[]);
-    let mut holder = Wire::connect(&operated.server.address(), b"").peer;
+    let fixture = AdminServer::start(&[]);
+    let mut holder = Wire::connect(&fixture.server.address(), b"").peer;
     let unchanged = ["हिन्दी", ".", "..", "-x", r"a\b", "a/break", "%2e+?#"].map(|key| (key, key));
     let escaped = [("a\u{202e}\t", r"a\u{202e}\u{9}"), (r"a\u{9}", r"a\u{5c}u{9}")];
     for (key, printed) in unchanged.into_iter().chain(escaped) {
         let token = holder.take(0, 99, 1, key).to_string();
-        let listed = stdout(&operated.run(&["locks", "list", &format!("--prefix={printed}")]));
+        let listed = stdout(&fixture.run(&["locks", "list", &format!("--prefix={printed}")]));
         assert_eq!(listed.split_whitespace().last(), Some(printed));
         for (command, key) in
             [(&["show"][..], printed), (&["show", "--literal"], key), (&["break", "-y"], printed)]
         {
             let output =
-                ticketing("locks").args(command).args(["--admin", &operated.admin, "--", key]).output();
+                ticketing("locks").args(command).args(["--admin", &fixture.admin, "--", key]).output();
             let output = output.expect("it starts");
             assert!(stdout(&output).contains(&token), "{key}: {output:?}");
         }
@@ -128,12 +127,12 @@ fn show_and_break_accept_the_keys_that_list_prints() {
 
 #[test]
 fn a_held_key_that_looks_escaped_is_found_as_typed() {
-    let operated = Operated::start(&[]);
-    let mut holder = Wire::connect(&operated.server.address(), b"").peer;
+    let fixture = AdminServer::start(&[]);
+    let mut holder = Wire::connect(&fixture.server.address(), b"").peer;
     let typed = r"a\u{9}";
     let [literal, decoded] = [typed, "a\t"].map(|key| holder.take(0, 99, 1, key).to_string());
     let assert_finds = |arguments: &[&str], token: &str| {
-        let output = operated.run(&[&["locks"], arguments].concat());
+        let output = fixture.run(&[&["locks"], arguments].concat());
         assert!(stdout(&output).contains(token), "{arguments:?}: {output:?}");
     };
     assert_finds(&["show", typed], &literal);
@@ -141,7 +140,7 @@ fn a_held_key_that_looks_escaped_is_found_as_typed() {
     assert_finds(&["break", "-y", "--token", &decoded, typed], &decoded);
     holder.take(0, 99, 1, "a\t");
     assert_finds(&["break", "-y", typed], &literal);
-    assert_eq!(operated.run(&["locks", "break", "-y", "--literal", typed]).status.code(), Some(75));
+    assert_eq!(fixture.run(&["locks", "break", "-y", "--literal", typed]).status.code(), Some(75));
 
     // The printed form can exceed the length limit of a key.
     let (token, printed) = (holder.take(0, 99, 1, &"\t".repeat(128)).to_string(), r"\u{9}".repeat(128));

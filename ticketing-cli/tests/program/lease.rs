@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 /// Returns a script that ignores SIGTERM and writes a heartbeat every 10 ms.
-fn stubborn(evidence: &Evidence) -> String {
+fn heartbeat_script(evidence: &Evidence) -> String {
     let [pid, beats] = ["pid", "beats"].map(|name| evidence.text(name));
     format!("echo $$ > '{pid}'; trap '' TERM; while :; do date +%s.%N >> '{beats}'; sleep 0.01; done")
 }
@@ -41,7 +41,7 @@ fn start(server: &Server, evidence: &Evidence, grace: &str, command: &[&str]) ->
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 250, 1, "k");
     let token = holder.acquired("k").1.expect("held");
-    let script = stubborn(evidence);
+    let script = heartbeat_script(evidence);
     let options =
         ["--base-protocol", "-w", "60", "--lease", "20", "--budget", "1", "--grace", grace, "k", "--"];
     let run = Running::spawn_piped(&mut server.run(&[&options, command, &["sh", "-c", &script]].concat()));
@@ -70,7 +70,7 @@ fn wait_for_the_lock(server: &Server, evidence: &Evidence) -> f64 {
 }
 
 #[test]
-fn term_comes_a_grace_before_the_end_and_then_kill_and_79() {
+fn lease_expiry_sends_sigterm_then_sigkill_and_exits_79() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script =
@@ -89,7 +89,7 @@ fn term_comes_a_grace_before_the_end_and_then_kill_and_79() {
 }
 
 #[test]
-fn a_command_that_heeds_term_is_79_too_whatever_its_own_code() {
+fn a_command_that_exits_0_on_sigterm_at_expiry_still_gives_79() {
     let server = Server::start();
     let script = "trap 'exit 0' TERM; while :; do sleep 0.01; done";
     let output = server.run_to_end(&["-v", "--lease", "12", "--grace", "6", "k", "--", "sh", "-c", script]);
@@ -102,11 +102,11 @@ fn a_command_that_heeds_term_is_79_too_whatever_its_own_code() {
 }
 
 #[test]
-fn kill_9_of_run_frees_the_key_as_soon_as_nobody_of_the_group_is_alive() {
+fn killing_run_releases_the_lock_once_the_group_is_dead() {
     let free = |leave: &str| {
         let server = Server::start();
         let evidence = Evidence::new();
-        let script = stubborn(&evidence);
+        let script = heartbeat_script(&evidence);
         let mut command = server.run(&["--grace", "0.5", "k", "--", leave, "sh", "-c", &script]);
         // `run` is alone in its process group, so the group disappears when it is killed.
         command.process_group(0);
@@ -125,18 +125,18 @@ fn kill_9_of_run_frees_the_key_as_soon_as_nobody_of_the_group_is_alive() {
 }
 
 #[test]
-fn kill_9_of_run_before_the_command_starts_frees_the_key_too() {
+fn killing_run_before_the_command_starts_releases_the_lock() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let mut command = ticketing("run");
     let mut run = Running::spawn_piped(command.args(["-v", "-s", &address, "k", "--", "sleep", "60"]));
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     // Stopping the guard keeps the command from starting.
     let guard = guard_of(&run.0);
     stop(guard);
     server.grant_k(7, owner);
-    let mut said = BufReader::new(run.0.stderr.take().expect("a pipe")).lines();
-    assert!(said.any(|line| line.expect("UTF-8").contains("k acquired")));
+    let mut text = BufReader::new(run.0.stderr.take().expect("a pipe")).lines();
+    assert!(text.any(|line| line.expect("UTF-8").contains("k acquired")));
     run.signal(Signal::SIGKILL);
     run.wait();
     kill(guard, Signal::SIGCONT).expect("the guard is there");
@@ -144,22 +144,22 @@ fn kill_9_of_run_before_the_command_starts_frees_the_key_too() {
 }
 
 #[test]
-fn kill_9_of_run_while_it_gives_the_lock_back_leaves_that_to_the_guard() {
+fn the_guard_completes_the_release_if_run_is_killed() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-w", "60", "k", "--", "true"]);
     let mut run = Running::spawn(command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
-    server.hear_release_of_k();
+    server.read_release_of_k();
     run.signal(Signal::SIGKILL);
     run.wait();
     assert_eq!(Wire::accept_release_of_k(&listener), 7);
 }
 
 #[test]
-fn kill_9_of_run_ends_the_command_without_waiting_for_the_lease() {
+fn killing_run_stops_the_command_before_the_lease_expires() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!(
@@ -178,7 +178,7 @@ fn kill_9_of_run_ends_the_command_without_waiting_for_the_lease() {
 }
 
 #[test]
-fn whoever_kills_runs_own_group_does_not_get_the_guard() {
+fn the_guard_survives_a_kill_of_the_process_group_of_run() {
     let server = Server::start();
     let evidence = Evidence::new();
     let [up, term] = ["up", "term"].map(|name| evidence.text(name));
@@ -199,7 +199,7 @@ fn whoever_kills_runs_own_group_does_not_get_the_guard() {
 }
 
 #[test]
-fn kill_9_of_a_waiter_frees_its_place_at_once() {
+fn killing_a_waiter_frees_its_queue_slot() {
     // The queue holds one waiter, so a `busy` reply proves that another client is waiting (`AD-3`).
     let server = Server::with(&["--max-waiters-per-key", "1"]);
     let mut holder = Wire::connect(&server.address(), b"");
@@ -223,14 +223,14 @@ fn kill_9_of_a_waiter_frees_its_place_at_once() {
     waiter.signal(Signal::SIGKILL);
     waiter.wait();
     eventually("the waiter's connections are gone", || server.connections() == 2);
-    eventually("the server has heard of it", || {
+    eventually("the server has removed the waiter", || {
         other.acquire(1, 250, 1, "k");
         other.acquired("k").0 == b'T'
     });
     other.acquire(250, 250, 2, "k");
     // The sentinel's reply comes first, so the acquire is queued.
     other.release(0, "k");
-    assert_eq!(other.released("k"), b'N', "the place was free");
+    assert_eq!(other.released("k"), b'N', "the queue slot was free");
     holder.release(token, "k");
     assert_eq!(holder.released("k"), b'R');
     assert_eq!(other.acquired("k").0, b'A');
@@ -271,7 +271,7 @@ fn a_stopped_run_does_not_keep_the_command_alive() {
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn a_command_that_ended_by_itself_has_its_own_code_however_late_run_sees_it() {
+fn a_command_keeps_its_exit_code_if_run_notices_after_expiry() {
     let server = Server::start();
     let end_with = |code: i32| {
         let evidence = Evidence::new();
@@ -287,15 +287,15 @@ fn a_command_that_ended_by_itself_has_its_own_code_however_late_run_sees_it() {
         assert_eq!(waiter.acquired(&key).0, b'A', "the lease is over");
         run.signal(Signal::SIGCONT);
         assert_eq!(run.code(), Some(code));
-        let said = run.stderr();
-        assert!(said.contains("exited on its own, but this was noticed after the lease expired"), "{said}");
+        let text = run.stderr();
+        assert!(text.contains("exited on its own, but this was noticed after the lease expired"), "{text}");
     };
     thread::scope(|scope| [0, 3].map(|code| scope.spawn(move || end_with(code))).map(|_| ()));
 }
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn a_killed_guard_leaves_run_to_watch() {
+fn run_enforces_the_lease_if_the_guard_is_killed() {
     let server = Server::start();
     let evidence = Evidence::new();
     let (mut run, end) = start(&server, &evidence, "0.2", &[]);
@@ -308,7 +308,7 @@ fn a_killed_guard_leaves_run_to_watch() {
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn a_stopped_guard_leaves_run_to_watch() {
+fn run_enforces_the_lease_if_the_guard_is_stopped() {
     let server = Server::start();
     let evidence = Evidence::new();
     let (mut run, end) = start(&server, &evidence, "0.2", &[]);
@@ -318,7 +318,7 @@ fn a_stopped_guard_leaves_run_to_watch() {
 }
 
 #[test]
-fn what_the_terminal_or_others_send_to_the_group_does_not_end_the_guard() {
+fn the_guard_survives_signals_to_the_command_group() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script =
@@ -378,7 +378,7 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn a_command_that_leaves_its_group_is_ended_all_the_same() {
+fn a_command_that_leaves_its_group_is_still_terminated() {
     let end = |kill_run: bool| {
         let server = Server::start();
         let evidence = Evidence::new();
@@ -398,7 +398,7 @@ fn a_command_that_leaves_its_group_is_ended_all_the_same() {
 }
 
 #[test]
-fn a_command_that_is_stopped_is_ended_all_the_same() {
+fn a_suspended_command_is_still_terminated() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!(
@@ -408,11 +408,11 @@ fn a_command_that_is_stopped_is_ended_all_the_same() {
     );
     let output = server.run_to_end(&["--lease", "14", "--grace", "6", "k", "--", "sh", "-c", &script]);
     assert_eq!(output.status.code(), Some(79));
-    assert_eq!(evidence.line("term"), "term", "it goes on, and handles TERM");
+    assert_eq!(evidence.line("term"), "term", "the command resumes and handles SIGTERM");
 }
 
 #[test]
-fn a_server_that_slept_longer_than_a_lease_grants_the_waiter_at_once() {
+fn a_server_suspended_past_a_lease_grants_the_waiter_immediately() {
     const LEASE: u8 = 6;
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");
@@ -434,13 +434,13 @@ fn a_server_that_slept_longer_than_a_lease_grants_the_waiter_at_once() {
     assert!(elapsed < Duration::from_secs(u64::from(LEASE)) + slept, "{elapsed:?}");
     assert!(next > token);
     holder.release(token, "k");
-    assert_eq!(holder.released("k"), b'N', "the old token is over");
+    assert_eq!(holder.released("k"), b'N', "the old hold has expired");
     waiter.release(next, "k");
     assert_eq!(waiter.released("k"), b'R');
 }
 
 #[test]
-fn a_run_that_slept_between_grant_and_delivery_does_not_start_the_command() {
+fn a_grant_that_went_stale_while_run_was_suspended_does_not_start_the_command() {
     let evidence = Evidence::new();
     let ran = evidence.text("ran");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -448,7 +448,7 @@ fn a_run_that_slept_between_grant_and_delivery_does_not_start_the_command() {
     let mut run = ticketing("run");
     run.args(["--server", &address, "-w", "20", "--lease", "3", "--budget", "2", "k", "--", "touch", &ran]);
     let mut run = Running::spawn(run);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     run.stop();
     server.grant_k(7, owner);
     sleep(Duration::from_millis(1500));
@@ -459,7 +459,7 @@ fn a_run_that_slept_between_grant_and_delivery_does_not_start_the_command() {
 }
 
 #[test]
-fn nothing_is_left_when_a_run_has_ended() {
+fn run_leaves_no_process_behind() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!("echo up > '{}'; exec sleep 60", evidence.text("up"));
@@ -480,7 +480,7 @@ fn nothing_is_left_when_a_run_has_ended() {
 }
 
 #[test]
-fn the_helping_roles_do_nothing_when_called_by_hand() {
+fn internal_subcommands_fail_when_invoked_directly() {
     for role in ["__guard", "__start"] {
         let status = Command::new(env!("CARGO_BIN_EXE_ticketing")).arg(role).status().expect("it starts");
         assert!(!status.success(), "{role}");

@@ -37,8 +37,8 @@ impl Cluster {
     }
 
     /// Waits until the cluster is healthy, and returns the Raft term.
-    pub(crate) fn is_well(&self, by: usize) -> u64 {
-        eventually("all is well", || self.operate(by, &["status"]).status.success());
+    pub(crate) fn wait_until_healthy(&self, by: usize) -> u64 {
+        eventually("the cluster is healthy", || self.operate(by, &["status"]).status.success());
         let status = self.operate(by, &["status", "--json"]);
         let status: Value = serde_json::from_str(&stdout(&status)).expect("JSON");
         status["term"].as_u64().expect("a number")
@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     /// Starts a new node that has not joined yet.
-    fn newcomer(&mut self, id: usize) {
+    fn start_new_node(&mut self, id: usize) {
         self.list(id);
         let node = self.node(id);
         self.nodes.push(Some(node));
@@ -59,16 +59,16 @@ impl Cluster {
 
     /// Performs a rolling restart and every kind of membership change. Returns the expected number of leader
     /// changes.
-    fn go_through_all(&mut self) -> u64 {
+    fn perform_maintenance(&mut self) -> u64 {
         let mut changes = 0;
         for id in 1..=3 {
             changes += u64::from(self.leader() + 1 == id);
             self.end(id, Signal::SIGTERM);
             self.nodes[id - 1] = Some(self.node(id));
-            self.is_well(id);
+            self.wait_until_healthy(id);
         }
-        self.newcomer(4);
-        eventually("it finds the cluster, and is none of it", || {
+        self.start_new_node(4);
+        eventually("the new node reports that it is not a member", || {
             let asked = self.operate(4, &["status"]);
             asked.status.code() == Some(75)
                 && stdout(&asked).contains("Node 4, the queried node, is not a member")
@@ -77,7 +77,7 @@ impl Cluster {
         self.change(2, &["promote", "4"]);
         self.change(3, &["transfer", "4"]);
         assert_eq!(self.leader(), 3, "node 4 leads");
-        self.newcomer(5);
+        self.start_new_node(5);
         // Node 4 is the leader, so it transfers leadership first.
         self.change(1, &["replace", "4", "5", &self.peer(5)]);
         self.end(4, Signal::SIGTERM);
@@ -89,7 +89,7 @@ impl Cluster {
 }
 
 /// Acquires and releases a lock until `is_over` is set. Returns the acquire errors.
-fn want_locks(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
+fn acquire_in_a_loop(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let client =
@@ -117,14 +117,14 @@ fn want_locks(addresses: &[String], is_over: &AtomicBool) -> Vec<String> {
 fn members_can_be_added_promoted_replaced_and_removed() {
     let mut cluster = Cluster::start();
     cluster.acquire("held");
-    cluster.newcomer(4);
+    cluster.start_new_node(4);
     cluster.change(1, &["add", "4", &cluster.peer(4)]);
     cluster.change(1, &["promote", "4"]);
     cluster.change(1, &["transfer", "4"]);
-    cluster.newcomer(5);
+    cluster.start_new_node(5);
     cluster.change(4, &["replace", "2", "5", &cluster.peer(5)]);
     cluster.change(4, &["remove", "3"]);
-    cluster.is_well(4);
+    cluster.wait_until_healthy(4);
     let status: Value =
         serde_json::from_slice(&cluster.operate(4, &["status", "--json"]).stdout).expect("JSON");
     let ids: Vec<_> =
@@ -137,15 +137,16 @@ fn members_can_be_added_promoted_replaced_and_removed() {
 /// then starts over.
 #[test]
 #[ignore = "slow: restarts and replaces nodes under load"]
-fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
+fn restarts_and_membership_changes_fail_no_waiting_acquire() {
     for _ in 0..4 {
         let mut cluster = Cluster::start();
         cluster.acquire("held");
-        let before = cluster.is_well(1);
+        let before = cluster.wait_until_healthy(1);
         let (addresses, is_over) = (cluster.addresses(), AtomicBool::new(false));
         let (faults, changes) = thread::scope(|scope| {
-            let clients: Vec<_> = (0..2).map(|_| scope.spawn(|| want_locks(&addresses, &is_over))).collect();
-            let changes = cluster.go_through_all();
+            let clients: Vec<_> =
+                (0..2).map(|_| scope.spawn(|| acquire_in_a_loop(&addresses, &is_over))).collect();
+            let changes = cluster.perform_maintenance();
             is_over.store(true, Ordering::Relaxed);
             let faults = clients.into_iter().flat_map(|client| client.join().expect("no panic"));
             (faults.collect::<Vec<_>>(), changes)
@@ -155,7 +156,7 @@ fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
         if faults.is_empty() {
             return;
         }
-        let elections = cluster.is_well(5) - before;
+        let elections = cluster.wait_until_healthy(5) - before;
         assert!(elections > changes, "{elections} leaders, as planned, and {faults:?}");
         eprintln!("{elections} leaders in place of {changes}: {faults:?}; again");
     }
@@ -164,17 +165,17 @@ fn restarts_and_changes_of_members_fail_no_acquire_that_has_some_seconds() {
 
 #[test]
 #[ignore = "slow: waits 10 s for an election that cannot succeed"]
-fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
+fn failures_are_diagnosed_and_changes_that_lose_quorum_are_rejected() {
     let mut cluster = Cluster::start();
-    cluster.is_well(1);
+    cluster.wait_until_healthy(1);
     let leader = cluster.leader() + 1;
     let [lost, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     cluster.end(lost, Signal::SIGKILL);
     let replace = format!("ticketing cluster replace {lost} NEW-ID");
-    eventually("it says what is wrong and what helps", || {
+    eventually("the status names the fault and the remedy", || {
         let status = cluster.operate(other, &["status"]);
-        let said = stdout(&status);
-        status.status.code() == Some(75) && said.contains("tolerates no failures") && said.contains(&replace)
+        let text = stdout(&status);
+        status.status.code() == Some(75) && text.contains("tolerates no failures") && text.contains(&replace)
     });
 
     let refused = cluster.operate(other, &["remove", &other.to_string(), "--yes"]);
@@ -188,12 +189,12 @@ fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
     let mut command = cluster.command(lost);
     command.stdout(std::process::Stdio::null());
     let mut wiped = Running::spawn_piped(&mut command);
-    assert_eq!(wiped.code(), Some(64), "no restart mends it");
-    let said = wiped.stderr();
-    assert!(said.contains(&replace), "{said}");
+    assert_eq!(wiped.code(), Some(64), "a restart would not help");
+    let text = wiped.stderr();
+    assert!(text.contains(&replace), "{text}");
 
     cluster.end(leader, Signal::SIGKILL);
-    eventually("a change without a leader ends, and says why", || {
+    eventually("a change without a leader fails with a reason", || {
         let alone = cluster.operate(other, &["promote", &other.to_string(), "--yes"]);
         alone.status.code() == Some(75) && stderr(&alone).contains("has no leader")
     });
@@ -201,7 +202,7 @@ fn an_operator_is_told_what_is_wrong_and_kept_from_what_would_end_all() {
 
 /// `CL-18`
 #[test]
-fn a_new_cluster_takes_over_a_servers_tokens_once_its_locks_are_over() {
+fn a_new_cluster_continues_standalone_tokens_after_the_leases_expire() {
     let cluster = Cluster::empty(2);
     let state = cluster.evidence.text("2");
     let check = || {
@@ -227,7 +228,7 @@ fn a_new_cluster_takes_over_a_servers_tokens_once_its_locks_are_over() {
             .map(|node| node.join().expect("a node"))
     });
     let next = cluster.acquire("k");
-    assert!(before.elapsed() >= Duration::from_secs(4), "two holders met");
+    assert!(before.elapsed() >= Duration::from_secs(4), "the holds overlapped");
     assert!(next > token, "{next} after {token}");
     assert!(check().status.success(), "{}", stderr(&check()));
 

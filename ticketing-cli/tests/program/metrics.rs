@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::serve::single_node;
 use crate::support::{Evidence, eventually, stderr, stdout};
 
@@ -51,8 +51,8 @@ fn named(text: &str) -> BTreeSet<&str> {
 fn node_metrics() -> String {
     let cluster = Cluster::empty(1);
     let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
-    let operated = Operated::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
-    let (status, page) = operated.get("/metrics");
+    let fixture = AdminServer::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
+    let (status, page) = fixture.get("/metrics");
     assert_eq!(status, 200);
     page
 }
@@ -61,18 +61,18 @@ fn node_metrics() -> String {
 fn status_cluster_and_metrics_report_a_nodes_diagnostics() {
     let cluster = single_node();
     let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
-    let operated = Operated::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
-    eventually("a leader", || operated.get("/readyz").0 == 200);
-    let (_, page) = operated.get("/metrics");
+    let fixture = AdminServer::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
+    eventually("a leader", || fixture.get("/readyz").0 == 200);
+    let (_, page) = fixture.get("/metrics");
     for path in ["/api/status", "/api/cluster"] {
-        let node = &operated.json(path)["diagnostics"][0];
+        let node = &fixture.json(path)["diagnostics"][0];
         assert!(node["id"] == 1 && node["warnings"].is_array(), "{path}: {node}");
         assert!(node["feature_level"].as_u64() >= Some(1), "{path}: {node}");
         let sample = format!("\nticketing_cluster_max_feature_level {}\n", node["max_feature_level"]);
         assert!(page.contains(&sample), "{page}");
     }
     assert!(page.contains("\nticketing_cluster_warnings "), "{page}");
-    assert_eq!(operated.json("/api/status")["is_joint"], false);
+    assert_eq!(fixture.json("/api/status")["is_joint"], false);
 }
 
 /// A start time derived from `/proc/stat` is rounded down with the boot time, and fails the lower bound.
@@ -80,9 +80,9 @@ fn status_cluster_and_metrics_report_a_nodes_diagnostics() {
 fn the_start_time_is_recorded_at_startup() {
     let now = || UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
     let before = now();
-    let operated = Operated::start(&[]);
+    let fixture = AdminServer::start(&[]);
     let startup = before..=now();
-    let (_, page) = operated.get("/metrics");
+    let (_, page) = fixture.get("/metrics");
     let sample = page.lines().find_map(|line| line.strip_prefix("process_start_time_seconds "));
     let start: f64 = sample.expect("a start time").parse().expect("a number");
     assert!(startup.contains(&start), "{start} is not in {startup:?}");

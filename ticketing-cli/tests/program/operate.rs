@@ -12,13 +12,13 @@ use ticketing_testkit::certificates::Authority;
 use crate::support::{Evidence, PATIENCE, Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
 /// A server with the admin API enabled. It logs to the file `log`.
-pub(crate) struct Operated {
+pub(crate) struct AdminServer {
     pub(crate) server: Server,
     pub(crate) admin: String,
     pub(crate) evidence: Evidence,
 }
 
-impl Operated {
+impl AdminServer {
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::with(Evidence::new(), arguments)
     }
@@ -31,9 +31,9 @@ impl Operated {
         let mut admin = String::new();
         eventually("the endpoint's address", || {
             let log = evidence.read("log");
-            let said =
+            let text =
                 log.split_once("serving operators address=").and_then(|(_, rest)| rest.split_once('\n'));
-            admin = said.map(|(address, _)| address.to_owned()).unwrap_or_default();
+            admin = text.map(|(address, _)| address.to_owned()).unwrap_or_default();
             !admin.is_empty()
         });
         Self { server, admin, evidence }
@@ -85,13 +85,13 @@ fn names(object: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn each_answer_has_its_schema() {
-    let operated = Operated::start(&[]);
-    let (mut holder, mut waiter) = (operated.wire(), operated.wire());
+fn each_response_matches_its_schema() {
+    let fixture = AdminServer::start(&[]);
+    let (mut holder, mut waiter) = (fixture.wire(), fixture.wire());
     holder.acquire(0, 100, 1, "a/b");
     let (_, token) = holder.acquired("a/b");
     waiter.acquire(100, 9, 1, "a/b");
-    eventually("it waits", || operated.json("/api/status")["waiters"]["used"] == 1);
+    eventually("it waits", || fixture.json("/api/status")["waiters"]["used"] == 1);
 
     let lock = [
         "connection",
@@ -104,31 +104,31 @@ fn each_answer_has_its_schema() {
         "token",
         "waiters",
     ];
-    let page = operated.json("/api/locks?prefix=a&limit=1");
+    let page = fixture.json("/api/locks?prefix=a&limit=1");
     let fields = vec!["before", "behind", "locks", "next"];
     assert_eq!((names(&page), names(&page["locks"][0])), (fields, lock.to_vec()));
     assert_eq!(page["locks"][0]["token"].as_u64(), token);
     assert_eq!(page["locks"][0]["peer"], holder.peer.stream.local_addr().expect("TCP").to_string());
     for query in ["order=queue", "order=age&prefix=a%2Fb", "order=lease&limit=1"] {
         assert_eq!(
-            operated.json(&format!("/api/locks?{query}"))["locks"][0]["token"].as_u64(),
+            fixture.json(&format!("/api/locks?{query}"))["locks"][0]["token"].as_u64(),
             token,
             "{query}"
         );
     }
-    assert_eq!(operated.json("/api/locks?prefix=b")["locks"].as_array().map(Vec::len), Some(0));
+    assert_eq!(fixture.json("/api/locks?prefix=b")["locks"].as_array().map(Vec::len), Some(0));
     for path in ["/api/locks/a%2Fb", "/api/locks/a/b"] {
-        let shown = operated.json(path);
+        let shown = fixture.json(path);
         assert_eq!(names(&shown).len(), lock.len() + 1);
         let waits =
             ["connection", "lease_seconds", "peer", "wait_left_seconds", "waited_seconds", "waiting_since"];
         assert_eq!(names(&shown["queue"][0]), waits);
     }
-    let page = operated.json("/api/connections?limit=1");
+    let page = fixture.json("/api/connections?limit=1");
     assert_eq!(names(&page["connections"][0]), ["connection", "is_authenticated", "peer"]);
-    let next = operated.json(&format!("/api/connections?limit=1&from={}", page["next"]));
+    let next = fixture.json(&format!("/api/connections?limit=1&from={}", page["next"]));
     assert_eq!(next["connections"][0]["peer"], waiter.peer.stream.local_addr().expect("TCP").to_string());
-    let status = operated.json("/api/status");
+    let status = fixture.json("/api/status");
     assert_eq!(names(&status["keys"]), ["is_closed", "limit", "used"]);
     assert_eq!(status["totals"]["granted_at_once"], 1);
     for (path, code) in [
@@ -138,57 +138,57 @@ fn each_answer_has_its_schema() {
         ("/api/locks?order=size", 400),
         ("/api/locks/%20", 400),
     ] {
-        let (status, body) = operated.get(path);
+        let (status, body) = fixture.get(path);
         let fault: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!((status, names(&fault)), (code, vec!["error"]), "{path}");
     }
 }
 
 #[test]
-fn no_page_in_a_browser_but_its_own_breaks_a_lock() {
-    let operated = Operated::start(&[]);
-    let mut holder = operated.wire();
+fn cross_origin_requests_cannot_break_a_lock() {
+    let fixture = AdminServer::start(&[]);
+    let mut holder = fixture.wire();
     holder.acquire(0, 100, 1, "k");
     let token = holder.acquired("k").1.expect("it is free");
-    assert_eq!(operated.break_k("\r\nContent-Type: text/plain", token), 415);
-    assert_eq!(operated.break_k(&format!("{JSON}\r\nOrigin: http://evil.example"), token), 403);
-    assert_eq!(operated.break_k(&format!("{JSON}\r\nSec-Fetch-Site: cross-site"), token), 403);
+    assert_eq!(fixture.break_k("\r\nContent-Type: text/plain", token), 415);
+    assert_eq!(fixture.break_k(&format!("{JSON}\r\nOrigin: http://evil.example"), token), 403);
+    assert_eq!(fixture.break_k(&format!("{JSON}\r\nSec-Fetch-Site: cross-site"), token), 403);
     let rebound = format!("POST /api/locks/k/break HTTP/1.1\r\nHost: evil.example{JSON}");
-    assert_eq!(operated.ask(&rebound, &format!("{{\"token\":{token}}}")).0, 403);
-    let own = format!("{JSON}\r\nOrigin: http://{}\r\nSec-Fetch-Site: same-origin", operated.admin);
-    assert_eq!(operated.break_k(&own, token), 200, "nothing else stood in the way");
+    assert_eq!(fixture.ask(&rebound, &format!("{{\"token\":{token}}}")).0, 403);
+    let own = format!("{JSON}\r\nOrigin: http://{}\r\nSec-Fetch-Site: same-origin", fixture.admin);
+    assert_eq!(fixture.break_k(&own, token), 200, "a same-origin request succeeds");
 }
 
 #[test]
-fn a_lock_is_broken_by_the_token_that_was_seen_and_the_next_one_has_a_higher_token() {
-    let operated = Operated::start(&[]);
-    let (mut first, mut second) = (operated.wire(), operated.wire());
+fn break_revokes_only_the_given_token_and_promotes_the_waiter() {
+    let fixture = AdminServer::start(&[]);
+    let (mut first, mut second) = (fixture.wire(), fixture.wire());
     first.acquire(0, 100, 1, "k");
     let seen = first.acquired("k").1.expect("it is free");
     second.acquire(100, 100, 1, "k");
-    eventually("it waits", || operated.json("/api/status")["waiters"]["used"] == 1);
-    let refused = operated.run(&["locks", "break", "k"]);
+    eventually("it waits", || fixture.json("/api/status")["waiters"]["used"] == 1);
+    let refused = fixture.run(&["locks", "break", "k"]);
     assert_eq!(refused.status.code(), Some(64), "there is no terminal to ask on: {}", stderr(&refused));
     let (by_token, why) = (["--yes", "--token", &seen.to_string()], ["--reason", "its host is gone"]);
-    let broken = operated.run(&[&["locks", "break", "k"], &by_token[..], &why].concat());
+    let broken = fixture.run(&[&["locks", "break", "k"], &by_token[..], &why].concat());
     assert_eq!(broken.status.code(), Some(0), "{}", stderr(&broken));
-    let next = second.acquired("k").1.expect("it is its turn");
+    let next = second.acquired("k").1.expect("the waiter is granted");
     assert!(next > seen);
-    let stale = operated.run(&["locks", "break", "k", "--yes", "--token", &seen.to_string()]);
+    let stale = fixture.run(&["locks", "break", "k", "--yes", "--token", &seen.to_string()]);
     assert_eq!(stale.status.code(), Some(75), "{}", stderr(&stale));
-    assert_eq!(operated.json("/api/locks/k")["token"], next, "the newer hold is not hit");
+    assert_eq!(fixture.json("/api/locks/k")["token"], next, "the newer hold is not hit");
     first.release(seen, "k");
-    assert_eq!(first.released("k"), b'N', "who held it learns of it");
-    let said = format!("reason=\"its host is gone\" key=k token={seen}");
-    eventually("the log says who, and why", || operated.evidence.read("log").contains(&said));
+    assert_eq!(first.released("k"), b'N', "the former holder is told");
+    let text = format!("reason=\"its host is gone\" key=k token={seen}");
+    eventually("the log says who, and why", || fixture.evidence.read("log").contains(&text));
 }
 
 #[test]
-fn a_request_has_bounds() {
-    let operated = Operated::start(&[]);
+fn oversized_requests_are_rejected() {
+    let fixture = AdminServer::start(&[]);
     // The server does not read an oversized request to its end, so a reset may follow the response.
     let status = |request: &str| {
-        let mut stream = TcpStream::connect(&operated.admin).expect("it listens");
+        let mut stream = TcpStream::connect(&fixture.admin).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
         stream.write_all(request.as_bytes()).expect("sent");
         let mut line = [0; "HTTP/1.1 200".len()];
@@ -197,11 +197,11 @@ fn a_request_has_bounds() {
     };
     let head = |len| {
         let rest = "x".repeat(len);
-        status(&format!("GET /livez HTTP/1.1\r\nHost: {}\r\nX-Rest: {rest}\r\n\r\n", operated.admin))
+        status(&format!("GET /livez HTTP/1.1\r\nHost: {}\r\nX-Rest: {rest}\r\n\r\n", fixture.admin))
     };
     assert_eq!([head(15_000), head(17_000)], ["200", "431"]);
     let body = |len| {
-        let (admin, body) = (&operated.admin, format!("{:len$}", "{\"token\":1}"));
+        let (admin, body) = (&fixture.admin, format!("{:len$}", "{\"token\":1}"));
         status(&format!(
             "POST /api/locks/k/break HTTP/1.1\r\nHost: {admin}{JSON}\r\nContent-Length: {len}\r\n\r\n{body}"
         ))
@@ -210,36 +210,36 @@ fn a_request_has_bounds() {
 }
 
 #[test]
-fn the_subcommands_show_what_there_is() {
-    let operated = Operated::start(&[]);
-    let mut holder = operated.wire();
+fn admin_subcommands_show_locks_and_status() {
+    let fixture = AdminServer::start(&[]);
+    let mut holder = fixture.wire();
     for (owner, key) in [(1, "one"), (2, "two")] {
         holder.acquire(0, 100, owner, key);
         holder.acquired(key);
     }
-    let listed = operated.run(&["locks", "list", "--order", "age"]);
+    let listed = fixture.run(&["locks", "list", "--order", "age"]);
     let keys: Vec<_> =
         stdout(&listed).lines().map(|line| line.rsplit(' ').next().map(str::to_owned)).collect();
     assert_eq!(keys, ["KEY", "one", "two"].map(|key| Some(key.to_owned())));
-    let first = operated.run(&["locks", "list", "--order", "age", "--limit", "1"]);
+    let first = fixture.run(&["locks", "list", "--order", "age", "--limit", "1"]);
     assert!(stderr(&first).contains("1 more"), "{}", stderr(&first));
-    let all = stdout(&operated.run(&["locks", "list", "--all", "--json"]));
+    let all = stdout(&fixture.run(&["locks", "list", "--all", "--json"]));
     assert!(all.lines().all(|line| serde_json::from_str::<Value>(line).is_ok()) && all.lines().count() == 2);
-    let none = operated.run(&["locks", "list", "--prefix", "three"]);
+    let none = fixture.run(&["locks", "list", "--prefix", "three"]);
     assert!(stdout(&none).is_empty() && stderr(&none).contains("no lock"), "{}", stderr(&none));
-    assert!(stdout(&operated.run(&["locks", "show", "two"])).starts_with("two\n  token "));
-    assert_eq!(operated.run(&["locks", "show", "three"]).status.code(), Some(75));
-    assert_eq!(operated.run(&["status"]).status.code(), Some(0));
-    assert_eq!(operated.run(&["top"]).status.code(), Some(64), "there is no terminal");
-    let unread = stderr(&operated.run(&["status", "--admin-token-file", "/nonexistent"]));
+    assert!(stdout(&fixture.run(&["locks", "show", "two"])).starts_with("two\n  token "));
+    assert_eq!(fixture.run(&["locks", "show", "three"]).status.code(), Some(75));
+    assert_eq!(fixture.run(&["status"]).status.code(), Some(0));
+    assert_eq!(fixture.run(&["top"]).status.code(), Some(64), "there is no terminal");
+    let unread = stderr(&fixture.run(&["status", "--admin-token-file", "/nonexistent"]));
     assert!(unread.contains("admin token") && unread.contains("/nonexistent"), "{unread}");
-    drop(operated.server);
-    let gone = ticketing("status").args(["--admin", &operated.admin]).output().expect("the program starts");
+    drop(fixture.server);
+    let gone = ticketing("status").args(["--admin", &fixture.admin]).output().expect("the program starts");
     assert_eq!(gone.status.code(), Some(69), "{}", stderr(&gone));
 }
 
 #[test]
-fn a_break_that_nobody_answers_may_have_been_one() {
+fn an_unanswered_break_is_indeterminate() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let admin = listener.local_addr().expect("bound").to_string();
     let mut command = ticketing("locks");
@@ -252,7 +252,7 @@ fn a_break_that_nobody_answers_may_have_been_one() {
 }
 
 #[test]
-fn operators_need_the_token_and_the_certificate_is_that_of_the_server() {
+fn the_admin_api_requires_the_token_and_uses_the_server_certificate() {
     let evidence = Evidence::new();
     let authority = Authority::new("own");
     let identity = authority.identity(&["127.0.0.1"]);
@@ -261,28 +261,28 @@ fn operators_need_the_token_and_the_certificate_is_that_of_the_server() {
     let [cert, key] = [("cert", &identity.certificate), ("key", &identity.key)]
         .map(|(name, pem)| evidence.write(name, pem));
     let options = ["--admin-token-file", &token, "--tls-cert", &cert, "--tls-key", &key];
-    let operated = Operated::with(evidence, &options);
+    let fixture = AdminServer::with(evidence, &options);
     let code = |arguments: &[&str]| {
-        let output = operated.run(&[&["status", "--tls-ca", &ca], arguments].concat());
+        let output = fixture.run(&[&["status", "--tls-ca", &ca], arguments].concat());
         output.status.code().unwrap_or_else(|| panic!("{}", stderr(&output)))
     };
     eventually("it is ready", || code(&["--admin-token-file", &token]) == 0);
     assert_eq!(code(&[]), 77);
-    assert_eq!(code(&["--admin-token-file", &operated.evidence.write("other", "another token")]), 77);
-    assert_eq!(operated.run(&["status", "--tls"]).status.code(), Some(77), "the certificate is nobody's");
+    assert_eq!(code(&["--admin-token-file", &fixture.evidence.write("other", "another token")]), 77);
+    assert_eq!(fixture.run(&["status", "--tls"]).status.code(), Some(77), "the certificate is untrusted");
 
     fs::write(&token, "a new token for operators\n").expect("written");
-    operated.server.signal(Signal::SIGHUP);
-    eventually("it is read again", || operated.evidence.read("log").contains("credentials reloaded"));
+    fixture.server.signal(Signal::SIGHUP);
+    eventually("it is read again", || fixture.evidence.read("log").contains("credentials reloaded"));
     assert_eq!(code(&["--admin-token-file", &token]), 0);
 }
 
 #[test]
-fn probes_need_no_token_and_all_else_does() {
+fn only_health_probes_work_without_a_token() {
     let evidence = Evidence::new();
     let token = evidence.write("token", "a token for operators");
-    let operated = Operated::with(evidence, &["--admin-token-file", &token]);
-    eventually("it is ready", || operated.get("/readyz").0 == 200);
+    let fixture = AdminServer::with(evidence, &["--admin-token-file", &token]);
+    eventually("it is ready", || fixture.get("/readyz").0 == 200);
     for (path, code) in [
         ("/livez", 200),
         ("/readyz", 200),
@@ -292,16 +292,16 @@ fn probes_need_no_token_and_all_else_does() {
         ("/api/locks/k", 401),
         ("/api/connections", 401),
     ] {
-        assert_eq!(operated.get(path).0, code, "{path}");
+        assert_eq!(fixture.get(path).0, code, "{path}");
     }
-    assert_eq!(operated.break_k(JSON, 1), 401);
+    assert_eq!(fixture.break_k(JSON, 1), 401);
     let open =
         ticketing("serve").args(["--admin", "0.0.0.0:0", "--check-config"]).output().expect("it starts");
     assert_eq!(open.status.code(), Some(64));
     assert!(stderr(&open).contains("--admin-token-file"), "{}", stderr(&open));
 }
 
-impl Operated {
+impl AdminServer {
     pub(crate) fn wire(&self) -> Wire {
         Wire::connect(&self.server.address(), b"")
     }

@@ -30,71 +30,71 @@ fn lose(options: &[&str], script: &str) -> (Option<i32>, String) {
     let mut command = ticketing("run");
     command.args(["--server", &address, "-w", "60"]).args(options).args(["k", "--", "sh", "-c", script]);
     let mut run = Running::spawn_piped(&mut command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
-    assert_eq!(server.hear_release_of_k(), 7);
+    assert_eq!(server.read_release_of_k(), 7);
     server.peer.say(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
     (run.code(), run.stderr())
 }
 
 #[test]
-fn a_lock_that_was_lost_is_told_and_no_success() {
+fn a_lost_lock_is_reported_and_turns_success_into_80() {
     const LOST: &str = "k: the lock was lost while the command ran; another client may have held it\n";
-    let (code, said) = lose(&[], "exit 0");
-    assert_eq!((code, said), (Some(80), format!("ticketing: {LOST}")));
-    let (code, said) = lose(&["-v"], "exit 3");
-    assert_eq!(code, Some(3), "a failure of the command's own stays");
-    assert!(said.contains(LOST) && !said.contains("lease expired"), "{said}");
+    let (code, text) = lose(&[], "exit 0");
+    assert_eq!((code, text), (Some(80), format!("ticketing: {LOST}")));
+    let (code, text) = lose(&["-v"], "exit 3");
+    assert_eq!(code, Some(3), "a failed command keeps its exit code");
+    assert!(text.contains(LOST) && !text.contains("lease expired"), "{text}");
     assert_eq!(lose(&["--quiet"], "exit 0"), (Some(80), String::new()));
 }
 
 /// A leader can die after committing a release but before replying. The next leader then reports that the
 /// lock is not held.
 #[test]
-fn a_lock_that_an_unanswered_release_may_have_ended_is_not_called_lost() {
+fn not_held_after_a_resent_release_is_not_reported_as_lost() {
     let (listener, address) = listen();
     let evidence = Evidence::new();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-w", "60", "--report", &evidence.text("report"), "k", "--", "true"]);
     let mut run = Running::spawn_piped(&mut command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
-    assert_eq!(server.hear_release_of_k(), 7);
+    assert_eq!(server.read_release_of_k(), 7);
     drop(server);
     let mut next = Wire::greet(&listener);
-    assert_eq!(next.hear_release_of_k(), 7);
+    assert_eq!(next.read_release_of_k(), 7);
     next.peer.say(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
     assert_eq!((run.code(), run.stderr()), (Some(0), String::new()));
     assert!(evidence.read("report").contains("\"lost\":null"));
 }
 
 #[test]
-fn without_a_wait_a_server_that_is_silent_is_left_after_5_s() {
+fn no_wait_gives_up_on_a_silent_server_after_5_s() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-n", "k", "--", "true"]);
     let mut run = Running::spawn(command);
-    let (_server, _) = Wire::asked_for_k(&listener);
+    let (_server, _) = Wire::accept_acquire_of_k(&listener);
     let start = Instant::now();
     assert_eq!(run.code(), Some(76));
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }
 
 #[test]
-fn run_ends_5_s_after_the_wait_also_when_a_late_grant_cannot_be_given_back() {
+fn run_exits_5_s_after_the_wait_even_if_a_late_grant_cannot_be_released() {
     let ends_in_time = || {
         let (listener, address) = listen();
         let mut command = ticketing("run");
         command.args(["--server", &address, "-w", "3", "k", "--", "true"]);
         let start = Instant::now();
         let mut run = Running::spawn(command);
-        let (mut server, owner) = Wire::asked_for_k(&listener);
+        let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
         thread::sleep(Duration::from_millis(5500));
         let grant = Reply::Acquired { token: 7, owner, key: b"k".to_vec() }.encode();
-        let is_given_back = server.peer.stream.write_all(&grant).is_ok() && server.peer.request().is_some();
+        let is_released = server.peer.stream.write_all(&grant).is_ok() && server.peer.request().is_some();
         assert_eq!(run.code(), Some(76));
         // Waiting the full 5 s for the release would take 10.5 s in total.
-        is_given_back && start.elapsed() < Duration::from_millis(10_200)
+        is_released && start.elapsed() < Duration::from_millis(10_200)
     };
     // Retry, because a 2 s pause on a busy machine invalidates an attempt.
     assert!((0..4).any(|_| ends_in_time()));
@@ -108,9 +108,9 @@ fn a_command_stopped_at_lease_expiry_is_followed_by_a_release() {
     let mut command = ticketing("run");
     command.args(["-s", &address, "--lease", "4", "--grace", "0", "--budget", "0", "k", "sh", "-c", &script]);
     let mut run = Running::spawn_piped(&mut command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
-    assert_eq!(server.hear_release_of_k(), 7);
+    assert_eq!(server.read_release_of_k(), 7);
     assert!(!Path::new("/proc").join(evidence.line("pid")).exists(), "released under a live command");
     server.peer.say(&Reply::Released { token: 7, key: b"k".to_vec() });
     assert_eq!(run.code(), Some(79));
@@ -157,8 +157,8 @@ fn a_key_that_looks_like_part_of_the_command_is_locked_with_a_warning() {
         let output =
             server.run_to_end(&line.split(' ').chain(["printenv", "TICKETING_KEYS"]).collect::<Vec<_>>());
         assert_eq!((output.status.code(), stdout(&output).trim()), (Some(0), keys), "{line}");
-        let said = stderr(&output);
-        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{line}: {said}");
+        let text = stderr(&output);
+        assert!(text.contains(warning) && text.is_empty() == warning.is_empty(), "{line}: {text}");
     }
     for (line, warning) in [
         ("timeout 60 true", "`timeout` is used as the key"),
@@ -172,7 +172,7 @@ fn a_key_that_looks_like_part_of_the_command_is_locked_with_a_warning() {
 
 #[test]
 #[ignore = "needs root and setpriv, and waits for a 20 s lease to expire"]
-fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
+fn surviving_processes_of_another_user_are_reported() {
     assert!(rustix::process::geteuid().is_root(), "only root can start a process as another user");
     let server = Server::start();
     let run = server.run(&["-v", "--lease", "20", "--grace", "0.2", "k", "--", "cat"]);
@@ -185,32 +185,32 @@ fn processes_of_another_user_that_outlive_the_lease_are_not_said_to_be_ended() {
     let mut other = Running::spawn_piped(other.arg("60").uid(65534).process_group(group));
     drop(run.0.stdin.take());
     assert_eq!(run.code(), Some(79));
-    let said = run.stderr();
-    assert!(said.contains("cannot stop leftover processes owned by another user"), "{said}");
-    assert!(said.contains("still running without the lock") && !said.contains("have now exited"), "{said}");
+    let text = run.stderr();
+    assert!(text.contains("cannot stop leftover processes owned by another user"), "{text}");
+    assert!(text.contains("still running without the lock") && !text.contains("have now exited"), "{text}");
     assert!(!other.has_ended());
 }
 
 #[test]
-fn a_lock_that_comes_when_the_wait_has_used_its_lease_up_is_a_usage_error_in_words() {
+fn a_wait_that_exhausts_the_lease_is_a_usage_error() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-w", "20", "--lease", "3", "--budget", "2", "k", "--", "true"]);
     let mut run = Running::spawn_piped(&mut command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     // The wait uses more than 1 s of the 3 s lease, and the command needs 2 s.
     thread::sleep(Duration::from_millis(1500));
     server.grant_k(7, owner);
     assert_eq!(server.confirm_release_of_k(), 7);
     assert_eq!(run.code(), Some(64));
-    let said = run.stderr();
-    assert!(said.contains("the command needs 2 s") && said.contains("--lease"), "{said}");
-    let numbers = said.split_whitespace().filter(|word| word.contains('.'));
-    assert!(numbers.clone().all(|word| word.len() <= "12.345".len()), "rounded: {said}");
+    let text = run.stderr();
+    assert!(text.contains("the command needs 2 s") && text.contains("--lease"), "{text}");
+    let numbers = text.split_whitespace().filter(|word| word.contains('.'));
+    assert!(numbers.clone().all(|word| word.len() <= "12.345".len()), "rounded: {text}");
 }
 
 #[test]
-fn a_wait_is_told_with_what_is_left_of_it() {
+fn progress_shows_the_remaining_wait() {
     let server = Server::start();
     let evidence = Evidence::new();
     let mut holder = Wire::connect(&server.address(), b"");
@@ -220,8 +220,8 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     let mut command = server.run(&["-v", "-w", "60", "k", "--", "true"]);
     command.stderr(Stdio::from(log));
     let run = Running::spawn(command);
-    let is_told = |line: &str| line.starts_with("ticketing: waiting for k: ") && line.ends_with(" s left");
-    eventually("what is left", || evidence.read("log").lines().any(is_told));
+    let is_logged = |line: &str| line.starts_with("ticketing: waiting for k: ") && line.ends_with(" s left");
+    eventually("a progress line", || evidence.read("log").lines().any(is_logged));
     drop(run);
 
     let (_deaf, address) = listen();
@@ -237,8 +237,8 @@ fn a_wait_is_told_with_what_is_left_of_it() {
     command.args(["--server", &address, "-v", "-n", "k", "--", "true"]);
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("once")).expect("made")));
     let _run = Running::spawn(command);
-    let said = evidence.line("once");
-    assert_eq!(said.lines().next(), Some("ticketing: trying to acquire k: no server available"));
+    let text = evidence.line("once");
+    assert_eq!(text.lines().next(), Some("ticketing: trying to acquire k: no server available"));
 }
 
 /// Normalizes a report by removing its quotes and the values that vary between runs.
@@ -256,7 +256,7 @@ fn report(text: &str) -> String {
 }
 
 #[test]
-fn a_report_tells_the_commands_end_from_that_of_run() {
+fn the_report_distinguishes_the_command_status_from_the_exit_code() {
     let server = Server::start();
     let evidence = Evidence::new();
     let file =
@@ -313,11 +313,11 @@ fn a_report_can_go_into_a_pipe_and_is_empty_until_the_end() {
     let evidence = Evidence::new();
     let file = evidence.write("report", "old");
     let output = server.run_to_end(&["--report", &file, "k", "--", "cat", &file]);
-    assert_eq!(stdout(&output), "", "nothing of it, and nothing old");
+    assert_eq!(stdout(&output), "", "the report is empty while the command runs");
 }
 
 #[test]
-fn a_report_that_cannot_be_written_is_told_and_no_success() {
+fn an_unwritable_report_is_an_error() {
     let server = Server::start();
     let evidence = Evidence::new();
     let output =
@@ -332,7 +332,7 @@ fn a_report_that_cannot_be_written_is_told_and_no_success() {
 
 /// After a usage error, a reader must not mistake an earlier run's report for the current one.
 #[test]
-fn a_run_that_does_not_come_to_ask_leaves_an_empty_report() {
+fn a_usage_error_leaves_an_empty_report() {
     let evidence = Evidence::new();
     for refused in [&["k", "--secret-file", "/nonexistent/secret"][..], &["no key"], &["k", "--lease", "0"]] {
         let file = evidence.write("report", "of an earlier run\n");
@@ -344,7 +344,7 @@ fn a_run_that_does_not_come_to_ask_leaves_an_empty_report() {
 }
 
 #[test]
-fn a_script_whose_interpreter_is_missing_is_told_so() {
+fn a_missing_interpreter_is_reported() {
     let server = Server::start();
     let evidence = Evidence::new();
     // A file written here could still be open in another test's fork, and exec would fail with ETXTBSY.
@@ -371,7 +371,7 @@ fn the_command_may_follow_the_key_without_dashes() {
 }
 
 #[test]
-fn the_command_inherits_what_becomes_of_signals() {
+fn the_command_inherits_signal_dispositions() {
     let server = Server::start();
     for trap in ["", "trap '' PIPE;", "trap '' INT USR2 PIPE;"] {
         let show = "grep -E '^Sig(Ign|Blk)' /proc/self/status";

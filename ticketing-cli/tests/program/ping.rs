@@ -45,7 +45,7 @@ fn take_acquire(stream: &mut std::net::TcpStream) -> [u8; 8] {
 }
 
 #[test]
-fn it_prints_how_long_each_step_took() {
+fn ping_prints_the_duration_of_each_step() {
     let server = Server::start();
     let output = ping(&["--server", &server.address()]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
@@ -108,13 +108,13 @@ fn the_exit_code_says_which_step_failed() {
     for wrong in ["0", "3601", "2h"] {
         let output = ping(&["--timeout", wrong]);
         assert_eq!(output.status.code(), Some(64), "{wrong}");
-        let said = stderr(&output);
-        assert!(said.contains(wrong) && said.contains("at most 3600 s"), "{said}");
+        let text = stderr(&output);
+        assert!(text.contains(wrong) && text.contains("at most 3600 s"), "{text}");
     }
 }
 
 #[test]
-fn a_node_that_does_not_lead_is_no_failure_beside_one_that_does() {
+fn a_follower_passes_only_if_the_leader_is_listed() {
     let server = Server::start();
     let follower = || {
         fake(|stream| {
@@ -131,7 +131,7 @@ fn a_node_that_does_not_lead_is_no_failure_beside_one_that_does() {
 }
 
 #[test]
-fn an_answer_that_came_while_it_was_stopped_is_used() {
+fn a_reply_that_arrived_while_ping_was_stopped_is_used() {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -156,12 +156,12 @@ fn the_secret_is_used() {
     assert_eq!(ping(&["--server", &server.address(), "--secret-file", &right]).status.code(), Some(0));
     let none = ping(&["--server", &server.address()]);
     assert_eq!(none.status.code(), Some(77));
-    let said = stderr(&none);
-    assert!(said.contains("requires a secret") && said.contains("--secret-file"), "{said}");
+    let text = stderr(&none);
+    assert!(text.contains("requires a secret") && text.contains("--secret-file"), "{text}");
     let open = fs::Permissions::from_mode(0o644);
     fs::set_permissions(&right, open).expect("it is ours");
-    let said = stderr(&ping(&["--server", &server.address(), "--secret-file", &right]));
-    assert!(said.contains("accessible to other users (mode 0644)"), "{said}");
+    let text = stderr(&ping(&["--server", &server.address(), "--secret-file", &right]));
+    assert!(text.contains("accessible to other users (mode 0644)"), "{text}");
     let run = server.run_to_end(&["-v", "--secret-file", &right, "k", "--", "true"]);
     assert!(stderr(&run).contains("accessible to other users (mode 0644)"), "{}", stderr(&run));
     let wrong = evidence.write("wrong", "the wrong secret, 16+\n");

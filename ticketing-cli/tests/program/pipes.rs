@@ -4,7 +4,7 @@ use std::io;
 use std::process::Output;
 
 use crate::input::assert_exit;
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::serve::single_node;
 use crate::support::{eventually, stderr, stdout, ticketing};
 
@@ -35,23 +35,23 @@ fn help_and_generated_text_end_quietly() {
 fn subcommands_end_quietly_with_their_usual_exit_code() {
     let cluster = single_node();
     let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
-    let node = Operated::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
+    let node = AdminServer::start(&["--cluster", &file, "--node", "1", "--state-dir", &state]);
     eventually("a leader", || node.get("/readyz").0 == 200);
     let unhealthy = node.run(&["cluster", "status"]).status.code().expect("an exit code");
     assert_ne!(unhealthy, 0, "a single node cannot be stopped");
     assert_quiet(&["cluster", "status", "--admin", &node.admin], unhealthy);
 
-    let operated = Operated::start(&[]);
-    let server = operated.server.address();
+    let fixture = AdminServer::start(&[]);
+    let server = fixture.server.address();
     let held = ticketing("acquire").args(["-s", &server, "--renewable", "--lease", "250", "k"]).output();
-    let receipt = operated.evidence.write("receipt", stdout(&held.expect("it starts")));
+    let receipt = fixture.evidence.write("receipt", stdout(&held.expect("it starts")));
     assert_quiet(&["renew", "-s", &server, "--token-file", &receipt, "k"], 0);
     assert_quiet(&["ping", "-s", &server, "-t", "60"], 0);
     for words in ["status", "locks list --all", "locks show k", "locks break --yes k"] {
-        assert_quiet(&words.split(' ').chain(["--admin", &operated.admin]).collect::<Vec<_>>(), 0);
+        assert_quiet(&words.split(' ').chain(["--admin", &fixture.admin]).collect::<Vec<_>>(), 0);
     }
 
     // If `acquire` cannot print the token, it fails and releases the lock.
     assert_exit(&into_closed_pipe(&["acquire", "-s", &server, "k"]), 71, "standard output");
-    assert_exit(&operated.server.run_to_end(&["-n", "k", "--", "true"]), 0, "");
+    assert_exit(&fixture.server.run_to_end(&["-n", "k", "--", "true"]), 0, "");
 }

@@ -12,7 +12,7 @@ use ticketing_testkit::peer::Peer;
 use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{
     Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, stderr, stdout, stop,
     ticketing,
@@ -211,7 +211,7 @@ fn an_interrupted_wait_is_cancelled_at_the_next_leader() {
 
 #[test]
 fn operators_see_the_label_on_every_key() {
-    let Operated { server, admin, .. } = &Operated::start(&[]);
+    let AdminServer { server, admin, .. } = &AdminServer::start(&[]);
     let show =
         |key| stdout(&ticketing("locks").args(["show", key, "--admin", admin]).output().expect("it starts"));
     let job = Job::start(&server.address(), &[]);

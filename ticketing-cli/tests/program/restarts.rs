@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
 use crate::input::assert_exit;
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{Evidence, Running, Server, Wire, eventually, send, stderr, ticketing};
 
 /// Signals a server and waits for it to exit.
@@ -30,11 +30,11 @@ pub(crate) fn take(server: &Server, lease: u8, key: &str) -> u64 {
 pub(crate) fn refusal(server: &Server) -> Option<String> {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, 1, 1, "other");
-    wire.last_word()
+    wire.final_error()
 }
 
 #[test]
-fn after_a_kill_a_client_gets_the_lock_when_the_lease_of_before_is_over() {
+fn after_a_crash_grants_wait_for_earlier_leases_to_expire() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let server = Server::with(&["--state-dir", &state]);
@@ -43,13 +43,13 @@ fn after_a_kill_a_client_gets_the_lock_when_the_lease_of_before_is_over() {
     end(server, Signal::SIGKILL);
     let server = Server::with(&["--state-dir", &state]);
     let output = server.run(&["-w", "60", "k", "printenv", "TICKETING_FENCE"]).output().expect("it starts");
-    assert!(before.elapsed() >= Duration::from_secs(4), "two holders met");
+    assert!(before.elapsed() >= Duration::from_secs(4), "the holds overlapped");
     let next: u64 = String::from_utf8_lossy(&output.stdout).trim().parse().expect("a token");
     assert!(next > token, "{next} after {token}");
 }
 
 #[test]
-fn after_a_good_end_a_server_goes_on_with_its_locks() {
+fn a_clean_shutdown_preserves_holds() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let mut server = Server::with(&["--state-dir", &state]);
@@ -74,13 +74,17 @@ fn after_a_good_end_a_server_goes_on_with_its_locks() {
     assert!(stderr(&missed).contains("no server is granting locks"), "{}", stderr(&missed));
     end(server, Signal::SIGTERM);
     let server = Server::with(&["--state-dir", &state]);
-    assert_eq!(refusal(&server).as_deref(), Some("not_active"), "nor does who ends while it waits");
+    assert_eq!(
+        refusal(&server).as_deref(),
+        Some("not_active"),
+        "a clean shutdown does not end the quarantine"
+    );
     end(server, Signal::SIGTERM);
     take(&Server::with(&["--state-dir", &state, "--no-quarantine"]), 1, "kept");
 }
 
 #[test]
-fn a_start_that_fails_leaves_the_locks_to_the_next_one() {
+fn a_failed_start_preserves_the_saved_holds() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let server = Server::with(&["--state-dir", &state]);
@@ -99,7 +103,7 @@ fn a_start_that_fails_leaves_the_locks_to_the_next_one() {
 }
 
 #[test]
-fn a_server_that_cannot_write_does_not_start_or_grants_no_longer_leases() {
+fn an_unwritable_state_prevents_startup_and_longer_leases() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let serve = ticketing("serve");
@@ -128,7 +132,7 @@ fn a_server_that_cannot_write_does_not_start_or_grants_no_longer_leases() {
 
 /// `FI-6`, `FI-8`
 #[test]
-fn under_load_no_kill_lets_a_token_fall_or_two_holders_meet() {
+fn crashes_under_load_preserve_token_order_and_mutual_exclusion() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let port = Port::reserve();
@@ -165,11 +169,11 @@ fn a_hold_saved_by_the_last_release_keeps_its_label_and_request_id() {
     for name in ["tokens", "holds"] {
         fs::copy(format!("{fixture}/{name}"), evidence.path(name)).expect("copied");
     }
-    let operated = Operated::start(&["--state-dir", &evidence.text("")]);
-    assert_eq!(operated.json("/api/locks/renewed")["label"], "nightly déploy");
+    let fixture = AdminServer::start(&["--state-dir", &evidence.text("")]);
+    assert_eq!(fixture.json("/api/locks/renewed")["label"], "nightly déploy");
     let receipt = evidence.write("receipt", "1001 2266b005-df76-0037-bf57-72c5add51f41");
     let mut renew = ticketing("renew");
-    renew.args(["--server", &operated.server.address(), "--token-file", &receipt, "renewed"]);
+    renew.args(["--server", &fixture.server.address(), "--token-file", &receipt, "renewed"]);
     assert_exit(&renew.output().expect("it starts"), 0, "");
 }
 
@@ -177,12 +181,12 @@ fn a_hold_saved_by_the_last_release_keeps_its_label_and_request_id() {
 fn a_shutdown_that_cannot_save_its_holds_fails_and_names_the_path() {
     for obstacle in ["tokens.new", "holds"] {
         let state = Evidence::new();
-        let mut operated = Operated::start(&["--state-dir", &state.text("")]);
-        take(&operated.server, 250, "k");
+        let mut fixture = AdminServer::start(&["--state-dir", &state.text("")]);
+        take(&fixture.server, 250, "k");
         fs::create_dir(state.path(obstacle)).expect("created");
-        operated.server.signal(Signal::SIGTERM);
-        assert_eq!(operated.server.child.wait().expect("it ends").code(), Some(71));
-        let log = operated.evidence.read("log");
+        fixture.server.signal(Signal::SIGTERM);
+        assert_eq!(fixture.server.child.wait().expect("it ends").code(), Some(71));
+        let log = fixture.evidence.read("log");
         assert!(log.contains(&state.text(obstacle)), "{log}");
         fs::remove_dir(state.path(obstacle)).expect("removed");
         assert_eq!(refusal(&Server::with(&["--state-dir", &state.text("")])).as_deref(), Some("not_active"));

@@ -33,7 +33,7 @@ fn two_runs_never_overlap() {
 }
 
 #[test]
-fn the_command_sees_key_fence_and_end_and_no_secret() {
+fn the_command_gets_the_key_token_and_expiry_but_no_secret() {
     let server = Server::start();
     let evidence = Evidence::new();
     let secret_file = evidence.write("secret", "sixteen bytes or more\n");
@@ -56,7 +56,7 @@ fn the_command_sees_key_fence_and_end_and_no_secret() {
         assert!((before + 18..=seconds_since_1970() + 20).contains(&until), "{until}");
         assert!(!text.contains("TICKETING_SECRET"), "{text}");
     }
-    assert!(fence > 1 << 40, "a counter that starts anew starts at the time");
+    assert!(fence > 1 << 40, "a fresh counter is derived from the clock");
 
     let mut command = server.run(&["k", "--", "env"]);
     command
@@ -102,7 +102,7 @@ fn arguments_and_streams_are_the_commands_own() {
 }
 
 #[test]
-fn a_command_that_is_not_there_or_not_executable_ends_as_in_shells() {
+fn a_missing_or_non_executable_command_exits_127_or_126() {
     let server = Server::start();
     let missing = server.run_to_end(&["k", "--", "no-such-command-anywhere"]);
     assert_eq!(missing.status.code(), Some(127));
@@ -146,7 +146,7 @@ fn a_wrong_command_line_is_64() {
 }
 
 #[test]
-fn a_lock_that_is_held_gives_75_or_what_was_asked_for() {
+fn a_held_lock_exits_75_or_the_conflict_exit_code() {
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 60, 1, "k");
@@ -187,7 +187,7 @@ fn without_a_server_it_is_69_at_the_deadline() {
 }
 
 #[test]
-fn something_else_on_the_port_is_69() {
+fn another_service_on_the_port_is_69() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     std::thread::spawn(move || {
@@ -238,8 +238,8 @@ fn a_wrong_secret_is_77() {
     assert_eq!(server.run_to_end(&["--secret-file", &wrong, "k", "--", "true"]).status.code(), Some(77));
     let none = server.run_to_end(&["k", "--", "true"]);
     assert_eq!(none.status.code(), Some(77), "none at all");
-    let said = stderr(&none);
-    assert!(said.contains("requires a secret") && said.contains("--secret-file"), "{said}");
+    let text = stderr(&none);
+    assert!(text.contains("requires a secret") && text.contains("--secret-file"), "{text}");
     assert_eq!(server.run_to_end(&["--secret-file", &right, "k", "--", "true"]).status.code(), Some(0));
 }
 
@@ -320,7 +320,7 @@ fn signals_are_passed_on_to_the_whole_group() {
 }
 
 #[test]
-fn a_command_that_dies_of_a_signal_that_was_passed_on_is_128_and_that() {
+fn death_by_a_forwarded_signal_exits_128_plus_its_number() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!("echo up > '{}'; exec sleep 60", evidence.text("up"));
@@ -332,7 +332,7 @@ fn a_command_that_dies_of_a_signal_that_was_passed_on_is_128_and_that() {
 }
 
 #[test]
-fn a_signal_that_was_ignored_at_the_start_stays_so() {
+fn a_signal_ignored_at_startup_stays_ignored() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!("echo up > '{}'; kill -HUP $$; sleep 0.3; exit 5", evidence.text("up"));
@@ -375,7 +375,7 @@ fn wait_for_waiters(server: &Server, count: usize) {
 }
 
 #[test]
-fn what_the_command_leaves_in_its_group_is_ended_before_the_lock_is_given_back() {
+fn leftover_processes_are_terminated_before_the_release() {
     let server = Server::start();
     let evidence = Evidence::new();
     let mark = format!("{}.5", 30_000 + std::process::id());
@@ -399,7 +399,7 @@ fn what_the_command_leaves_in_its_group_is_ended_before_the_lock_is_given_back()
 }
 
 #[test]
-fn verbose_says_what_happened_and_quiet_does_not() {
+fn progress_is_printed_only_with_verbose() {
     let server = Server::start();
     let text = stderr(&server.run_to_end(&["-v", "--lease", "20", "deploy", "--", "true"]));
     assert!(text.contains("ticketing: deploy acquired after "), "{text}");
@@ -415,13 +415,13 @@ fn help_says_when_a_command_is_stopped_and_how_to_renew() {
     let first =
         help.find("WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S").expect("when a command is stopped");
     assert!(first < 150, "in the first lines");
-    for said in ["--renew", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
-        assert!(help.contains(said), "{said} is missing in:\n{help}");
+    for text in ["--renew", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
+        assert!(help.contains(text), "{text} is missing in:\n{help}");
     }
 }
 
 #[test]
-fn the_command_starts_with_a_clean_slate() {
+fn the_command_inherits_no_extra_descriptors_or_signal_state() {
     let server = Server::start();
     // The command's descriptors and signal state are the same as without `run`.
     let script = "ls /proc/self/fd; grep -E '^Sig(Ign|Blk|Cgt)' /proc/self/status";
@@ -432,7 +432,7 @@ fn the_command_starts_with_a_clean_slate() {
 }
 
 #[test]
-fn a_release_that_is_not_confirmed_is_told_and_leaves_the_exit_code_alone() {
+fn an_unconfirmed_release_is_reported_and_keeps_the_exit_code() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script = format!(
@@ -451,13 +451,13 @@ fn a_release_that_is_not_confirmed_is_told_and_leaves_the_exit_code_alone() {
 /// A timeout reply (`T`) that arrived while `run` was stopped is definite, however late it is read (`CA-8`).
 #[test]
 #[ignore = "slow: suspends the client for 13 s"]
-fn a_timeout_that_came_while_it_was_stopped_is_used() {
+fn a_timeout_that_arrived_while_run_was_stopped_is_definite() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it is bound").to_string();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-w", "2", "k", "--", "false"]);
     let mut run = Running::spawn(command);
-    let (mut wire, owner) = Wire::asked_for_k(&listener);
+    let (mut wire, owner) = Wire::accept_acquire_of_k(&listener);
     run.stop();
     wire.peer.say(&Reply::TimedOut { owner, key: b"k".to_vec() });
     // Longer than the wait plus the response grace period.

@@ -32,7 +32,7 @@ fn with_input(subcommand: &str, address: &str, input: &str, arguments: &[&str]) 
 }
 
 #[test]
-fn a_lock_is_held_without_a_process_until_its_token_gives_it_back() {
+fn an_acquired_lock_stays_held_until_released_with_its_token() {
     let server = Server::start();
     let held = acquire(&server, &["k"]);
     assert_eq!(held.status.code(), Some(0), "{}", stderr(&held));
@@ -54,7 +54,7 @@ fn a_lock_is_held_without_a_process_until_its_token_gives_it_back() {
 }
 
 #[test]
-fn a_shell_gets_the_lock_as_variables_and_its_absence_as_a_failure() {
+fn shell_output_sets_variables_or_fails_the_eval() {
     let server = Server::start();
     let program = env!("CARGO_BIN_EXE_ticketing");
     let script = format!(
@@ -77,7 +77,7 @@ fn a_shell_gets_the_lock_as_variables_and_its_absence_as_a_failure() {
 }
 
 #[test]
-fn json_has_what_is_known_of_the_lock() {
+fn json_output_describes_the_lock() {
     let server = Server::start();
     let output = acquire(&server, &["--json", "--lease", "20", "a\"b"]);
     let lock: serde_json::Value = serde_json::from_str(&stdout(&output)).expect("JSON");
@@ -87,7 +87,7 @@ fn json_has_what_is_known_of_the_lock() {
 }
 
 #[test]
-fn a_lock_whose_token_nobody_gets_is_given_back() {
+fn the_lock_is_released_if_the_token_cannot_be_printed() {
     let server = Server::start();
     let full = File::options().write(true).open("/dev/full").expect("Linux");
     let mut command = ticketing("acquire");
@@ -98,13 +98,13 @@ fn a_lock_whose_token_nobody_gets_is_given_back() {
 }
 
 #[test]
-fn what_is_no_token_is_refused_and_not_shown() {
+fn an_invalid_token_is_rejected_without_being_echoed() {
     let server = Server::start();
     for input in ["", "0\n", "a-secret by mistake"] {
         let output = release(&server.address(), input, &["k"]);
         assert_eq!(output.status.code(), Some(64), "{input}");
-        let said = stderr(&output);
-        assert!(said.contains("does not begin with a token") && !said.contains("a-secret"), "{said}");
+        let text = stderr(&output);
+        assert!(text.contains("does not begin with a token") && !text.contains("a-secret"), "{text}");
     }
 }
 
@@ -130,12 +130,12 @@ fn listen() -> (TcpListener, String) {
 }
 
 #[test]
-fn a_short_job_keeps_its_lock_as_long_as_it_was_told() {
+fn a_short_job_keeps_its_lock_for_the_minimum_hold() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args(["--server", &address, "--hold-at-least", "1.5", "k", "--", "sh", "-c", "exit 3"]);
     let mut run = Running::spawn(command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     let granted = Instant::now();
     server.grant_k(7, owner);
     assert_eq!(server.confirm_release_of_k(), 7);
@@ -144,7 +144,7 @@ fn a_short_job_keeps_its_lock_as_long_as_it_was_told() {
 }
 
 #[test]
-fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
+fn a_signal_ends_the_minimum_hold() {
     let server = Server::start();
     let evidence = Evidence::new();
     let log = File::create(evidence.path("log")).expect("made");
@@ -165,14 +165,14 @@ fn a_signal_ends_what_a_lock_is_kept_beyond_its_command() {
 
     let output = server.run_to_end(&["--lease", "20", "--hold-at-least", "20", "k", "--", "true"]);
     assert_eq!(output.status.code(), Some(64));
-    let said = stderr(&output);
-    assert!(said.contains("--hold-at-least is 20 s; the maximum for a lease of 20 s is 19.98 s"), "{said}");
+    let text = stderr(&output);
+    assert!(text.contains("--hold-at-least is 20 s; the maximum for a lease of 20 s is 19.98 s"), "{text}");
 }
 
 /// The client counts the wait against the lease, but the server does not. A release would therefore end the
 /// hold too early.
 #[test]
-fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
+fn a_minimum_hold_beyond_the_local_lease_is_left_to_expire() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args([
@@ -189,7 +189,7 @@ fn a_lock_that_is_to_outlast_its_lease_is_left_to_it() {
     ]);
     command.args(["k", "--", "true"]);
     let mut run = Running::spawn(command);
-    let (mut server, owner) = Wire::asked_for_k(&listener);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     // Delay the grant.
     std::thread::sleep(Duration::from_millis(500));
     server.grant_k(7, owner);

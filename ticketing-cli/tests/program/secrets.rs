@@ -51,14 +51,14 @@ fn no_secret_is_in_processes_logs_or_output() {
     }
 
     // A failed authentication is logged with the peer's address, but not with the data that it sent.
-    let mut stranger = Wire::connect(&server.address(), b"another secret that nobody may see");
-    let peer = stranger.peer.stream.local_addr().expect("an address").to_string();
-    assert_eq!(stranger.last_word().as_deref(), Some("auth_failed"));
+    let mut unauthenticated = Wire::connect(&server.address(), b"another secret that nobody may see");
+    let peer = unauthenticated.peer.stream.local_addr().expect("an address").to_string();
+    assert_eq!(unauthenticated.final_error().as_deref(), Some("auth_failed"));
     run.signal(Signal::SIGTERM);
     run.wait();
     assert!(!run.stderr().contains(SECRET));
-    let is_told = |line: &str| line.contains(&peer) && line.contains("WARN");
-    eventually("it is told", || evidence.read("log").lines().any(is_told));
+    let is_logged = |line: &str| line.contains(&peer) && line.contains("WARN");
+    eventually("the event is logged", || evidence.read("log").lines().any(is_logged));
     server.signal(Signal::SIGTERM);
     assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
     let log = evidence.read("log");
@@ -76,8 +76,8 @@ fn failed_authentications_are_logged_at_a_bounded_rate() {
     let mut server = Server::spawn(command);
     let start = Instant::now();
     for _ in 0..300 {
-        let said = Wire::connect(&server.address(), b"wrong").last_word();
-        assert_eq!(said.as_deref(), Some("auth_failed"));
+        let text = Wire::connect(&server.address(), b"wrong").final_error();
+        assert_eq!(text.as_deref(), Some("auth_failed"));
     }
     server.signal(Signal::SIGTERM);
     server.child.wait().expect("it ends");

@@ -34,7 +34,7 @@ fn serve(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn it_says_where_it_is_ready_and_serves_there() {
+fn the_ready_line_lists_the_listening_addresses() {
     let server = Server::with(&["--listen", "[::1]:0"]);
     assert_eq!(server.addresses.len(), 2);
     for address in &server.addresses {
@@ -46,7 +46,7 @@ fn it_says_where_it_is_ready_and_serves_there() {
 }
 
 #[test]
-fn both_families_can_be_listened_on_at_one_port() {
+fn ipv4_and_ipv6_can_share_a_port() {
     let reserved = Port::reserve();
     let port = reserved.address().port();
     let wildcards = format!("[::]:{port},0.0.0.0:{port}");
@@ -58,7 +58,7 @@ fn both_families_can_be_listened_on_at_one_port() {
 }
 
 #[test]
-fn term_ends_it_in_good_order_with_code_0() {
+fn sigterm_and_sigint_shut_down_gracefully() {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let mut server = Server::start();
         let address = server.address();
@@ -91,10 +91,10 @@ fn term_ends_it_in_good_order_with_code_0() {
         server.signal(signal);
         eventually("it accepts no more", || TcpStream::connect(&address).is_err());
         for wire in waiting.iter_mut().chain(&mut quiet) {
-            assert_eq!(wire.last_word().as_deref(), Some("not_active"));
+            assert_eq!(wire.final_error().as_deref(), Some("not_active"));
         }
-        assert_eq!(silent.last_word(), None);
-        assert_eq!(half.last_word().as_deref(), Some("not_active"));
+        assert_eq!(silent.final_error(), None);
+        assert_eq!(half.final_error().as_deref(), Some("not_active"));
         drop((quiet, waiting, half, silent, holder));
         let status = server.child.wait().expect("it ends");
         assert_eq!(status.code(), Some(0), "{signal}");
@@ -104,26 +104,30 @@ fn term_ends_it_in_good_order_with_code_0() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_exits_immediately() {
     let mut server = Server::start();
     // This client does not read, so a graceful shutdown would spend 5 s flushing its replies.
-    let mut deaf = Wire::connect(&server.address(), b"");
-    deaf.be_deaf();
+    let mut stalled = Wire::connect(&server.address(), b"");
+    stalled.fill_send_buffer();
     server.signal(Signal::SIGTERM);
     eventually("the shutdown has begun", || TcpStream::connect(server.addresses[0]).is_err());
     server.signal(Signal::SIGTERM);
-    assert_eq!(server.child.wait().expect("it ends").code(), Some(128 + 15), "0 is the end in good order");
+    assert_eq!(
+        server.child.wait().expect("it ends").code(),
+        Some(128 + 15),
+        "0 would mean a graceful shutdown"
+    );
 }
 
 /// Time during which the server is suspended does not count towards a peer's 10 s write stall limit (`AD-6`).
 #[test]
 #[ignore = "suspends the server for 11 s"]
-fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
+fn a_suspended_server_does_not_time_out_peers_that_kept_reading() {
     let server = Server::start();
-    let mut deaf = Wire::connect(&server.address(), b"");
-    deaf.be_deaf();
+    let mut stalled = Wire::connect(&server.address(), b"");
+    stalled.fill_send_buffer();
     stop(pid(&server.child));
-    let stream = &mut deaf.peer.stream;
+    let stream = &mut stalled.peer.stream;
     // Drain the kernel's socket buffers.
     let mut space = vec![0; 1 << 16];
     stream.set_read_timeout(Some(Duration::from_secs(11))).expect("TCP");
@@ -131,14 +135,14 @@ fn a_server_that_slept_does_not_blame_those_who_read_meanwhile() {
     stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
     server.signal(Signal::SIGCONT);
     for _ in 0..10 {
-        assert_ne!(stream.read(&mut space).expect("the server goes on"), 0);
+        assert_ne!(stream.read(&mut space).expect("the server keeps sending"), 0);
     }
 }
 
 /// Covers `FR-6` and `TR-7`, and `TR-8` for the shutdown signal.
 #[test]
 #[ignore = "suspends the server for 11 s"]
-fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends() {
+fn a_resumed_server_reads_pending_input_before_timeouts_and_shutdown() {
     let mut server = Server::start();
     let mut framing = Wire::connect(&server.address(), b"");
     framing.acquire(0, 60, 1, "k");
@@ -146,25 +150,25 @@ fn a_server_that_slept_hears_what_had_come_before_it_judges_and_before_it_ends()
     // The reply to the first request shows that the partial frame after it was read too.
     framing.peer.send(&[b"R\0\0\0\0\0\0\0\x01s\nR", &token[..2]].concat());
     assert_eq!(framing.released("s"), b'N');
-    let mut stranger = Wire::silent(&server.address());
+    let mut unauthenticated = Wire::silent(&server.address());
     // The challenge shows that the server has accepted the connection.
-    stranger.peer.challenge();
+    unauthenticated.peer.challenge();
     stop(pid(&server.child));
     framing.peer.send(&[&token[2..], b"k\n"].concat());
-    stranger.peer.send(&[b'A'; 43]);
-    stranger.peer.send(b"\n");
+    unauthenticated.peer.send(&[b'A'; 43]);
+    unauthenticated.peer.send(b"\n");
     thread::sleep(Duration::from_secs(11));
     server.signal(Signal::SIGCONT);
     assert_eq!(framing.released("k"), b'R');
-    stranger.release(1, "s");
-    assert_eq!(stranger.released("s"), b'N');
+    unauthenticated.release(1, "s");
+    assert_eq!(unauthenticated.released("s"), b'N');
     stop(pid(&server.child));
-    stranger.release(1, "s");
+    unauthenticated.release(1, "s");
     server.signal(Signal::SIGTERM);
     server.signal(Signal::SIGCONT);
-    assert_eq!(stranger.released("s"), b'N');
-    assert_eq!(stranger.last_word().as_deref(), Some("not_active"));
-    drop((framing, stranger));
+    assert_eq!(unauthenticated.released("s"), b'N');
+    assert_eq!(unauthenticated.final_error().as_deref(), Some("not_active"));
+    drop((framing, unauthenticated));
     assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
 }
 
@@ -178,7 +182,7 @@ fn an_address_in_use_is_an_error_that_names_it() {
 }
 
 #[test]
-fn after_kill_9_it_starts_again_at_once_on_the_same_port() {
+fn a_killed_server_restarts_immediately_on_the_same_port() {
     let port = Port::reserve();
     let address = port.address().to_string();
     let mut server = Server::at(&address, &[]);
@@ -186,7 +190,7 @@ fn after_kill_9_it_starts_again_at_once_on_the_same_port() {
     for _ in 0..50 {
         let mut wire = Wire::connect(&address, b"");
         wire.peer.send(b"?");
-        assert_eq!(wire.last_word().as_deref(), Some("bad_op"));
+        assert_eq!(wire.final_error().as_deref(), Some("bad_op"));
     }
     let mut open = Wire::connect(&address, b"");
     server.signal(Signal::SIGKILL);
@@ -204,7 +208,7 @@ fn after_kill_9_it_starts_again_at_once_on_the_same_port() {
 }
 
 #[test]
-fn beyond_loopback_it_wants_a_secret_or_an_explicit_word() {
+fn a_non_loopback_address_requires_a_secret_or_an_opt_out() {
     for address in ["0.0.0.0:0", "[::]:0"] {
         let output = serve(&["--listen", address]);
         assert_eq!(output.status.code(), Some(64));
@@ -223,7 +227,7 @@ fn beyond_loopback_it_wants_a_secret_or_an_explicit_word() {
 }
 
 #[test]
-fn a_sloppy_secret_is_refused() {
+fn an_empty_short_or_oversized_secret_is_rejected() {
     let evidence = Evidence::new();
     for (name, content) in [
         ("empty", &b""[..]),
@@ -261,7 +265,7 @@ fn without_a_secret_any_well_formed_response_passes() {
 }
 
 #[test]
-fn a_flag_beats_the_environment_beats_the_file_beats_the_default() {
+fn precedence_is_flag_then_environment_then_file_then_default() {
     let evidence = Evidence::new();
     let config =
         |listen: &str| evidence.write("config.toml", format!("listen = [\"{listen}\"]\nmax-keys = 5\n"));
@@ -373,7 +377,7 @@ fn check_config_checks_and_does_not_serve() {
 }
 
 #[test]
-fn a_log_that_nobody_reads_or_that_is_full_does_not_end_or_stall_it() {
+fn a_blocked_closed_or_full_log_does_not_affect_serving() {
     let outage = |configure: &dyn Fn(&mut Command)| {
         let mut command = ticketing("serve");
         command.args(["--listen", "127.0.0.1:0", "--log-level", "trace"]);
@@ -400,7 +404,7 @@ fn a_log_that_nobody_reads_or_that_is_full_does_not_end_or_stall_it() {
     for _ in 0..1500 {
         let mut wire = Wire::connect(&server.address(), b"");
         wire.peer.send(b"?");
-        assert_eq!(wire.last_word().as_deref(), Some("bad_op"));
+        assert_eq!(wire.final_error().as_deref(), Some("bad_op"));
     }
     serves_a_hundred(&server);
 }
@@ -414,7 +418,7 @@ fn serves_a_hundred(server: &Server) {
 }
 
 #[test]
-fn it_can_hold_as_many_connections_as_it_was_told_to() {
+fn the_open_file_limit_is_raised_for_max_connections() {
     // The server raises the soft open file limit, which is often only 1024.
     let limited = format!(
         "ulimit -Sn 64; exec '{}' serve --listen 127.0.0.1:0 --max-connections 400",
@@ -434,7 +438,7 @@ fn it_can_hold_as_many_connections_as_it_was_told_to() {
 fn one_connection_too_many_is_closed() {
     let server = Server::with(&["--max-connections", "2"]);
     let _open = [Wire::connect(&server.address(), b""), Wire::connect(&server.address(), b"")];
-    assert_eq!(Wire::silent(&server.address()).last_word(), None);
+    assert_eq!(Wire::silent(&server.address()).final_error(), None);
 }
 
 #[test]
@@ -453,7 +457,7 @@ fn json_logs_are_one_object_a_line() {
 }
 
 #[test]
-fn a_foreign_listener_is_not_pushed_aside() {
+fn a_port_used_by_another_program_is_an_error() {
     let foreign = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address: SocketAddr = foreign.local_addr().expect("an address");
     assert_eq!(serve(&["--listen", &address.to_string()]).status.code(), Some(71));

@@ -3,7 +3,7 @@
 use ticketing_program::{Form, OPTIONS};
 
 use crate::input::{assert_exit, check_config};
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{Evidence, Server, eventually, stderr, ticketing};
 
 #[test]
@@ -24,8 +24,8 @@ fn an_empty_server_path_is_refused_from_every_source() {
 
 #[test]
 fn an_empty_client_path_is_refused() {
-    let operated = Operated::start(&[]);
-    let (server, admin) = (operated.server.address(), &operated.admin);
+    let fixture = AdminServer::start(&[]);
+    let (server, admin) = (fixture.server.address(), &fixture.admin);
     for (words, variable) in [
         (["ping", "--server", &server], "TICKETING_SECRET_FILE"),
         (["ping", "--server", &server], "TICKETING_TLS_CA"),
@@ -43,8 +43,8 @@ fn a_server_warns_about_a_mistyped_variable_and_missing_state() {
     assert_exit(&output, 0, "TICKETING_STATEDIR; did you mean TICKETING_STATE_DIR?");
     assert_exit(&output, 0, "no state directory");
     assert!(!stderr(&output).contains("hunter2"));
-    let operated = Operated::start(&[]);
-    eventually("a warning", || operated.evidence.read("log").contains("no state directory"));
+    let fixture = AdminServer::start(&[]);
+    eventually("a warning", || fixture.evidence.read("log").contains("no state directory"));
 }
 
 #[test]

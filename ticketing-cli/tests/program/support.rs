@@ -152,7 +152,7 @@ impl Running {
             ended = self.0.try_wait().expect("it can be waited for");
             ended.is_some()
         });
-        ended.expect("just seen")
+        ended.expect("checked above")
     }
 
     pub(crate) fn has_ended(&mut self) -> bool {
@@ -204,10 +204,10 @@ pub(crate) fn pid(child: &Child) -> Pid {
 }
 
 /// Polls until the condition holds. Panics on timeout.
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < PATIENCE, "it never came: {what}");
+    while !condition() {
+        assert!(start.elapsed() < PATIENCE, "timed out waiting for: {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -287,7 +287,7 @@ pub(crate) fn guard_of(run: &Child) -> Pid {
         guard = alive("__guard").into_iter().map(|(pid, _)| pid).find(|&pid| parent(pid) == own);
         guard.is_some_and(blocks_hangup)
     });
-    guard.expect("just seen")
+    guard.expect("checked above")
 }
 
 /// Returns whether the process blocks SIGHUP, according to `/proc`.
@@ -317,11 +317,11 @@ impl Wire {
     }
 
     /// Accepts a client and reads its acquire of `k`. Returns the connection and the acquire's owner.
-    pub(crate) fn asked_for_k(listener: &TcpListener) -> (Self, u64) {
+    pub(crate) fn accept_acquire_of_k(listener: &TcpListener) -> (Self, u64) {
         let mut wire = Self::greet(listener);
         match wire.peer.request() {
             Some(Request::Acquire { owner, key, .. }) if key == b"k" => (wire, owner),
-            other => panic!("no acquire of k, but {other:?}"),
+            other => panic!("expected an acquire of k, got {other:?}"),
         }
     }
 
@@ -331,7 +331,7 @@ impl Wire {
             let mut wire = Self::greet(listener);
             // Connections left by a dead process close immediately.
             if let Some(request) = wire.peer.request() {
-                let token = of_k(request);
+                let token = release_token(request);
                 wire.peer.say(&Reply::Released { token, key: b"k".to_vec() });
                 return token;
             }
@@ -346,7 +346,7 @@ impl Wire {
             accepted = listener.accept().ok();
             accepted.is_some()
         });
-        let mut peer = Peer::over(accepted.expect("just seen").0);
+        let mut peer = Peer::over(accepted.expect("checked above").0);
         peer.challenge_client();
         // Skip the response, which is missing if the client has closed the connection.
         peer.line();
@@ -359,13 +359,13 @@ impl Wire {
     }
 
     /// Reads a release of `k` without replying, and returns its token.
-    pub(crate) fn hear_release_of_k(&mut self) -> u64 {
-        of_k(self.peer.request().expect("a release"))
+    pub(crate) fn read_release_of_k(&mut self) -> u64 {
+        release_token(self.peer.request().expect("a release"))
     }
 
     /// Reads and confirms a release of `k`, and returns its token.
     pub(crate) fn confirm_release_of_k(&mut self) -> u64 {
-        let token = self.hear_release_of_k();
+        let token = self.read_release_of_k();
         self.peer.say(&Reply::Released { token, key: b"k".to_vec() });
         token
     }
@@ -384,7 +384,7 @@ impl Wire {
             Said::Reply(Reply::Acquired { token, key, .. }) => (b'A', Some(token), key),
             Said::Reply(Reply::TimedOut { key, .. }) => (b'T', None, key),
             Said::Reply(Reply::Busy { key, .. }) => (b'B', None, key),
-            other => panic!("no answer to an acquire of {expected}, but {other:?}"),
+            other => panic!("expected a reply to the acquire of {expected}, got {other:?}"),
         };
         assert_eq!(key, expected.as_bytes());
         (op, token)
@@ -395,25 +395,25 @@ impl Wire {
         let (op, key) = match self.peer.hear() {
             Said::Reply(Reply::Released { key, .. }) => (b'R', key),
             Said::Reply(Reply::NotHeld { key, .. }) => (b'N', key),
-            other => panic!("no answer to a release of {expected}, but {other:?}"),
+            other => panic!("expected a reply to the release of {expected}, got {other:?}"),
         };
         assert_eq!(key, expected.as_bytes());
         op
     }
 
     /// Reads the error that precedes EOF. Returns `None` if the server closes without one.
-    pub(crate) fn last_word(&mut self) -> Option<String> {
-        let said = match self.peer.hear() {
-            Said::Reply(Reply::Error { reason }) => String::from_utf8(reason).expect("a word"),
+    pub(crate) fn final_error(&mut self) -> Option<String> {
+        let text = match self.peer.hear() {
+            Said::Reply(Reply::Error { reason }) => String::from_utf8(reason).expect("UTF-8"),
             Said::End => return None,
-            other => panic!("no end, but {other:?}"),
+            other => panic!("expected an error or EOF, got {other:?}"),
         };
-        assert_eq!(self.peer.hear(), Said::End, "after {said}");
-        Some(said)
+        assert_eq!(self.peer.hear(), Said::End, "after {text}");
+        Some(text)
     }
 
     /// Sends requests without reading replies, until back-pressure stops the server from reading.
-    pub(crate) fn be_deaf(&mut self) {
+    pub(crate) fn fill_send_buffer(&mut self) {
         let stream = &mut self.peer.stream;
         stream.set_write_timeout(Some(Duration::from_secs(2))).expect("TCP");
         let releases = release(1, "s").repeat(1000);
@@ -422,9 +422,9 @@ impl Wire {
 }
 
 /// Returns the token of a release of `k`.
-fn of_k(request: Request) -> u64 {
+fn release_token(request: Request) -> u64 {
     match request {
         Request::Release { token, key } if key == b"k" => token,
-        other => panic!("no release of k, but {other:?}"),
+        other => panic!("expected a release of k, got {other:?}"),
     }
 }

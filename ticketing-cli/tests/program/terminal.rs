@@ -12,7 +12,7 @@ use nix::unistd::{Pid, tcgetpgrp};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::frames::Frames;
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{
     Evidence, PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop,
 };
@@ -129,7 +129,7 @@ fn the_command_has_the_terminal_and_the_shell_gets_it_back() {
 }
 
 #[test]
-fn in_front_of_a_pager_the_terminal_is_given_only_when_it_is_asked_for() {
+fn in_a_pipeline_the_command_gets_the_terminal_only_on_access() {
     let server = Server::start();
     let script =
         format!("run k -- sh -c '{WHERE}; read line < /dev/tty; echo \"<$line>\"; {WHERE}' | cat; echo over");
@@ -150,7 +150,7 @@ fn an_interrupt_from_the_keyboard_ends_command_and_script() {
 }
 
 #[test]
-fn an_interrupt_that_the_command_handles_is_its_own_affair() {
+fn an_interrupt_that_the_command_handles_does_not_abort_the_script() {
     let server = Server::start();
     let script = "run k -- sh -c 'trap \"exit 3\" INT; echo up; while :; do sleep 0.02; done'; echo rc=$?";
     let mut session = Session::script(script, &server);
@@ -263,13 +263,13 @@ fn stop_and_continue_work_as_with_any_job() {
 
 /// Returns whether the shell has echoed the job's command line after the `times`th `fg`.
 fn is_in_front(screen: &str, times: usize) -> bool {
-    let said: Vec<&str> = screen.split("fg\r\n").skip(1).collect();
-    said.len() == times && said[times - 1].contains(" run k ")
+    let text: Vec<&str> = screen.split("fg\r\n").skip(1).collect();
+    text.len() == times && text[times - 1].contains(" run k ")
 }
 
 #[test]
 #[ignore = "needs bash"]
-fn all_of_a_pipeline_stop_and_go_on() {
+fn a_pipeline_stops_and_resumes_as_a_whole() {
     let server = Server::start();
     let run = format!("'{}' run k --", env!("CARGO_BIN_EXE_ticketing"));
     let mut session = Session::start(&["bash", "--norc", "--noprofile", "-i"], &server);
@@ -285,7 +285,7 @@ fn all_of_a_pipeline_stop_and_go_on() {
     session.wait_for("Stopped");
     assert_eq!(process_state(command), Some('T'));
     session.type_in("fg\n");
-    eventually("it goes on", || process_state(command) != Some('T'));
+    eventually("the command resumes", || process_state(command) != Some('T'));
     session.type_in("\x03");
     // A program that stops itself while it has the terminal, as some do on Ctrl-Z.
     session.type_in(&format!("{run} sh -c 'kill -STOP $$; echo on\"\"ward'\n"));
@@ -298,7 +298,7 @@ fn all_of_a_pipeline_stop_and_go_on() {
     ));
     session.wait_for("told");
     session.type_in("\x1a");
-    eventually("stopped when told", || session.screen().matches("Stopped").count() == 3);
+    eventually("stopped after the forwarded signal", || session.screen().matches("Stopped").count() == 3);
     session.type_in("fg\n");
     session.wait_for("\nagain");
     session.type_in("\x03");
@@ -316,7 +316,7 @@ fn all_of_a_pipeline_stop_and_go_on() {
 }
 
 #[test]
-fn in_the_background_of_a_script_it_leaves_the_terminal_to_that() {
+fn a_background_run_leaves_the_terminal_to_the_script() {
     let server = Server::start();
     let script = "run k -- sh -c 'echo up; exec sleep 60' & read line; echo \"<$line>\"; kill $!; wait";
     let mut session = Session::script(script, &server);
@@ -327,7 +327,7 @@ fn in_the_background_of_a_script_it_leaves_the_terminal_to_that() {
 }
 
 #[test]
-fn an_interrupt_ends_a_lock_that_is_kept_for_longer_and_the_script() {
+fn an_interrupt_ends_the_minimum_hold_and_the_script() {
     let server = Server::start();
     interrupt("run -v --lease 120 --hold-at-least 60 k -- true", "holding the lock", &server);
 }
@@ -344,7 +344,7 @@ fn an_interrupt_after_the_commands_end_ends_the_script_too() {
     stop(pid(&server.child));
     session.type_in("\n");
     let job = pid(&session.child);
-    eventually("the terminal is the job's again", || tcgetpgrp(&session.keyboard) == Ok(job));
+    eventually("the job has the terminal again", || tcgetpgrp(&session.keyboard) == Ok(job));
     session.type_in("\x03");
     let screen = session.end();
     assert!(!screen.contains("onward"), "{screen:?}");
@@ -352,7 +352,7 @@ fn an_interrupt_after_the_commands_end_ends_the_script_too() {
 
 #[test]
 fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
-    let Operated { server, admin, .. } = Operated::start(&[]);
+    let AdminServer { server, admin, .. } = AdminServer::start(&[]);
     let mut session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
     session.wait_for("q quit");
     drop(server);
@@ -363,7 +363,7 @@ fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
-fn a_wait_counts_on_one_line_that_disappears() {
+fn the_wait_shows_a_status_line_that_is_then_cleared() {
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 60, 1, "k");
@@ -380,7 +380,7 @@ fn a_wait_counts_on_one_line_that_disappears() {
     session.wait_for("over\r\n");
     let screen = session.screen();
     assert!(screen.ends_with(" s left\r\x1b[Kgo\r\nover\r\n"), "{screen:?}");
-    assert!(!screen.contains("waiting for k: 0"), "a second without a word: {screen:?}");
+    assert!(!screen.contains("waiting for k: 0"), "no progress during the first second: {screen:?}");
 }
 
 #[test]
@@ -415,7 +415,7 @@ fn an_interrupt_ends_a_pipeline_and_its_script() {
 }
 
 #[test]
-fn at_the_leases_end_the_terminal_comes_back_too() {
+fn the_terminal_is_restored_after_lease_expiry() {
     let server = Server::start();
     let script = format!(
         "run --lease 8 --budget 0 k -- sh -c 'trap \"\" TERM; while :; do sleep 0.02; done'; echo rc=$?; {WHERE}"
@@ -427,7 +427,7 @@ fn at_the_leases_end_the_terminal_comes_back_too() {
 
 #[test]
 fn locks_list_shows_labels_on_a_terminal() {
-    let Operated { server, admin, .. } = &Operated::start(&[]);
+    let AdminServer { server, admin, .. } = &AdminServer::start(&[]);
     assert_eq!(Frames::extended(server.addresses[0], "").acquire(&[1; 16], 0, "release 4.2", &["k"]).0, b'A');
     let command = [env!("CARGO_BIN_EXE_ticketing"), "locks", "list", "--admin", admin];
     let screen = Session::start(&command, server).end();

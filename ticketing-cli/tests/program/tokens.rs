@@ -28,7 +28,7 @@ fn with_a_state_directory_tokens_rise_across_kill_9() {
 }
 
 #[test]
-fn a_state_directory_has_one_server() {
+fn a_state_directory_cannot_be_shared() {
     let evidence = Evidence::new();
     let state = evidence.text("state");
     let server = Server::with(&["--state-dir", &state]);
@@ -43,7 +43,7 @@ fn a_state_directory_has_one_server() {
 }
 
 #[test]
-fn a_start_can_be_given() {
+fn first_token_sets_the_initial_token() {
     let server = Server::with(&["--first-token", "1000"]);
     assert_eq!(next_token(&server), 1000);
     let evidence = Evidence::new();
@@ -54,7 +54,7 @@ fn a_start_can_be_given() {
 }
 
 #[test]
-fn without_one_the_start_is_the_time_and_randomness() {
+fn the_default_first_token_comes_from_time_and_randomness() {
     let (one, other) = (next_token(&Server::start()), next_token(&Server::start()));
     assert_ne!(one, other);
     let now =
@@ -66,7 +66,7 @@ fn without_one_the_start_is_the_time_and_randomness() {
 }
 
 #[test]
-fn a_state_that_is_not_understood_is_refused() {
+fn a_corrupt_state_file_is_rejected() {
     let evidence = Evidence::new();
     fs::create_dir(evidence.path("state")).expect("made");
     fs::write(evidence.path("state").join("tokens"), "garbage").expect("written");
@@ -79,7 +79,7 @@ fn a_state_that_is_not_understood_is_refused() {
 }
 
 #[test]
-fn when_the_tokens_are_used_up_nothing_more_is_granted() {
+fn nothing_is_granted_once_tokens_are_exhausted() {
     let evidence = Evidence::new();
     fs::create_dir(evidence.path("state")).expect("made");
     fs::write(evidence.path("state").join("tokens"), format!("tokens up to {}\n", u64::MAX - 2))

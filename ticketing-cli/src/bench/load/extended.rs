@@ -37,10 +37,10 @@ impl Load {
                 return Ok(());
             }
             Reply::Queued { .. } | Reply::LeaderChanged { .. } => return Ok(()),
-            Reply::Moved { leader, .. } => return Err(Stop::Elsewhere(Some(leader.to_owned()))),
+            Reply::Moved { leader, .. } => return Err(Stop::Redirected(Some(leader.to_owned()))),
             Reply::Error { reason: Reason::AuthFailed, .. } => return Err(Stop::Auth),
             Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
-                return Err(Stop::Elsewhere(None));
+                return Err(Stop::Redirected(None));
             }
             Reply::Error { reason: Reason::Forbidden, .. } => {
                 return Err(Stop::Lost("the credential does not cover the key prefix `bench-`".to_owned()));

@@ -9,7 +9,8 @@ fn at(millis: u64) -> Instant {
 
 /// Returns a load with one connection, one slot, a 1 s lease and a 100 ms critical section.
 fn load() -> Load {
-    let plan = Plan::of_one(Wait::NONE, Lease::from_secs(1).expect("in range"), Duration::from_millis(100));
+    let plan =
+        Plan::single_slot(Wait::NONE, Lease::from_secs(1).expect("in range"), Duration::from_millis(100));
     let mut load = Load::new(plan, vec![Key::new(b"k").expect("a key")], at(0));
     load.connected(0, at(0));
     load
@@ -40,11 +41,11 @@ fn grant(load: &mut Load, token: u64, now: Instant) {
 }
 
 fn errors(load: &Load) -> Vec<(&'static str, u64)> {
-    load.tally.errors().collect()
+    load.stats.errors().collect()
 }
 
 #[test]
-fn a_lock_is_given_back_after_its_critical_section_and_the_next_operation_begins() {
+fn a_lock_is_released_after_its_critical_section_and_the_next_operation_starts() {
     let mut load = load();
     grant(&mut load, 7, at(10));
     load.act(at(109));
@@ -53,22 +54,22 @@ fn a_lock_is_given_back_after_its_critical_section_and_the_next_operation_begins
     assert_eq!(sent(&mut load), [('R', 7)]);
     assert_eq!(load.reply(0, Reply::Released { token: 7, key: key() }, at(111)), Ok(()));
     assert!(matches!(sent(&mut load)[..], [('A', _)]));
-    assert_eq!((load.tally.operations(), errors(&load)), (1, vec![]));
+    assert_eq!((load.stats.operations(), errors(&load)), (1, vec![]));
 }
 
 #[test]
-fn a_lock_that_the_server_does_not_know_any_more_was_lost_or_has_expired() {
+fn not_held_counts_as_lost_or_expired() {
     for (released, kind) in [(110, "lost"), (1000, "expired")] {
         let mut load = load();
         grant(&mut load, 7, at(10));
         load.act(at(released));
         assert_eq!(load.reply(0, Reply::NotHeld { token: 7, key: key() }, at(1001)), Ok(()));
-        assert_eq!((load.tally.operations(), errors(&load)), (0, vec![(kind, 1)]));
+        assert_eq!((load.stats.operations(), errors(&load)), (0, vec![(kind, 1)]));
     }
 }
 
 #[test]
-fn a_release_whose_answer_was_lost_is_sent_again_and_may_have_been_the_end_of_the_hold() {
+fn a_resent_release_accepts_not_held() {
     let mut load = load();
     grant(&mut load, 7, at(10));
     load.act(at(110));
@@ -77,7 +78,7 @@ fn a_release_whose_answer_was_lost_is_sent_again_and_may_have_been_the_end_of_th
     load.connected(0, at(200));
     assert_eq!(sent(&mut load), [('R', 7)]);
     assert_eq!(load.reply(0, Reply::NotHeld { token: 7, key: key() }, at(210)), Ok(()));
-    assert_eq!((load.tally.operations(), errors(&load)), (1, vec![]));
+    assert_eq!((load.stats.operations(), errors(&load)), (1, vec![]));
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn a_lock_outlives_its_connection_and_an_acquire_does_not() {
 }
 
 #[test]
-fn an_answer_that_fits_nothing_ends_the_connection() {
+fn an_unmatched_reply_closes_the_connection() {
     let mut load = load();
     let owner = Owner::new(99).expect("not 0");
     for reply in [
@@ -110,21 +111,21 @@ fn an_answer_that_fits_nothing_ends_the_connection() {
 }
 
 #[test]
-fn what_never_gets_an_answer_is_seen() {
+fn overdue_replies_are_detected() {
     let mut load = load();
-    let patience = Duration::from_secs(10);
-    assert_eq!(load.silent(at(10_000), patience).len(), 0);
-    assert_eq!(load.silent(at(10_001), patience).len(), 1);
+    let grace = Duration::from_secs(10);
+    assert_eq!(load.unresponsive(at(10_000), grace).len(), 0);
+    assert_eq!(load.unresponsive(at(10_001), grace).len(), 1);
     grant(&mut load, 7, at(20));
-    assert_eq!(load.silent(at(90_000), patience).len(), 0, "it is the load that takes its time");
+    assert_eq!(load.unresponsive(at(90_000), grace).len(), 0, "no reply is due during the critical section");
 }
 
 #[test]
-fn an_answer_of_v3_is_that_of_the_operation_with_its_id() {
+fn v3_replies_are_matched_by_id() {
     let mut load = load();
     let [('A', id)] = sent(&mut load)[..] else { panic!("no acquire") };
     assert!(matches!(load.answer(0, id + 1, Answer::Busy, at(1)), Err(Stop::Protocol(_))));
-    assert_eq!(load.answer(0, id, Answer::Elsewhere, at(1)), Err(Stop::Elsewhere(None)));
+    assert_eq!(load.answer(0, id, Answer::Redirected, at(1)), Err(Stop::Redirected(None)));
     let token = Token::new(7).expect("not 0");
     assert_eq!(load.answer(0, id, Answer::Acquired(token), at(10)), Ok(()));
     load.act(at(110));
@@ -135,7 +136,7 @@ fn an_answer_of_v3_is_that_of_the_operation_with_its_id() {
     load.connected(0, at(200));
     assert_eq!(sent(&mut load), [('R', 7)]);
     assert_eq!(load.answer(0, id, Answer::NotHeld, at(210)), Ok(()));
-    assert_eq!((load.tally.operations(), errors(&load)), (1, vec![]));
+    assert_eq!((load.stats.operations(), errors(&load)), (1, vec![]));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::args::StatusArgs;
 use super::{PATH, table};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 use crate::operate::diagnostics;
-use crate::operate::endpoint::Endpoint;
+use crate::operate::endpoint::AdminClient;
 
 /// How long voters have to show progress. An idle leader appends an entry every 2 s.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -31,12 +31,12 @@ struct Local {
 
 /// Prints the cluster's state and returns the exit code.
 pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
-    let endpoint = Endpoint::new(&args.endpoint)?;
+    let endpoint = AdminClient::new(&args.endpoint)?;
     let start = Instant::now();
     let mut baseline = None;
     let (body, cluster, diagnostics, findings) = loop {
         // Both values are read before the survey, so that they underestimate the voters' progress.
-        let local: Local = endpoint.look("/api/status")?;
+        let local: Local = endpoint.fetch("/api/status")?;
         let elapsed = start.elapsed();
         let applied = local.node.as_ref().map_or(0, |node| node.applied);
 
@@ -78,18 +78,14 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
             say(format_args!("{}", fault.text));
         }
     } else {
-        output(format_args!(
-            "{}{}",
-            table::described(&cluster, &findings),
-            diagnostics::lines(&diagnostics)
-        ))?;
+        output(format_args!("{}{}", table::render(&cluster, &findings), diagnostics::lines(&diagnostics)))?;
     }
     Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })
 }
 
 /// Returns an upper bound on the leader's last log index at the time of the survey, which reports only lags.
-fn leader_log_end(endpoint: &Endpoint, survey: &Cluster) -> Result<u64, Failure> {
-    let local: Local = endpoint.look("/api/status")?;
+fn leader_log_end(endpoint: &AdminClient, survey: &Cluster) -> Result<u64, Failure> {
+    let local: Local = endpoint.fetch("/api/status")?;
     Ok(local.node.map_or(0, |node| {
         let lag = survey.members.iter().find(|member| member.id == node.id).and_then(|member| member.lag);
         node.last_entry.saturating_add(lag.unwrap_or(0))

@@ -6,7 +6,7 @@ use super::advice::Advice;
 use crate::operate::table::span;
 
 /// Formats the leader, one row per node, and the advice.
-pub(super) fn described(cluster: &Cluster, advice: &[Advice]) -> String {
+pub(super) fn render(cluster: &Cluster, advice: &[Advice]) -> String {
     let Cluster { name, by, leader, term, members, v3_fingerprint } = cluster;
     let mut text = match leader {
         Some(leader) => format!("{name}: node {leader} leads in term {term}\n"),
@@ -84,15 +84,15 @@ mod tests {
         Cluster { name: "shop".to_owned(), by: 1, leader: Some(1), term: 7, members, v3_fingerprint: None }
     }
 
-    fn said(cluster: &Cluster) -> Vec<(bool, String)> {
+    fn findings(cluster: &Cluster) -> Vec<(bool, String)> {
         advice(cluster).into_iter().map(|advice| (advice.is_fault, advice.text)).collect()
     }
 
     #[test]
-    fn a_lost_node_is_seen_at_a_glance_with_what_helps() {
+    fn an_unreachable_node_is_shown_with_a_remedy() {
         let mut cluster = cluster(vec![member(1), member(2), gone(3)]);
         cluster.v3_fingerprint = Some("00ff".to_owned());
-        let text = described(&cluster, &advice(&cluster));
+        let text = render(&cluster, &advice(&cluster));
         assert_eq!(
             text,
             "shop: node 1 leads in term 7
@@ -109,30 +109,30 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
     }
 
     #[test]
-    fn what_can_be_better_is_no_fault_and_what_stops_all_comes_first() {
-        assert_eq!(said(&cluster((1..=3).map(member).collect())), []);
+    fn recommendations_are_not_faults_and_quorum_loss_comes_first() {
+        assert_eq!(findings(&cluster((1..=3).map(member).collect())), []);
         let mut learner = Member { is_voter: false, ..member(4) };
         let promote = "Learner 4 has caught up. To make it a voter: ticketing cluster promote 4";
         let mut grown = cluster((1..=3).map(member).chain([learner.clone()]).collect());
-        assert_eq!(said(&grown), [(false, promote.to_owned())]);
+        assert_eq!(findings(&grown), [(false, promote.to_owned())]);
         learner.is_voter = true;
         grown.members[3] = learner;
-        assert_eq!(said(&grown).len(), 1, "four");
+        assert_eq!(findings(&grown).len(), 1, "four");
 
         let mut stuck = cluster(vec![member(1), gone(2), gone(3)]);
         stuck.leader = None;
-        let said = said(&stuck);
-        assert!(said[0].1.starts_with("NO QUORUM: node 1 can reach 1 of 3 voters"), "{said:?}");
-        assert!(said.len() == 3 && !said[1].1.contains("replace"), "{said:?}");
+        let findings = findings(&stuck);
+        assert!(findings[0].1.starts_with("NO QUORUM: node 1 can reach 1 of 3 voters"), "{findings:?}");
+        assert!(findings.len() == 3 && !findings[1].1.contains("replace"), "{findings:?}");
     }
 
     #[test]
-    fn a_node_that_was_removed_is_not_taken_for_an_outage() {
+    fn a_removed_node_is_not_reported_as_an_outage() {
         let mut left = cluster((1..=3).map(member).collect());
         left.leader = None;
         left.members[0].is_ready = Some(false);
-        assert!(said(&left)[0].1.starts_with("Node 1 has no leader, but node 2 has one"));
+        assert!(findings(&left)[0].1.starts_with("Node 1 has no leader, but node 2 has one"));
         left.members.iter_mut().for_each(|member| member.is_ready = Some(false));
-        assert!(said(&left)[0].1.starts_with("NO LEADER"));
+        assert!(findings(&left)[0].1.starts_with("NO LEADER"));
     }
 }

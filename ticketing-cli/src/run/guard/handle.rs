@@ -19,19 +19,19 @@ use ticketing_program::SECRET_VARIABLES;
 use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
 
-use super::message::{Event, Message as _, Order};
+use super::message::{Event, Instruction, Message as _};
 use super::{GUARD, NAME, pid, timeout};
 use crate::clock::to_argument;
 use crate::run::dispositions::set_mask;
-use crate::run::give_back::{GiveBack, put};
-use crate::run::lease::Ends;
+use crate::run::lease::Deadlines;
+use crate::run::release::{ReleaseRequest, put};
 use crate::run::{linux, pipe};
 
 /// How long the guard may take to get ready once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
 /// How long `run` waits for a guard that has been told to exit.
 const END: Duration = Duration::from_secs(1);
-const END_NAP: Duration = Duration::from_millis(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::run) enum State {
@@ -59,7 +59,7 @@ pub(in crate::run) struct Observed {
 pub(in crate::run) struct Guard {
     /// Reaped last, to reserve the command's process group ID.
     child: Child,
-    orders: File,
+    instructions: File,
     /// `None` after the guard has exited.
     events: Option<Receiver>,
     /// Shared with the guard. See [`linux::kill_on_close`].
@@ -70,16 +70,16 @@ pub(in crate::run) struct Guard {
 impl Guard {
     /// Starts a guard that knows of no lock yet. The command's process will read from `launch`.
     pub(in crate::run) fn start(launch: PipeReader) -> io::Result<Self> {
-        let ((order_reader, orders), (events, event_writer)) = (io::pipe()?, io::pipe()?);
-        let (orders, events) =
-            (File::from(OwnedFd::from(orders)), Some(Receiver::from_owned_fd(events.into())?));
+        let ((instruction_reader, instructions), (events, event_writer)) = (io::pipe()?, io::pipe()?);
+        let (instructions, events) =
+            (File::from(OwnedFd::from(instructions)), Some(Receiver::from_owned_fd(events.into())?));
         // The command inherits its environment, directory and standard streams through the guard.
         let mut guard = Command::new(linux::program());
         guard.arg0(OsStr::from_bytes(NAME.to_bytes())).arg(GUARD).process_group(0);
         for variable in SECRET_VARIABLES {
             guard.env_remove(variable);
         }
-        pipe::pass(&mut guard, order_reader);
+        pipe::pass(&mut guard, instruction_reader);
         pipe::pass(&mut guard, event_writer);
         pipe::pass(&mut guard, launch);
         let kill_switch = io::pipe().map(|(reader, writer)| [OwnedFd::from(reader), writer.into()])?;
@@ -90,24 +90,24 @@ impl Guard {
         let child = guard.spawn()?;
         // This is only a last resort, so a sandbox that denies it is no reason to fail.
         _ = linux::kill_on_close(&kill_switch, pid(&child));
-        Ok(Self { child, orders, events, kill_switch, observed: Observed::default() })
+        Ok(Self { child, instructions, events, kill_switch, observed: Observed::default() })
     }
 
     /// Tells the guard of the lock, which it will release if `run` dies.
-    pub(in crate::run) fn entrust(&mut self, ends: Ends, lock: &GiveBack) {
-        let Ends { term_at, kill_at, grace } = ends;
+    pub(in crate::run) fn send_lock(&mut self, deadlines: Deadlines, lock: &ReleaseRequest) {
+        let Deadlines { term_at, kill_at, grace } = deadlines;
         let mut bytes = Vec::new();
         for at in [term_at, kill_at, Instant::from_origin(grace)] {
             put(&mut bytes, to_argument(at).as_bytes());
         }
         bytes.extend(lock.encode());
         // `wait_until_ready` detects a dead guard.
-        drop(self.orders.write_all(&bytes));
+        drop(self.instructions.write_all(&bytes));
     }
 
     /// Waits for the guard to create the command's process, and returns its pid.
     pub(in crate::run) fn wait_until_ready(&self) -> io::Result<Pid> {
-        pipe::set_nonblocking(&self.orders)?;
+        pipe::set_nonblocking(&self.instructions)?;
         let events = self.events.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;
         let until = now() + START;
         loop {
@@ -171,22 +171,22 @@ impl Guard {
 
     /// Reports a confirmed renewal. If the write fails, the guard keeps its earlier deadline, which is safe.
     pub(in crate::run) fn extend(&self, valid_until: Instant) {
-        drop(Order::Extend(valid_until).write(&self.orders));
+        drop(Instruction::Extend(valid_until).write(&self.instructions));
     }
 
     /// Makes the guard stop the work now. If the guard is gone, `run` sends the signals itself.
     pub(in crate::run) fn stop(&self) {
-        drop(Order::Stop.write(&self.orders));
+        drop(Instruction::Stop.write(&self.instructions));
     }
 
     /// Reports that `run` is about to ask the command to exit.
     pub(in crate::run) fn note_interrupt(&self) {
-        drop(Order::Interrupted.write(&self.orders));
+        drop(Instruction::Interrupted.write(&self.instructions));
     }
 
     /// Reports that `run` is about to forward SIGHUP.
     pub(in crate::run) fn note_hangup(&self) {
-        drop(Order::Hangup.write(&self.orders));
+        drop(Instruction::Hangup.write(&self.instructions));
     }
 
     /// Tells the guard to exit, and reaps it.
@@ -194,11 +194,11 @@ impl Guard {
         // Disarm the switch, which is only for supervisors that are killed.
         self.kill_switch.iter().for_each(|end| _ = fcntl(end, FcntlArg::F_SETFL(OFlag::empty())));
         let until = now() + END;
-        let is_told = Order::Exit.write(&self.orders).is_ok();
+        let is_told = Instruction::Exit.write(&self.instructions).is_ok();
         // A guard that knows of no lock exits at end of file.
-        drop(self.orders);
+        drop(self.instructions);
         while matches!(self.child.try_wait(), Ok(None)) && is_told && now() < until {
-            std::thread::sleep(END_NAP);
+            std::thread::sleep(EXIT_POLL_INTERVAL);
         }
     }
 }

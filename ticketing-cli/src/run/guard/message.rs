@@ -16,7 +16,7 @@ use ticketing_tokio::Instant;
 
 /// A message from `run` to the guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Order {
+pub(super) enum Instruction {
     /// A renewal was confirmed, and the lease now lasts until this instant.
     Extend(Instant),
     /// The lock is lost, or the command has exited.
@@ -70,7 +70,7 @@ pub(super) trait Message: Copy {
     }
 }
 
-impl Message for Order {
+impl Message for Instruction {
     fn encode(self) -> (u8, i64) {
         match self {
             Self::Extend(until) => (0, i64::try_from(until.since_origin().as_nanos()).unwrap_or_default()),

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::Pid;
 
-use super::{REFUGE, pid};
+use super::{IDLE, pid};
 use crate::run::dispositions::{set_mask, was_ignored};
 use crate::run::linux;
 use crate::run::terminal::Terminal;
@@ -24,7 +24,7 @@ pub(super) struct Witness(Child);
 impl Witness {
     pub(super) fn start(group: Pid) -> io::Result<Self> {
         let mut process = Command::new(linux::program());
-        process.arg0("lock-witness").arg(REFUGE).process_group(group.as_raw()).stdin(Stdio::piped());
+        process.arg0("lock-witness").arg(IDLE).process_group(group.as_raw()).stdin(Stdio::piped());
         set_mask(&mut process, SigSet::all());
         process.spawn().map(Self)
     }

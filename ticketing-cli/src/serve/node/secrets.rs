@@ -19,14 +19,14 @@ pub(super) fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
 pub(super) fn extra_warnings(cluster: &ClusterConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     for path in &cluster.extra_secret_files {
-        warnings.extend(super::judge(&SecurityFiles::Secret(path.clone()))?.warnings);
+        warnings.extend(super::validate(&SecurityFiles::Secret(path.clone()))?.warnings);
     }
     Ok(warnings)
 }
 
 fn replace(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
     let cluster = ClusterConfig::read(path).map_err(Failure::usage)?;
-    for warning in [super::judge(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
+    for warning in [super::validate(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
         warn!("{warning}");
     }
     node.reload_secrets(&cluster).map_err(Failure::usage)?;

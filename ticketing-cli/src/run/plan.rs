@@ -48,7 +48,11 @@ impl Plan {
     }
 
     /// Validates the durations of `ticketing acquire`, which has no command and thus no grace period.
-    pub(crate) fn of_lock(args: &LockArgs, budget: Option<Duration>, renews: bool) -> Result<Self, Failure> {
+    pub(crate) fn without_command(
+        args: &LockArgs,
+        budget: Option<Duration>,
+        renews: bool,
+    ) -> Result<Self, Failure> {
         let grace = Some(Duration::ZERO);
         let plan = if renews {
             Self::renewed(args.wait(), args.lease, budget, grace, None)
@@ -222,22 +226,22 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_outlives_the_lease_is_known_beforehand() {
+    fn a_wait_that_can_exhaust_the_lease_is_detected() {
         let may_come_too_late = |wait, lease, budget| {
             Plan::of(s(wait), Some(s(lease)), Some(s(budget)), None).expect("good").may_come_too_late()
         };
-        assert!(may_come_too_late(10, 20, 10), "a thousandth is missing");
+        assert!(may_come_too_late(10, 20, 10), "clock drift takes 0.1% of the lease");
         assert!(!may_come_too_late(10, 21, 10));
     }
 
     #[test]
-    fn a_short_lease_shortens_what_was_not_given() {
+    fn a_short_lease_reduces_the_default_budget_and_grace() {
         let plan = Plan::of(s(0), Some(s(1)), None, None).expect("good");
         assert_eq!((plan.budget, plan.grace), (Duration::from_millis(500), Duration::from_millis(100)));
     }
 
     #[test]
-    fn a_command_does_not_start_into_its_grace() {
+    fn the_budget_covers_the_grace_period() {
         let plan = Plan::of(s(0), Some(s(20)), Some(s(1)), Some(s(7))).expect("good");
         assert_eq!(plan.budget, Duration::from_millis(7100));
         let plan = Plan::of(s(0), Some(s(20)), Some(s(9)), Some(s(7))).expect("good");
@@ -245,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_range_is_called_as_users_do_and_rounded() {
+    fn range_errors_name_the_flag_and_round_the_value() {
         let why = Plan::of(s(1), None, Some(Duration::new(251, 5)), None).expect_err("too much");
         assert_eq!(why, "--budget is 251 s; it must be 0 to 250 s");
         let why = Plan::of(s(1), Some(s(0)), None, None).expect_err("too little");
@@ -254,14 +258,14 @@ mod tests {
     }
 
     #[test]
-    fn what_can_never_succeed_is_refused() {
+    fn impossible_durations_are_rejected() {
         assert!(Plan::of(s(256), None, None, None).is_err());
         assert!(Plan::of(s(1), Some(s(0)), None, None).is_err());
         assert!(Plan::of(s(1), Some(s(251)), None, None).is_err());
         assert!(Plan::of(s(1), None, Some(s(251)), None).is_err());
         assert!(Plan::of(s(1), Some(s(5)), Some(s(6)), None).is_err());
-        assert!(Plan::of(s(1), Some(s(5)), Some(s(5)), None).is_err(), "a thousandth is missing");
-        assert!(Plan::of(s(1), None, Some(s(250)), None).is_err(), "a thousandth is missing");
+        assert!(Plan::of(s(1), Some(s(5)), Some(s(5)), None).is_err(), "clock drift takes 0.1% of the lease");
+        assert!(Plan::of(s(1), None, Some(s(250)), None).is_err(), "clock drift takes 0.1% of the lease");
         assert!(Plan::of(s(1), Some(s(5)), None, Some(s(5))).is_err());
         assert!(Plan::of(s(1), Some(s(5)), Some(s(0)), Some(s(0))).is_ok());
         assert!(

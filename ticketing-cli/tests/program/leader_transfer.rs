@@ -44,7 +44,7 @@ async fn leads(node: &Node) {
 
 /// Otherwise the lock would be unavailable until its lease expires (`OP-7`).
 #[test]
-fn what_was_granted_to_a_client_that_has_gone_is_free_when_the_next_node_leads() {
+fn a_grant_to_a_disconnected_client_is_released_before_the_transfer() {
     let cluster = Cluster::empty(2);
     let (here, there) = (runtime(2), runtime(1));
     let next = there.block_on(Node::start(config(&cluster, 2))).expect("it starts");
@@ -63,7 +63,7 @@ fn what_was_granted_to_a_client_that_has_gone_is_free_when_the_next_node_leads()
     let ((paused, is_paused), (go_on, goes_on)) = (mpsc::channel(), mpsc::channel::<()>());
     there.spawn(async move {
         paused.send(()).expect("the test waits");
-        goes_on.recv().expect("the test goes on");
+        goes_on.recv().expect("the test resumes the node");
     });
     is_paused.recv().expect("it has a thread");
     let mut client = Wire::connect(&address, SECRET);
@@ -82,7 +82,7 @@ fn what_was_granted_to_a_client_that_has_gone_is_free_when_the_next_node_leads()
 
 /// `CL-11`
 #[test]
-fn who_drives_a_leader_only_to_leave_has_it_hand_over() {
+fn drive_transfers_leadership_even_if_told_to_leave_immediately() {
     let (cluster, here) = (Cluster::empty(2), runtime(2));
     let next = here.block_on(Node::start(config(&cluster, 2))).expect("it starts");
     let node = here.block_on(Node::start(config(&cluster, 1))).expect("it starts");
@@ -94,7 +94,7 @@ fn who_drives_a_leader_only_to_leave_has_it_hand_over() {
 
 /// A new epoch is needed, because the holds do not yet reflect the previous driver's pending proposals.
 #[test]
-fn who_drives_a_node_again_does_so_in_another_leadership() {
+fn a_new_driver_starts_a_new_leader_epoch() {
     let (cluster, here) = (Cluster::empty(1), runtime(2));
     let node = Arc::new(here.block_on(Node::start(config(&cluster, 1))).expect("it starts"));
     let (server, lead) = bind(&here);
@@ -104,7 +104,7 @@ fn who_drives_a_node_again_does_so_in_another_leadership() {
     for _ in 0..2 {
         let (driven, driver) = (Arc::clone(&node), Arc::clone(&lead));
         let driving = here.spawn(async move { drive(&driven, &driver, pending()).await });
-        eventually("the server leads in another leadership", || {
+        eventually("the server leads in a new epoch", || {
             let role = node.role().borrow().clone();
             let is_another = matches!(role, Role::Leading { .. }) && role != earlier;
             is_another && clients.readiness().is_ok() && {
@@ -114,8 +114,8 @@ fn who_drives_a_node_again_does_so_in_another_leadership() {
         });
         // Only one driver can be active, so a second one returns immediately.
         assert_eq!(here.block_on(drive(&node, &lead, async {})), Ok(()));
-        assert_eq!(clients.readiness(), Ok(()), "the second one has ended it");
+        assert_eq!(clients.readiness(), Ok(()), "the second driver stopped the first");
         driving.abort();
-        eventually("the server is told", || clients.readiness().is_err());
+        eventually("the server stops serving", || clients.readiness().is_err());
     }
 }

@@ -7,7 +7,7 @@ use ticketing_tokio::Instant;
 
 /// The reason why an operation or a connection failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum FailureKind {
     TimedOut,
     Busy,
     TooLate,
@@ -20,7 +20,7 @@ pub(super) enum Kind {
     Unreached,
 }
 
-impl Kind {
+impl FailureKind {
     pub(super) const ALL: [Self; 10] = [
         Self::TimedOut,
         Self::Busy,
@@ -56,7 +56,7 @@ const DIGITS: u8 = 3;
 const LONGEST: u64 = 3_600_000_000_000;
 
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_max(LONGEST, DIGITS).expect("an hour in nanoseconds has room for three digits")
+    Histogram::new_with_max(LONGEST, DIGITS).expect("the histogram bounds are valid")
 }
 
 /// The statistics of one second.
@@ -96,7 +96,7 @@ impl Latency {
 }
 
 /// Accumulates statistics during the measurement.
-pub(super) struct Tally {
+pub(super) struct Stats {
     start: Instant,
     /// The start of the current second.
     since: Instant,
@@ -104,7 +104,7 @@ pub(super) struct Tally {
     acquires: Histogram<u64>,
     all_acquires: Histogram<u64>,
     releases: Histogram<u64>,
-    errors: [u64; Kind::ALL.len()],
+    errors: [u64; FailureKind::ALL.len()],
     seconds: Vec<Second>,
     /// Operations and errors before the current second.
     counted: (u64, u64),
@@ -112,7 +112,7 @@ pub(super) struct Tally {
     is_closed: bool,
 }
 
-impl Tally {
+impl Stats {
     pub(super) fn new(start: Instant) -> Self {
         Self {
             start,
@@ -120,7 +120,7 @@ impl Tally {
             acquires: histogram(),
             all_acquires: histogram(),
             releases: histogram(),
-            errors: [0; Kind::ALL.len()],
+            errors: [0; FailureKind::ALL.len()],
             seconds: Vec::new(),
             counted: (0, 0),
             is_closed: false,
@@ -140,7 +140,7 @@ impl Tally {
         }
     }
 
-    pub(super) fn error(&mut self, kind: Kind) {
+    pub(super) fn error(&mut self, kind: FailureKind) {
         if !self.is_closed {
             self.errors[kind as usize] += 1;
         }
@@ -184,7 +184,7 @@ impl Tally {
 
     /// Returns the name and count of each kind of error that occurred.
     pub(super) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        Kind::ALL
+        FailureKind::ALL
             .into_iter()
             .map(|kind| (kind.name(), self.errors[kind as usize]))
             .filter(|(_, count)| *count > 0)

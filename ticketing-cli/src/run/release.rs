@@ -20,7 +20,7 @@ use crate::tls;
 const MAX_LEN: usize = 1 << 24;
 
 /// A held lock and the connection settings needed to release it.
-pub(crate) struct GiveBack {
+pub(crate) struct ReleaseRequest {
     pub(crate) key: String,
     pub(crate) token: Token,
     /// The end of the last confirmed lease.
@@ -32,7 +32,7 @@ pub(crate) struct GiveBack {
     base_protocol: bool,
 }
 
-impl GiveBack {
+impl ReleaseRequest {
     /// Combines the lock with the connection options in `args`.
     pub(crate) fn new(key: &str, token: Token, until: Instant, args: &RunArgs, secret: Secret) -> Self {
         let (client, base_protocol) = (&args.client, args.lock.base_protocol);
@@ -52,7 +52,7 @@ impl GiveBack {
     }
 
     /// Releases the lock, blocking until that is confirmed or the client gives up.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn release(self) {
         // The guard has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
             let client = Client::new(
@@ -62,7 +62,7 @@ impl GiveBack {
                 tls::client(&self.tls)?,
                 self.base_protocol,
             )?;
-            client.give_back(&self.key, self.token, self.until).await;
+            client.release_with_retries(&self.key, self.token, self.until).await;
             Ok(())
         }));
     }
@@ -143,14 +143,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_survives_the_pipe_and_nothing_else_is_taken_for_it() {
+    fn encoding_round_trips_and_truncated_input_is_rejected() {
         let tls = TlsArgs {
             tls: None,
             tls_ca: Some("/etc/ca.pem".into()),
             tls_name: Some("locks.example".to_owned()),
             tls_dangerously_without_verification: false,
         };
-        let sent = GiveBack {
+        let sent = ReleaseRequest {
             key: "schlüssel".to_owned(),
             token: Token::new(u64::MAX).expect("not 0"),
             until: Instant::from_origin(Duration::from_nanos(12_345)),
@@ -161,7 +161,7 @@ mod tests {
             base_protocol: true,
         };
         let bytes = sent.encode();
-        let got = GiveBack::read(&mut bytes.as_slice()).expect("what was sent");
+        let got = ReleaseRequest::read(&mut bytes.as_slice()).expect("what was sent");
         assert_eq!((&got.key, got.token, got.until), (&sent.key, sent.token, sent.until));
         assert_eq!((&got.addresses, &got.secret), (&sent.addresses, &sent.secret));
         assert_eq!((got.tls.tls, &got.tls.tls_ca), (None, &sent.tls.tls_ca));
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(got.secret_path, sent.secret_path);
         assert!(got.base_protocol);
         for len in 0..bytes.len() {
-            assert!(GiveBack::read(&mut &bytes[..len]).is_none(), "{len} bytes");
+            assert!(ReleaseRequest::read(&mut &bytes[..len]).is_none(), "{len} bytes");
         }
     }
 }

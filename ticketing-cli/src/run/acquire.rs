@@ -7,29 +7,29 @@ use ticketing_program::Escaped;
 use ticketing_tokio::{AcquireError, now};
 use tokio::time::timeout;
 
-use super::lock::{Client, Held, Missed};
-use super::progress::{Progress, Wanted};
-use super::report::Facts;
+use super::lock::{Client, Held, NotAcquired};
+use super::plan::{Plan, seconds};
+use super::progress::{Progress, ProgressMode};
+use super::report::ReportFields;
 use super::request::Request;
-use super::rules::{Plan, seconds};
 use super::signals::{Signal, Signals};
 use crate::exit::{self, say};
 
 /// How long an interrupted wait allows for closing the client, which releases a grant that was in flight.
 /// Closing the connections then removes the waiter from the queue.
-const LEAVE: Duration = Duration::from_millis(250);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time beyond `--wait` that a failed acquire may take, including cleanup.
 const BEYOND_WAIT: Duration = Duration::from_secs(5);
 
 /// The amount of output on stderr.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Voice {
+pub(crate) enum Verbosity {
     Quiet,
     Plain,
     Verbose,
 }
 
-impl Voice {
+impl Verbosity {
     /// Converts the `--quiet` and `--verbose` flags.
     pub(crate) const fn new(quiet: bool, verbose: bool) -> Self {
         match (quiet, verbose) {
@@ -56,7 +56,7 @@ impl Voice {
 
 /// The reason why an acquire returned no lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Without {
+pub(crate) enum AcquireFailure {
     /// The error has been printed, and this is the exit code.
     Code(u8),
     /// A signal interrupted the wait.
@@ -64,104 +64,104 @@ pub(crate) enum Without {
 }
 
 /// An acquire and its reporting options.
-pub(crate) struct Asking<'a> {
+pub(crate) struct Acquisition<'a> {
     pub(crate) request: &'a Request,
     pub(crate) plan: Plan,
-    pub(crate) voice: Voice,
+    pub(crate) verbosity: Verbosity,
     /// The exit code for a lock that was definitely not acquired.
     pub(crate) conflict: u8,
 }
 
-impl Asking<'_> {
+impl Acquisition<'_> {
     /// Acquires the lock. On success, calls `taken` before doing anything else.
-    pub(crate) async fn ask(
+    pub(crate) async fn acquire(
         &self,
         client: &Client,
         signals: &mut Signals,
-        facts: &mut Facts,
+        fields: &mut ReportFields,
         taken: impl FnOnce(&Held),
-    ) -> Result<Held, Without> {
+    ) -> Result<Held, AcquireFailure> {
         let begun = now();
-        let wanted = match self.voice {
-            Voice::Quiet => Wanted::Nothing,
-            Voice::Verbose => Wanted::Lines,
-            Voice::Plain => Wanted::Count,
+        let wanted = match self.verbosity {
+            Verbosity::Quiet => ProgressMode::Nothing,
+            Verbosity::Verbose => ProgressMode::Lines,
+            Verbosity::Plain => ProgressMode::Count,
         };
         let progress = Progress::new(self.request.key(), self.plan.wait, wanted);
         let warn = |text: &str| progress.interrupt(text);
         let outcome = tokio::select! {
             outcome = client.acquire(self.request, &warn) => Ok(outcome),
-            signal = signals.next_passed_on() => Err(signal),
-            () = progress.show(|| client.is_ready()) => unreachable!("it never ends by itself"),
+            signal = signals.next_terminating() => Err(signal),
+            () = progress.show(|| client.is_ready()) => unreachable!("`show` never returns"),
         };
         drop(progress);
         let waited = now().saturating_since(begun);
-        facts.waited = Some(waited);
+        fields.waited = Some(waited);
         match outcome {
             Ok(Ok(held)) => {
                 taken(&held);
                 let left = held.valid_until().saturating_since(now());
                 let token = held.token().value();
-                facts.acquired = Some(true);
-                (facts.token, facts.lease_left) = (Some(token), Some(left));
+                fields.acquired = Some(true);
+                (fields.token, fields.lease_left) = (Some(token), Some(left));
                 let (key, waited, left) =
                     (Escaped(self.request.key()), waited.as_secs_f64(), left.as_secs_f64());
-                self.voice.detail(format_args!(
+                self.verbosity.detail(format_args!(
                     "{key} acquired after {waited:.3} s, token {token}, {left:.3} s of the lease left"
                 ));
                 Ok(held)
             }
             Ok(Err(missed)) => {
-                facts.acquired = missed.is_certain().then_some(false);
-                let code = self.missed(missed, waited, client.has_used_extension());
+                fields.acquired = missed.is_definite().then_some(false);
+                let code = self.describe_failure(missed, waited, client.has_used_extension());
                 // This is the last chance to release a grant that arrived too late.
                 let left = (begun + self.plan.wait + BEYOND_WAIT).saturating_since(now());
-                leave(client, signals, left).await;
-                Err(Without::Code(code))
+                close_client(client, signals, left).await;
+                Err(AcquireFailure::Code(code))
             }
             Err(signal) => {
-                self.voice.detail(format_args!("received {signal} while waiting for the lock"));
-                leave(client, signals, LEAVE).await;
-                Err(Without::Signal(signal))
+                self.verbosity.detail(format_args!("received {signal} while waiting for the lock"));
+                close_client(client, signals, CLOSE_TIMEOUT).await;
+                Err(AcquireFailure::Signal(signal))
             }
         }
     }
 
-    fn missed(&self, missed: Missed, waited: Duration, is_extended: bool) -> u8 {
+    fn describe_failure(&self, missed: NotAcquired, waited: Duration, is_extended: bool) -> u8 {
         // The server does not say which key of a set was held or forbidden.
         let keys = self.request.keys.join(", ");
         let key = Escaped(&keys);
         let waited = seconds(waited);
         match missed {
-            Missed::Certain(why) => {
+            NotAcquired::Definite(why) => {
                 let text = format!("{key} not acquired after {waited}: {why}");
                 // With `--no-wait`, a held lock is expected, and the exit code is enough to report it.
                 if self.plan.wait.is_zero() && matches!(why, AcquireError::Timeout { .. }) {
-                    self.voice.detail(format_args!("{text}"));
+                    self.verbosity.detail(format_args!("{text}"));
                 } else {
-                    self.voice.warn(format_args!("{text}"));
+                    self.verbosity.warn(format_args!("{text}"));
                 }
                 self.conflict
             }
-            Missed::TooLate { left, needed } => {
+            NotAcquired::TooLate { left, needed } => {
                 let (left, needed) = (seconds(left), seconds(needed));
-                let came = format!(
+                let problem = format!(
                     "{key} was granted too late: after {waited}, {left} of the lease remained, but \
                      the command needs {needed}"
                 );
                 if self.plan.may_come_too_late() && !is_extended {
-                    self.voice.warn(format_args!(
-                        "{came}; waiting counts against the lease, so set --lease higher than \
+                    self.verbosity.warn(format_args!(
+                        "{problem}; waiting counts against the lease, so set --lease higher than \
                          --wait plus --budget"
                     ));
                     exit::USAGE
                 } else {
-                    self.voice.warn(format_args!("{came}"));
+                    self.verbosity.warn(format_args!("{problem}"));
                     self.conflict
                 }
             }
-            Missed::Otherwise(failure) => {
-                self.voice.warn(format_args!("{key} not acquired after {waited}: {}", failure.message));
+            NotAcquired::Other(failure) => {
+                self.verbosity.warn(format_args!("{key} not acquired after {waited}: {}", failure.message));
                 failure.code
             }
         }
@@ -172,10 +172,10 @@ impl Asking<'_> {
 ///
 /// On the extended protocol, the client gets its full close timeout instead of `limit`. Its cancel may have
 /// to wait for an election, and exiting earlier would orphan a grant whose reply was lost (`XA-3`).
-async fn leave(client: &Client, signals: &mut Signals, limit: Duration) {
+async fn close_client(client: &Client, signals: &mut Signals, limit: Duration) {
     let limit = if client.has_used_extension() { Duration::MAX } else { limit };
     tokio::select! {
         _ = timeout(limit, client.close()) => {}
-        _ = signals.next_passed_on() => {}
+        _ = signals.next_terminating() => {}
     }
 }

@@ -29,7 +29,7 @@ pub(super) enum Fault {
     /// The key was granted again while an unreleased hold was valid until `until`.
     HeldTwice { until: Instant },
     /// The token is not greater than an earlier one.
-    NotRisen,
+    NotIncreasing,
     /// The same token was granted twice.
     Repeated,
 }
@@ -44,7 +44,7 @@ pub(super) struct Violation {
 
 /// The state that the server is expected to preserve across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, clap::ValueEnum)]
-pub(crate) enum Kept {
+pub(crate) enum Preserved {
     /// Nothing
     #[default]
     #[value(skip)]
@@ -67,22 +67,28 @@ struct Hold {
 const NOT_RELEASED: u64 = u64::MAX;
 
 /// Checks each grant against the earlier ones.
-pub(super) struct Judge {
+pub(super) struct Checker {
     /// Indexed by key.
     holds: Vec<Hold>,
     /// The most recent grants, indexed by the low bits of their tokens.
     recent: Vec<Grant>,
     highest: Grant,
     round: u64,
-    kept: Kept,
+    preserved: Preserved,
 }
 
-impl Judge {
+impl Checker {
     /// Creates a checker for `keys` keys and up to `in_flight` concurrent acquires.
-    pub(super) fn new(keys: usize, in_flight: usize, kept: Kept) -> Self {
+    pub(super) fn new(keys: usize, in_flight: usize, preserved: Preserved) -> Self {
         let hold = Hold { grant: NO_GRANT, until: Instant::ORIGIN, released: 0 };
         let recent = (2 * in_flight).next_power_of_two().max(1024);
-        Self { holds: vec![hold; keys], recent: vec![NO_GRANT; recent], highest: NO_GRANT, round: 1, kept }
+        Self {
+            holds: vec![hold; keys],
+            recent: vec![NO_GRANT; recent],
+            highest: NO_GRANT,
+            round: 1,
+            preserved,
+        }
     }
 
     /// Returns the grant with the highest token so far. Any acquire sent later must get a higher one.
@@ -100,7 +106,7 @@ impl Judge {
             return violation(Fault::Repeated, recent);
         }
         if later.token <= highest.token {
-            return violation(Fault::NotRisen, highest);
+            return violation(Fault::NotIncreasing, highest);
         }
         if later.at < until {
             let hold = &mut self.holds[later.key as usize];
@@ -109,7 +115,7 @@ impl Judge {
                 return violation(Fault::HeldTwice { until: hold.until }, hold.grant);
             }
             if later.token <= hold.grant.token {
-                return violation(Fault::NotRisen, hold.grant);
+                return violation(Fault::NotIncreasing, hold.grant);
             }
             *hold = Hold { grant: later, until, released: NOT_RELEASED };
         }
@@ -133,17 +139,17 @@ impl Judge {
     }
 
     /// Forgets the state that a server restart may reset. Called when all connections are lost.
-    pub(super) fn end_life(&mut self) {
-        if self.kept == Kept::Holds {
+    pub(super) fn handle_restart(&mut self) {
+        if self.preserved == Preserved::Holds {
             return;
         }
         for hold in &mut self.holds {
             hold.released = 0;
-            if self.kept == Kept::Nothing {
+            if self.preserved == Preserved::Nothing {
                 hold.grant = NO_GRANT;
             }
         }
-        if self.kept == Kept::Nothing {
+        if self.preserved == Preserved::Nothing {
             self.recent.fill(NO_GRANT);
             self.highest = NO_GRANT;
         }
@@ -181,7 +187,7 @@ impl fmt::Display for Evidence<'_> {
                 self.seconds(until),
                 later.token,
             ),
-            Fault::NotRisen => write!(
+            Fault::NotIncreasing => write!(
                 f,
                 "tokens did not increase: {first} was granted with token {} at {one:.6} s, then \
                  {second} with token {} at {other:.6} s",
@@ -210,63 +216,67 @@ mod tests {
         Grant { token, key, at }
     }
 
-    fn fault(judged: Result<(), Violation>) -> Option<Fault> {
-        judged.err().map(|violation| violation.fault)
+    fn fault(result: Result<(), Violation>) -> Option<Fault> {
+        result.err().map(|violation| violation.fault)
     }
 
     #[test]
-    fn a_key_has_one_hold_until_its_release_was_sent_or_its_lease_is_over() {
-        let mut judge = Judge::new(2, 2, Kept::Nothing);
-        assert_eq!(judge.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
-        assert_eq!(judge.grant(grant(6, 1, at(10)), NO_GRANT, at(100)), Ok(()), "another key");
-        judge.release(0, 5);
+    fn a_hold_lasts_until_its_release_is_sent_or_its_lease_expires() {
+        let mut checker = Checker::new(2, 2, Preserved::Nothing);
+        assert_eq!(checker.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
+        assert_eq!(checker.grant(grant(6, 1, at(10)), NO_GRANT, at(100)), Ok(()), "another key");
+        checker.release(0, 5);
         let held_twice = Some(Fault::HeldTwice { until: at(100) });
-        assert_eq!(fault(judge.grant(grant(7, 0, at(20)), NO_GRANT, at(110))), held_twice, "not sent yet");
-        judge.end_round();
-        assert_eq!(judge.grant(grant(8, 0, at(20)), NO_GRANT, at(110)), Ok(()));
-        assert_eq!(fault(judge.grant(grant(9, 1, at(99)), NO_GRANT, at(200))), held_twice);
-        assert_eq!(judge.grant(grant(10, 1, at(100)), NO_GRANT, at(200)), Ok(()), "its lease is over");
+        assert_eq!(fault(checker.grant(grant(7, 0, at(20)), NO_GRANT, at(110))), held_twice, "not sent yet");
+        checker.end_round();
+        assert_eq!(checker.grant(grant(8, 0, at(20)), NO_GRANT, at(110)), Ok(()));
+        assert_eq!(fault(checker.grant(grant(9, 1, at(99)), NO_GRANT, at(200))), held_twice);
+        assert_eq!(checker.grant(grant(10, 1, at(100)), NO_GRANT, at(200)), Ok(()), "the lease has expired");
     }
 
     #[test]
-    fn a_grant_that_comes_after_its_lease_holds_nothing() {
-        let mut judge = Judge::new(1, 2, Kept::Nothing);
-        assert_eq!(judge.grant(grant(6, 0, at(50)), NO_GRANT, at(100)), Ok(()));
-        assert_eq!(judge.grant(grant(5, 0, at(60)), NO_GRANT, at(40)), Ok(()), "delayed on its way");
+    fn a_grant_that_arrives_after_expiry_is_not_a_hold() {
+        let mut checker = Checker::new(1, 2, Preserved::Nothing);
+        assert_eq!(checker.grant(grant(6, 0, at(50)), NO_GRANT, at(100)), Ok(()));
+        assert_eq!(checker.grant(grant(5, 0, at(60)), NO_GRANT, at(40)), Ok(()), "delayed in transit");
     }
 
     #[test]
-    fn tokens_rise_for_who_asks_after_a_grant_and_for_who_holds_after_another() {
-        let mut judge = Judge::new(3, 2, Kept::Nothing);
-        assert_eq!(judge.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
-        let highest = judge.highest();
-        assert_eq!(judge.grant(grant(3, 1, at(10)), NO_GRANT, at(100)), Ok(()), "asked for before");
-        assert_eq!(fault(judge.grant(grant(4, 2, at(10)), highest, at(100))), Some(Fault::NotRisen));
-        judge.release(0, 5);
-        judge.end_round();
-        assert_eq!(fault(judge.grant(grant(2, 0, at(10)), NO_GRANT, at(100))), Some(Fault::NotRisen));
-        assert_eq!(fault(judge.grant(grant(3, 2, at(10)), NO_GRANT, at(100))), Some(Fault::Repeated));
+    fn tokens_must_increase_across_ordered_acquires_and_holds() {
+        let mut checker = Checker::new(3, 2, Preserved::Nothing);
+        assert_eq!(checker.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
+        let highest = checker.highest();
+        assert_eq!(
+            checker.grant(grant(3, 1, at(10)), NO_GRANT, at(100)),
+            Ok(()),
+            "requested before the higher grant"
+        );
+        assert_eq!(fault(checker.grant(grant(4, 2, at(10)), highest, at(100))), Some(Fault::NotIncreasing));
+        checker.release(0, 5);
+        checker.end_round();
+        assert_eq!(fault(checker.grant(grant(2, 0, at(10)), NO_GRANT, at(100))), Some(Fault::NotIncreasing));
+        assert_eq!(fault(checker.grant(grant(3, 2, at(10)), NO_GRANT, at(100))), Some(Fault::Repeated));
     }
 
     #[test]
-    fn what_is_kept_over_a_restart_is_what_was_promised() {
-        for (kept, lower, higher) in [
-            (Kept::Nothing, None, None),
-            (Kept::Tokens, Some(Fault::NotRisen), None),
+    fn only_the_preserved_state_is_checked_across_a_restart() {
+        for (preserved, lower, higher) in [
+            (Preserved::Nothing, None, None),
+            (Preserved::Tokens, Some(Fault::NotIncreasing), None),
             (
-                Kept::Holds,
+                Preserved::Holds,
                 Some(Fault::HeldTwice { until: at(100) }),
                 Some(Fault::HeldTwice { until: at(100) }),
             ),
         ] {
             for (token, expected) in [(4, lower), (6, higher)] {
-                let mut judge = Judge::new(1, 2, kept);
-                assert_eq!(judge.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
-                judge.end_life();
+                let mut checker = Checker::new(1, 2, preserved);
+                assert_eq!(checker.grant(grant(5, 0, at(10)), NO_GRANT, at(100)), Ok(()));
+                checker.handle_restart();
                 assert_eq!(
-                    fault(judge.grant(grant(token, 0, at(20)), NO_GRANT, at(110))),
+                    fault(checker.grant(grant(token, 0, at(20)), NO_GRANT, at(110))),
                     expected,
-                    "{kept:?}"
+                    "{preserved:?}"
                 );
             }
         }
@@ -274,9 +284,9 @@ mod tests {
 
     #[test]
     fn the_evidence_names_key_tokens_and_times() {
-        let mut judge = Judge::new(1, 2, Kept::Nothing);
-        assert_eq!(judge.grant(grant(5, 0, at(1010)), NO_GRANT, at(1100)), Ok(()));
-        let violation = judge.grant(grant(6, 0, at(1020)), NO_GRANT, at(1110)).expect_err("held");
+        let mut checker = Checker::new(1, 2, Preserved::Nothing);
+        assert_eq!(checker.grant(grant(5, 0, at(1010)), NO_GRANT, at(1100)), Ok(()));
+        let violation = checker.grant(grant(6, 0, at(1020)), NO_GRANT, at(1110)).expect_err("held");
         let keys = [Key::new(b"k").expect("a key")];
         assert_eq!(
             Evidence { violation, keys: &keys, start: at(1000) }.to_string(),

@@ -12,7 +12,7 @@ use crate::cli::Cli;
 pub(crate) fn variable_at_fault(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let is_at_fault = |name: &OsString| {
         let parsed = without(Cli::command(), name).try_get_matches_from(arguments);
-        parsed.err().is_none_or(|other| refusal(&other) != refusal(error))
+        parsed.err().is_none_or(|other| error_identity(&other) != error_identity(error))
     };
     let names = env::vars_os().map(|(name, _)| name);
     let mut ours = names.filter(|name| name.to_string_lossy().starts_with("TICKETING_"));
@@ -30,7 +30,7 @@ pub(crate) fn variables_read(command: &Command, matches: &ArgMatches) -> Vec<Str
 
 /// Returns an error's kind and context for comparison. Omits the usage line, which changes with the variables
 /// that are set.
-fn refusal(error: &clap::Error) -> (ErrorKind, Vec<(ContextKind, &ContextValue)>) {
+fn error_identity(error: &clap::Error) -> (ErrorKind, Vec<(ContextKind, &ContextValue)>) {
     (error.kind(), error.context().filter(|(kind, _)| *kind != ContextKind::Usage).collect())
 }
 

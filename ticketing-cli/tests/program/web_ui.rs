@@ -5,15 +5,15 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use crate::operate::Operated;
+use crate::operate::AdminServer;
 use crate::support::{Evidence, PATIENCE, Wire};
 
 /// Sends a GET request with extra header `fields`. Returns the response head and a reader for the body.
-fn ask(operated: &Operated, path: &str, fields: &str) -> (String, BufReader<TcpStream>) {
-    let mut stream = TcpStream::connect(&operated.admin).expect("it listens");
+fn ask(fixture: &AdminServer, path: &str, fields: &str) -> (String, BufReader<TcpStream>) {
+    let mut stream = TcpStream::connect(&fixture.admin).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
     // HTTP/1.0 avoids chunked encoding.
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n{fields}\r\n", operated.admin).expect("sent");
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n{fields}\r\n", fixture.admin).expect("sent");
     let (mut head, mut answer) = (String::new(), BufReader::new(stream));
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(answer.read_line(&mut head).expect("an answer"), 0, "{head}");
@@ -22,13 +22,13 @@ fn ask(operated: &Operated, path: &str, fields: &str) -> (String, BufReader<TcpS
 }
 
 #[test]
-fn the_page_is_shown_to_everybody_and_runs_only_what_it_came_with() {
+fn the_web_ui_needs_no_token_and_has_a_strict_csp() {
     let evidence = Evidence::new();
     let token = evidence.write("token", "a token for operators");
-    let operated = Operated::with(evidence, &["--admin-token-file", &token]);
+    let fixture = AdminServer::with(evidence, &["--admin-token-file", &token]);
     let mut files = vec!["/".to_owned()];
     while let Some(file) = files.pop() {
-        let (head, mut answer) = ask(&operated, &file, "Sec-Fetch-Site: cross-site\r\n");
+        let (head, mut answer) = ask(&fixture, &file, "Sec-Fetch-Site: cross-site\r\n");
         let mut text = String::new();
         answer.read_to_string(&mut text).expect("the file");
         assert!(head.starts_with("HTTP/1.0 200"), "{file}: {head}");
@@ -50,20 +50,20 @@ fn the_page_is_shown_to_everybody_and_runs_only_what_it_came_with() {
 }
 
 #[test]
-fn events_are_for_who_knows_the_token_and_each_says_all() {
+fn events_require_the_token_and_carry_full_snapshots() {
     let evidence = Evidence::new();
     let token = evidence.write("token", "a token for operators");
-    let operated = Operated::with(evidence, &["--admin-token-file", &token]);
-    let (mut holder, mut waiter) = (operated.wire(), operated.wire());
+    let fixture = AdminServer::with(evidence, &["--admin-token-file", &token]);
+    let (mut holder, mut waiter) = (fixture.wire(), fixture.wire());
     holder.acquire(0, 100, 1, "k");
     holder.acquired("k");
     waiter.acquire(100, 9, 1, "k");
 
     for wrong in ["", "Authorization: Bearer another token\r\n"] {
-        assert!(ask(&operated, "/api/events", wrong).0.starts_with("HTTP/1.0 401"), "{wrong}");
+        assert!(ask(&fixture, "/api/events", wrong).0.starts_with("HTTP/1.0 401"), "{wrong}");
     }
     let right = "Authorization: Bearer a token for operators\r\n";
-    let (head, events) = ask(&operated, "/api/events", right);
+    let (head, events) = ask(&fixture, "/api/events", right);
     assert!(head.starts_with("HTTP/1.0 200") && head.contains("content-type: text/event-stream"), "{head}");
     let mut lines = events.lines().map(|line| line.expect("more events"));
     let queued = (0..100).find_map(|_| {
@@ -80,8 +80,8 @@ fn events_are_for_who_knows_the_token_and_each_says_all() {
 
 #[test]
 fn locks_are_paged_in_the_order_of_their_keys() {
-    let operated = Operated::start(&[]);
-    let mut holder: Wire = operated.wire();
+    let fixture = AdminServer::start(&[]);
+    let mut holder: Wire = fixture.wire();
     // More locks than the admin API scans in one batch, acquired in reverse key order.
     let locks = 2500;
     for owner in (0..locks).rev() {
@@ -90,7 +90,7 @@ fn locks_are_paged_in_the_order_of_their_keys() {
         holder.acquired(&key);
     }
     let page = |query: &str| {
-        let found = operated.json(&format!("/api/locks?order=key&limit=2{query}"));
+        let found = fixture.json(&format!("/api/locks?order=key&limit=2{query}"));
         let keys: Vec<String> = found["locks"]
             .as_array()
             .into_iter()
@@ -102,5 +102,5 @@ fn locks_are_paged_in_the_order_of_their_keys() {
     assert_eq!(page(""), ("k0000 k0001".to_owned(), Some(0), Some(locks - 2)));
     assert_eq!(page("&after=k0001"), ("k0002 k0003".to_owned(), Some(2), Some(locks - 4)));
     assert_eq!(page("&prefix=k01&after=k0198"), ("k0199".to_owned(), Some(99), Some(0)));
-    assert_eq!(operated.get("/api/locks?order=age&after=k0001").0, 400);
+    assert_eq!(fixture.get("/api/locks?order=age&after=k0001").0, 400);
 }

@@ -6,7 +6,7 @@ use ticketing_proto::wire::auth::Secret;
 use crate::connection::{Failed, Step};
 use crate::exit::{NO_SECRET, WRONG_SECRET, secret_advice};
 
-pub(super) enum Answer {
+pub(super) enum Response {
     Granted(u64),
     Released,
     /// The node is a follower of this leader.
@@ -27,7 +27,7 @@ pub(super) enum Answer {
     Mismatch,
 }
 
-impl Answer {
+impl Response {
     /// Describes a reply that does not complete the request.
     pub(super) fn explain(self, secret: &Secret, key: &Key) -> Failed {
         let why = match self {

@@ -16,14 +16,14 @@ use crate::support::Server;
 #[test]
 #[ignore = "slow: runs the whole conformance suite against a cluster"]
 fn three_nodes_pass_the_conformance_suite() {
-    let mut report = judge();
+    let mut report = run_suite();
     // A long pause on a busy machine makes a case inconclusive, so retry.
     for _ in 0..2 {
         if !report.cases.iter().any(|case| matches!(case.outcome, Outcome::Inconclusive(_))) {
             break;
         }
         eprintln!("{report}\nonce more");
-        report = judge();
+        report = run_suite();
     }
     assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
     let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
@@ -31,7 +31,7 @@ fn three_nodes_pass_the_conformance_suite() {
 }
 
 /// Runs the suite against a new cluster.
-fn judge() -> Report {
+fn run_suite() -> Report {
     let cluster = Cluster::empty(3);
     let start = &|id| {
         let mut command = cluster.command(id);

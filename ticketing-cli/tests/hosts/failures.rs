@@ -21,9 +21,9 @@ fn a_leader_that_is_killed_is_replaced_and_comes_back() {
         let token = load.lock(&cluster, &format!("without-{time}"));
         assert!(token > last, "{token} after {last}");
         last = token;
-        cluster.nodes[leader].start_again();
+        cluster.nodes[leader].restart();
         // The restarted node must be part of the quorum when the next leader is killed.
-        cluster.is_whole();
+        cluster.wait_until_ready();
     }
     load.end();
 }
@@ -31,7 +31,7 @@ fn a_leader_that_is_killed_is_replaced_and_comes_back() {
 /// A resumed leader must not act on its stale holds, proposals or timers (`CL-8`, `CL-12`).
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
-fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_on() {
+fn a_leader_frozen_for_longer_than_a_lease_is_harmless_when_resumed() {
     let cluster = Cluster::start(3);
     let load = cluster.load(600);
     for time in 1..=2 {
@@ -42,7 +42,7 @@ fn a_leader_that_stands_still_for_longer_than_a_lease_does_no_harm_when_it_goes_
         // Outlast the clients' 6 s leases.
         sleep(Duration::from_secs(8));
         cluster.nodes[leader].signal("CONT");
-        cluster.is_whole();
+        cluster.wait_until_ready();
     }
     load.end();
 }
@@ -65,8 +65,8 @@ fn a_rolling_restart_fails_no_acquire_that_can_wait() {
         }
         for node in &cluster.nodes {
             node.stop();
-            node.start_again();
-            cluster.is_whole();
+            node.restart();
+            cluster.wait_until_ready();
         }
         is_over.store(true, Ordering::Relaxed);
     });

@@ -13,12 +13,12 @@ struct Manager(UnixDatagram);
 
 impl Manager {
     /// Waits for the next message that contains `line`.
-    fn hears(&self, line: &str) -> String {
+    fn expect_message(&self, line: &str) -> String {
         let mut buffer = [0; 4096];
         loop {
             let len = self.0.recv(&mut buffer).unwrap_or_else(|error| panic!("{line}: {error}"));
             let message = String::from_utf8_lossy(&buffer[..len]).into_owned();
-            if message.lines().any(|said| said == line) {
+            if message.lines().any(|text| text == line) {
                 return message;
             }
         }
@@ -26,7 +26,7 @@ impl Manager {
 }
 
 #[test]
-fn a_service_manager_hears_of_start_life_reload_and_end() {
+fn the_service_manager_is_notified_of_start_status_reload_and_stop() {
     let evidence = Evidence::new();
     let socket = UnixDatagram::bind(evidence.path("notify")).expect("a socket");
     socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
@@ -35,19 +35,19 @@ fn a_service_manager_hears_of_start_life_reload_and_end() {
     command.args(["--listen", "127.0.0.1:0"]);
     command.env("NOTIFY_SOCKET", evidence.path("notify")).env("WATCHDOG_USEC", "200000");
     let mut server = Server::spawn(command);
-    manager.hears("READY=1");
+    manager.expect_message("READY=1");
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(0, 60, 1, "k");
     assert!(wire.acquired("k").1.is_some());
-    manager.hears("STATUS=Ready; 1 held, 0 waiting, 1 connections");
-    manager.hears("WATCHDOG=1");
+    manager.expect_message("STATUS=Ready; 1 held, 0 waiting, 1 connections");
+    manager.expect_message("WATCHDOG=1");
     server.signal(Signal::SIGHUP);
-    let reload = manager.hears("RELOADING=1");
+    let reload = manager.expect_message("RELOADING=1");
     let time = reload.lines().find_map(|line| line.strip_prefix("MONOTONIC_USEC=")).expect("a time");
     assert!(time.parse::<u64>().expect("a number") > 0);
-    manager.hears("READY=1");
+    manager.expect_message("READY=1");
     server.signal(Signal::SIGTERM);
-    manager.hears("STOPPING=1");
+    manager.expect_message("STOPPING=1");
     assert!(server.child.wait().expect("it ends").success());
 }
 
@@ -60,11 +60,11 @@ fn an_abstract_notify_socket_receives_notifications() {
     let mut command = quiet_serve();
     command.args(["--listen", "127.0.0.1:0"]).env("NOTIFY_SOCKET", format!("@{name}"));
     let _server = Server::spawn(command);
-    assert_eq!(Manager(socket).hears("READY=1"), "READY=1\n");
+    assert_eq!(Manager(socket).expect_message("READY=1"), "READY=1\n");
 }
 
 #[test]
-fn the_log_tells_of_single_locks_when_it_is_asked_for_more() {
+fn sigusr1_enables_per_lock_logging_and_sigusr2_disables_it() {
     let evidence = Evidence::new();
     let mut command = ticketing("serve");
     command.args(["--listen", "127.0.0.1:0"]).stderr(File::create(evidence.path("log")).expect("a file"));
@@ -82,7 +82,7 @@ fn the_log_tells_of_single_locks_when_it_is_asked_for_more() {
     let line = format!(
         r#"granted connection=1 key="evil=\u{{1b}}[2J" token={token} lease=60 waited=0 suppressed=0"#
     );
-    eventually("it tells of the lock", || log().contains(&line));
+    eventually("the grant is logged", || log().contains(&line));
     server.signal(Signal::SIGUSR2);
     eventually("it logs less", || log().contains("log level level=INFO"));
     take(3, "after");
