@@ -1,8 +1,9 @@
-//! Reloads the peer secrets.
+//! Validates the peer credentials and reloads the peer secrets.
 
 use std::path::Path;
 
 use ticketing_cluster::{ClusterConfig, NodeHandle, SecurityFiles};
+use ticketing_program::{Credentials, Loaded, SecretSource};
 use tracing::{error, info, warn};
 
 use crate::exit::Failure;
@@ -15,18 +16,30 @@ pub(super) fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
     })
 }
 
+/// Validates the peer secret or certificate with the same checks as client credentials.
+pub(super) fn validate(files: &SecurityFiles) -> Result<Loaded, Failure> {
+    let credentials = match files.clone() {
+        SecurityFiles::Secret(path) => Credentials::new(SecretSource::File(path), None, None)?,
+        SecurityFiles::Tls { certificate, key } if cfg!(feature = "tls") => {
+            Credentials::new(SecretSource::None, Some(certificate), Some(key))?
+        }
+        _ => Credentials::default(),
+    };
+    credentials.read()
+}
+
 /// Returns warnings about the extra secret files, such as loose permissions.
 pub(super) fn extra_warnings(cluster: &ClusterConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     for path in &cluster.extra_secret_files {
-        warnings.extend(super::validate(&SecurityFiles::Secret(path.clone()))?.warnings);
+        warnings.extend(validate(&SecurityFiles::Secret(path.clone()))?.warnings);
     }
     Ok(warnings)
 }
 
 fn replace(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
     let cluster = ClusterConfig::read(path).map_err(Failure::usage)?;
-    for warning in [super::validate(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
+    for warning in [validate(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
         warn!("{warning}");
     }
     node.reload_secrets(&cluster).map_err(Failure::usage)?;

@@ -1,0 +1,183 @@
+//! Reads and validates a node's configuration, for both startup and `--check-config`.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+
+use ticketing_cluster::{
+    ClusterConfig, Node, NodeAddresses, NodeConfig, PeerTlsError, Security, SecurityFiles, StartError,
+    Storage,
+};
+use ticketing_program::{HttpSettings, Loaded, Settings};
+use ticketing_tokio::{Token, Wire};
+use tracing::warn;
+
+use super::admin::CLUSTER_REQUESTS;
+use super::secrets;
+use crate::exit::{self, Failure};
+
+/// Descriptors for Raft log segments and snapshots.
+const STORAGE_DESCRIPTORS: usize = 32;
+/// Descriptors for unauthenticated peer connections, which the node limits to this number.
+const HANDSHAKE_DESCRIPTORS: usize = 32;
+/// Descriptors for the long-lived connections to and from one peer.
+const PEER_DESCRIPTORS: usize = 5;
+/// Descriptors for forwarding clients to a leader of an older release, which needs a connection for each.
+const FORWARDING_DESCRIPTORS: usize = 64;
+
+/// The validated configuration of this node and its cluster.
+pub(in crate::serve) struct NodeSetup {
+    pub(super) cluster: ClusterConfig,
+    /// The cluster file.
+    pub(super) path: PathBuf,
+    /// This node's entry in the cluster file.
+    pub(super) node: NodeAddresses,
+    /// Overrides the bind address for peer connections.
+    listen_peers: Option<SocketAddr>,
+    storage: Storage,
+    /// The expiry of the peer certificate, in Unix seconds.
+    pub(super) certificate_end: Option<u64>,
+    /// The reason why peers will reject the certificate, if there is one.
+    pub(super) refusal: Option<String>,
+}
+
+impl NodeSetup {
+    /// Reads the cluster file and finds `node` by its id or peer address. Adds warnings to `settings`. The
+    /// Raft log is stored in the state directory.
+    pub(in crate::serve) fn read(
+        path: &Path,
+        node: &str,
+        listen_peers: Option<SocketAddr>,
+        settings: &mut Settings,
+    ) -> Result<Self, Failure> {
+        let wrong = |error| Failure::usage(format_args!("--cluster {}: {error}", path.display()));
+        let cluster = ClusterConfig::read(path).map_err(|error| wrong(error.to_string()))?;
+        let is_named = |known: &&NodeAddresses| known.peer == node || node.parse() == Ok(known.id);
+        let Some(node) = cluster.nodes.iter().find(is_named).cloned() else {
+            return Err(wrong(format!("--node {node:?} matches no `id` or `peer` in the file")));
+        };
+        check_protocols(&cluster, settings).map_err(wrong)?;
+        let is_open = matches!(cluster.security, Security::Secret(_)) && !cluster.unencrypted_network;
+        if let Some(address) = listen_peers.filter(|address| is_open && !address.ip().is_loopback()) {
+            return Err(wrong(format!(
+                "--listen-peers {address}: without [tls], peer traffic is unencrypted and restricted to \
+                 loopback; configure [tls], or set `unencrypted-network = true` on a trusted network"
+            )));
+        }
+        let directory = settings
+            .state_dir
+            .clone()
+            .ok_or_else(|| Failure::usage("a cluster node requires --state-dir for its Raft log"))?;
+        let Loaded { certificate_end, mut refusal, warnings, .. } =
+            secrets::validate(&cluster.security_files)?;
+        settings.loaded.warnings.extend(warnings);
+        settings.loaded.warnings.extend(secrets::extra_warnings(&cluster)?);
+        if let (Security::Tls(tls), SecurityFiles::Tls { certificate, .. }) =
+            (&cluster.security, &cluster.security_files)
+            && let Err(error) = tls.check(&node.peer)
+        {
+            let message = format!("{}: {error}", certificate.display());
+            match error {
+                // This host's clock may be wrong, so the node still starts.
+                PeerTlsError::OutsideValidity(_) => refusal = refusal.or(Some(message)),
+                // The certificate is unused until a second node is added.
+                _ if cluster.nodes.len() == 1 => settings.loaded.warnings.push(message),
+                _ => return Err(Failure::usage(message)),
+            }
+        }
+        let storage = Storage::Directory(directory);
+        Ok(Self { cluster, path: path.to_owned(), node, listen_peers, storage, certificate_end, refusal })
+    }
+
+    /// Returns the number of file descriptors to reserve for storage and peers.
+    pub(in crate::serve) fn descriptors(&self) -> u64 {
+        // Leave room for a replacement node that the file does not list yet.
+        let nodes = self.cluster.nodes.len() + 1;
+        // Every node forwards its status requests to the leader, which then connects to every member.
+        let requests = CLUSTER_REQUESTS * nodes * nodes;
+        let forwarding = if self.cluster.nodes.len() > 1 { FORWARDING_DESCRIPTORS } else { 0 };
+        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + forwarding + PEER_DESCRIPTORS * nodes + requests)
+            as u64
+    }
+
+    /// Performs the checks of `--check-config`, including that of the Raft log.
+    pub(in crate::serve) fn check(self, settings: &Settings, http: &HttpSettings) -> Result<(), Failure> {
+        if let Some(refusal) = &self.refusal {
+            return Err(Failure::usage(refusal));
+        }
+        match self.listen(settings) {
+            Ok(listen) => self.check_listen(settings, http, &listen)?,
+            // The name may resolve only on the node's own host.
+            Err(error) => exit::say(format_args!(
+                "warning: the node cannot start on this host: failed to resolve {}: {error}",
+                self.node.client
+            )),
+        }
+        settings.check_node_files()?;
+        Node::check(&self.config(None)).map_err(start_failure)
+    }
+
+    /// Validates the bind addresses, for both `--check-config` and the start.
+    pub(super) fn check_listen(
+        &self,
+        settings: &Settings,
+        http: &HttpSettings,
+        listen: &[SocketAddr],
+    ) -> Result<(), Failure> {
+        settings.check_open(listen)?;
+        let peers = self.listen_peers.or_else(|| self.node.peer.parse().ok());
+        settings.check_distinct(&[listen, peers.as_slice(), http.listen.as_slice()].concat())
+    }
+
+    /// Returns the client bind addresses: `--listen`, or else the node's `client` address. Blocks on DNS.
+    pub(super) fn listen(&self, settings: &Settings) -> io::Result<Vec<SocketAddr>> {
+        match settings.is_listen_given {
+            true => Ok(settings.listen.clone()),
+            false => self.node.client.to_socket_addrs().map(Iterator::collect),
+        }
+    }
+
+    /// Warns if the node's hostname resolves to loopback, which other hosts cannot reach. Blocks on DNS.
+    pub(super) fn warn_if_loopback(&self, settings: &Settings) {
+        let clients = (&self.node.client, settings.is_listen_given, "--listen");
+        let peers = (&self.node.peer, self.listen_peers.is_some(), "--listen-peers");
+        for (name, _, option) in [clients, peers].into_iter().filter(|&(_, is_given, _)| !is_given) {
+            let is_name = name.parse::<SocketAddr>().is_err() && !name.starts_with("localhost:");
+            let address = name.to_socket_addrs().ok().and_then(|mut found| found.next());
+            if let Some(address) = address.filter(|found| is_name && found.ip().is_loopback()) {
+                warn!(%name, %address, "the name resolves to loopback, which other hosts cannot reach; set {option}");
+            }
+        }
+    }
+
+    pub(super) fn config(self, first: Option<Token>) -> NodeConfig {
+        let mut config = NodeConfig::new(self.cluster, self.node.id, self.storage, first);
+        config.listen = self.listen_peers.map(|address| address.to_string());
+        config
+    }
+}
+
+pub(super) fn start_failure(error: StartError) -> Failure {
+    match &error {
+        // The directory belongs to another node, so a restart would not help.
+        StartError::Storage(storage) if storage.kind() == io::ErrorKind::InvalidInput => {
+            Failure::usage(error)
+        }
+        _ => Failure::new(exit::SYSTEM, error),
+    }
+}
+
+/// Checks that the cluster file supports redirects for every protocol that the node listens on.
+fn check_protocols(cluster: &ClusterConfig, settings: &Settings) -> Result<(), String> {
+    let listens = |wire| settings.listen_over.iter().any(|&(other, _)| other == wire);
+    let count = cluster.nodes.len();
+    if listens(Wire::V3) && count != 3 && count != 5 {
+        return Err(format!("--listen-v3: V3 clients require 3 or 5 nodes, but the file lists {count}"));
+    }
+    match cluster.nodes.iter().find(|node| node.client_t2.is_none()) {
+        Some(node) if listens(Wire::T2) => {
+            Err(format!("--listen-t2: node {} has no client-t2 address for redirects; add one", node.id))
+        }
+        _ => Ok(()),
+    }
+}
