@@ -5,16 +5,13 @@
 //! failure, and tries a hostname's next address only if the previous one is unreachable or silent during the
 //! handshake.
 
-mod base;
-mod extended;
+mod request;
 mod response;
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
-use ticketing_proto::limits::{Lease, READ_BUFFER_LEN};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Features;
@@ -25,9 +22,6 @@ use crate::connection::transport::StepTimeout;
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::tls;
-
-/// The lease of the test lock, which limits how long it stays held if the release is lost.
-const LEASE: Lease = Lease::from_secs(5).expect("a valid lease");
 
 /// The result of a successful ping.
 struct Pong {
@@ -111,50 +105,19 @@ fn ping_one(
     })?;
     let mut laps: Vec<_> = steps.into_iter().map(|(step, end)| lap(step, end)).collect();
 
-    let offers_extension = wire.offers_extension;
-    let acquire = if offers_extension { extended::acquire } else { base::acquire };
-    let token = match acquire(&mut wire, key, timeout).map_err(|why| Failed(Step::Acquire, why))? {
-        Response::Granted(token) => token,
-        Response::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
-        refusal => return Err(refusal.explain(secret, key)),
-    };
+    let (key_ref, offers_extension) = (key.as_key_ref(), wire.offers_extension);
+    let token =
+        match request::acquire(&mut wire, key_ref, timeout).map_err(|why| Failed(Step::Acquire, why))? {
+            Response::Granted(token) => token,
+            Response::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
+            refusal => return Err(refusal.explain(secret, key)),
+        };
     laps.push(lap(Step::Acquire, Instant::now()));
 
-    let release = if offers_extension { extended::release } else { base::release };
-    match release(&mut wire, key, token, timeout).map_err(|why| Failed(Step::Release, why))? {
+    match request::release(&mut wire, key_ref, token, timeout).map_err(|why| Failed(Step::Release, why))? {
         Response::Released => laps.push(lap(Step::Release, Instant::now())),
         refusal => return Err(Failed(Step::Release, refusal.explain(secret, key).1)),
     }
 
     Ok(Pong { laps, leader: None, offers_extension })
-}
-
-impl Connection {
-    /// Sends a request, and passes the input to `take` until that returns the reply.
-    fn exchange<T>(
-        &mut self,
-        request: &[u8],
-        timeout: Duration,
-        mut take: impl FnMut(&mut &[u8]) -> Result<Option<T>, String>,
-    ) -> Result<T, String> {
-        let mut deadline = StepTimeout::new(timeout);
-        // Read even after a write error: the server may have sent a more useful reason before closing.
-        let written = self.stream.write_all(request);
-        loop {
-            let pending = std::mem::take(&mut self.pending);
-            let mut input = pending.as_slice();
-            while !input.is_empty() {
-                if let Some(taken) = take(&mut input)? {
-                    self.pending = input.to_vec();
-                    return Ok(taken);
-                }
-            }
-            let mut buffer = [0; READ_BUFFER_LEN];
-            let len = self.read(&mut buffer, &mut deadline).map_err(|why| match &written {
-                Ok(()) => why,
-                Err(error) => error.to_string(),
-            })?;
-            self.pending.extend_from_slice(buffer.get(..len).unwrap_or_default());
-        }
-    }
 }
