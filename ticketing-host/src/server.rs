@@ -23,6 +23,7 @@ mod log;
 mod models;
 mod peer;
 mod record;
+mod rejections;
 mod serve;
 mod shared;
 mod stream;
@@ -40,7 +41,7 @@ use ticketing_proto::server::{Credentials, Wire, Wires};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
-pub use addresses::Addresses;
+pub use addresses::{Addresses, Via};
 pub use admin::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 pub use compat::*;
 pub use handle::ServerHandle;
@@ -48,6 +49,7 @@ pub use leader::LeadHandle;
 pub use listening::Listening;
 pub use log::{Limiter, Log};
 pub use record::{Entry, Record, Recorded, Recorder};
+pub use rejections::{RejectedBy, Rejection};
 pub use serve::Server;
 pub use stream::LocalStream;
 

@@ -113,13 +113,13 @@ fn render(found: &LabeledDetails) -> String {
         EscapedKey(key),
         span(*held_seconds),
         span(*lease_left_seconds),
-        peer(found.lock.inner.peer.as_deref(), *connection),
+        peer(found.lock.inner.peer.as_deref(), found.lock.via.as_deref(), *connection),
     );
-    for Labeled { inner: waiter, label, .. } in &found.queue {
+    for Labeled { inner: waiter, label, via, .. } in &found.queue {
         let left = waiter
             .wait_left_seconds
             .map_or_else(|| "no timeout".to_owned(), |left| format!("times out in {}", span(left)));
-        let from = peer(waiter.peer.as_deref(), Some(waiter.connection));
+        let from = peer(waiter.peer.as_deref(), via.as_deref(), Some(waiter.connection));
         text += &format!("           {from} waiting for {}, {left}", span(waiter.waited_seconds));
         text.extend(label.as_ref().map(|label| format!(": {}", Escaped(label))));
         text.push('\n');

@@ -12,9 +12,9 @@ pub(super) fn head(has_labels: bool) -> String {
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
 /// Formats a row for [`head`].
-pub(super) fn line(Labeled { inner: lock, label, .. }: &Labeled<Lock>, has_labels: bool) -> String {
+pub(super) fn line(Labeled { inner: lock, label, via, .. }: &Labeled<Lock>, has_labels: bool) -> String {
     let label = label_cell(label.as_deref().unwrap_or_default(), has_labels);
-    let from = peer(lock.peer.as_deref(), lock.connection);
+    let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
     format!("{}  {:<17} {from:<22} {label}{}", times(lock), lock.token, EscapedKey(&lock.key))
 }
 
@@ -35,12 +35,13 @@ fn times(lock: &Lock) -> String {
 }
 
 /// Formats a client's address, or a placeholder if there is none.
-pub(super) fn peer(peer: Option<&str>, connection: Option<u64>) -> String {
-    match (peer, connection) {
-        (Some(peer), _) => peer.to_owned(),
+pub(super) fn peer(peer: Option<&str>, via: Option<&str>, connection: Option<u64>) -> String {
+    match (peer, via, connection) {
+        (Some(peer), ..) => peer.to_owned(),
+        (None, Some(via), _) => format!("(via {})", Escaped(via)),
         // The lock outlived its connection, as after `ticketing acquire`.
-        (None, Some(_)) => "(disconnected)".to_owned(),
-        (None, None) => "(unknown)".to_owned(),
+        (None, None, Some(_)) => "(disconnected)".to_owned(),
+        (None, None, None) => "(unknown)".to_owned(),
     }
 }
 

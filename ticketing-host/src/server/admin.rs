@@ -153,7 +153,9 @@ impl<L: Locks + Oversight> Shared<L> {
 impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
     fn overview(&self) -> Overview {
         let (readiness, now) = (self.readiness(), self.clock.now());
-        self.read(|hub| Overview::new(now, hub, readiness))
+        let mut overview = self.read(|hub| Overview::new(now, hub, readiness));
+        self.rejections.add_to(&mut overview.statistics);
+        overview
     }
 
     fn list(&self, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ticketing_proto::lock::{Left, Locks, Oversight, Usage};
@@ -9,8 +10,10 @@ use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
+use super::addresses::Via;
 use super::admin::Overseen;
-use super::local::{Backlog, Caller};
+use super::local::Backlog;
+use super::rejections::{RejectedBy, Rejection};
 use super::shared::Shared;
 use super::stream::LocalStream;
 
@@ -64,7 +67,7 @@ impl ServerHandle {
     /// # Errors
     /// Returns `ConnectionRefused` if the server has stopped accepting, or its backlog is full.
     pub fn connect_local(&self) -> io::Result<LocalStream> {
-        self.local.connect(Caller::Gateway)
+        self.local.connect(Via::Gateway)
     }
 
     /// Opens an in-process connection for a client that a follower forwards. See [`Hub::accept_forwarded`].
@@ -72,7 +75,12 @@ impl ServerHandle {
     /// # Errors
     /// Fails like [`connect_local`](Self::connect_local).
     pub fn connect_forwarded(&self) -> io::Result<LocalStream> {
-        self.local.connect(Caller::Follower)
+        self.local.connect(Via::Follower)
+    }
+
+    /// Logs and counts a gateway's caller that was rejected, like a rejected client of the server's own ports.
+    pub fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
+        self.server.report(peer, rejection, by);
     }
 
     /// Returns the lock table's usage.
@@ -129,6 +137,7 @@ trait Control: Overseen {
     fn shut_down(&self);
     fn reload(&self, tls: Option<ServerTls>, secret: Secret);
     fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>);
+    fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy);
     fn usage(&self) -> Usage;
     fn connections(&self) -> usize;
     fn statistics(&self) -> Statistics;
@@ -159,6 +168,13 @@ impl<L: Locks + Oversight + Send> Control for Shared<L> {
         }
     }
 
+    fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
+        self.log.rejected(peer, rejection);
+        if by == RejectedBy::Gateway {
+            self.rejections.count(rejection);
+        }
+    }
+
     fn usage(&self) -> Usage {
         self.read(Hub::usage)
     }
@@ -168,7 +184,9 @@ impl<L: Locks + Oversight + Send> Control for Shared<L> {
     }
 
     fn statistics(&self) -> Statistics {
-        self.read(Hub::statistics)
+        let mut statistics = self.read(Hub::statistics);
+        self.rejections.add_to(&mut statistics);
+        statistics
     }
 
     fn readiness(&self) -> Result<(), NotReady> {

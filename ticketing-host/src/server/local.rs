@@ -10,6 +10,7 @@ use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::lock::Locks;
 use ticketing_proto::server::Connection;
 
+use super::addresses::Via;
 use super::fresh_nonce;
 use super::shared::Shared;
 use super::stream::{CAPACITY, LocalStream, lock};
@@ -18,24 +19,18 @@ use crate::runtime::{Alarm, Runtime, Signal};
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: usize = 1024;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Caller {
-    Gateway,
-    Follower,
-}
-
 /// The connections that wait to be accepted.
 pub(super) struct Backlog {
     /// `None` once the listener is dropped.
-    streams: Mutex<Option<Vec<(LocalStream, Caller)>>>,
+    streams: Mutex<Option<Vec<(LocalStream, Via)>>>,
     added: Signal,
 }
 
 impl Backlog {
-    pub(super) fn connect(&self, caller: Caller) -> io::Result<LocalStream> {
+    pub(super) fn connect(&self, via: Via) -> io::Result<LocalStream> {
         let (client, server) = LocalStream::pair();
         match &mut *lock(&self.streams) {
-            Some(streams) if streams.len() < BACKLOG => streams.push((server, caller)),
+            Some(streams) if streams.len() < BACKLOG => streams.push((server, via)),
             _ => return Err(ErrorKind::ConnectionRefused.into()),
         }
         self.added.notify();
@@ -71,19 +66,20 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
 ) {
     loop {
         let streams = lock(&listener.0.streams).as_mut().map(mem::take).unwrap_or_default();
-        for (stream, caller) in streams {
+        for (stream, via) in streams {
             if let Ok(nonce) = fresh_nonce()
-                && let Ok(connection) = shared.call(|hub| match caller {
-                    Caller::Gateway => hub.accept_local(shared.clock.now(), nonce),
-                    Caller::Follower => hub.accept_forwarded(shared.clock.now(), nonce),
+                && let Ok(connection) = shared.call(|hub| match via {
+                    Via::Gateway => hub.accept_local(shared.clock.now(), nonce),
+                    Via::Follower => hub.accept_forwarded(shared.clock.now(), nonce),
                 })
             {
+                shared.addresses.note_via(connection.id(), via);
                 let (shared, connection) = (Arc::clone(&shared), Some(connection));
                 let mut peer = Peer::<R, L> {
                     shared,
                     connection,
                     stream,
-                    caller,
+                    via,
                     alarm: Alarm::new(),
                     batch: Vec::new(),
                     waker: None,
@@ -101,7 +97,7 @@ struct Peer<R: Runtime, L: Locks> {
     /// Taken on drop.
     connection: Option<Connection>,
     stream: LocalStream,
-    caller: Caller,
+    via: Via,
     alarm: Alarm<R::Timer>,
     batch: Vec<u8>,
     /// The waker that is registered with the hub.
@@ -111,7 +107,7 @@ struct Peer<R: Runtime, L: Locks> {
 impl<R: Runtime, L: Locks> Peer<R, L> {
     /// Runs one bounded turn: input, output, then timeouts.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { shared, connection: Some(connection), stream, caller, alarm, batch, waker } = self else {
+        let Self { shared, connection: Some(connection), stream, via, alarm, batch, waker } = self else {
             return Poll::Ready(Ok(()));
         };
         if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
@@ -135,7 +131,7 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
             }
         }
         // A follower does not decode the requests that it forwards, so only the leader can log this.
-        if *caller == Caller::Follower && connection.poll_forbidden() {
+        if *via == Via::Follower && connection.poll_forbidden() {
             shared.log.forbidden_from(&"forwarded", connection.credential());
         }
         shared.call(|hub| hub.update(clock.now(), connection));

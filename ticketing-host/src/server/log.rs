@@ -14,6 +14,8 @@ use ticketing_proto::server::{CloseReason, Credential, Refused, Wire};
 use ticketing_proto::tls::TlsError;
 use tracing::{Level, debug, enabled, error, info, warn};
 
+use super::rejections::Rejection;
+
 /// The default rate limit for each kind of event.
 const EVENTS_PER_SECOND: u32 = 10;
 /// The rate limit for lock events. It is low enough that a flood cannot fill a disk within hours.
@@ -123,6 +125,19 @@ impl Log {
         if let Some(suppressed) = self.forbidden.admit(Instant::now()) {
             let credential = credential.map_or("", Credential::name);
             warn!(%peer, credential, suppressed, "request rejected: the key is outside the credential's prefixes");
+        }
+    }
+
+    /// Logs a caller that a gateway rejected.
+    pub(super) fn rejected(&self, peer: SocketAddr, rejection: Rejection<'_>) {
+        let reason: &dyn fmt::Display = match rejection {
+            Rejection::WrongSecret => return self.ended(peer, Some(CloseReason::AuthFailed), None),
+            Rejection::Forbidden(credential) => return self.forbidden(peer, Some(credential)),
+            Rejection::Tls(error) => error,
+            Rejection::UnexpectedTls => &"this port does not use TLS",
+        };
+        if let Some(suppressed) = self.faults.admit(Instant::now()) {
+            info!(%peer, %reason, suppressed, "TLS handshake failed");
         }
     }
 

@@ -16,6 +16,7 @@ use ticketing_proto::wire::auth::Secret;
 
 use super::addresses::Addresses;
 use super::log::Log;
+use super::rejections::Rejections;
 use super::stream::Forwarder;
 use crate::runtime::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
@@ -39,6 +40,7 @@ impl Clock {
 pub(super) struct Shared<L = Table> {
     pub(super) clock: Clock,
     pub(super) log: Log,
+    pub(super) rejections: Rejections,
     core: Mutex<Core<L>>,
     /// Client addresses, tracked only for the admin API.
     pub(super) addresses: Addresses,
@@ -73,6 +75,7 @@ impl<L: Locks> Shared<L> {
         Self {
             clock,
             log: Log::new(),
+            rejections: Rejections::default(),
             core: Mutex::new(Core { hub, wakers: BTreeMap::new(), armed: None, low_water }),
             addresses: Addresses::default(),
             forwarder: OnceLock::new(),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::schema::{Lock, Waiter};
 
-/// A [`Lock`] or [`Waiter`] together with its `label` field.
+/// A [`Lock`] or [`Waiter`] together with its `label` and `via` fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Labeled<T> {
@@ -14,12 +14,15 @@ pub struct Labeled<T> {
     /// The client's description of itself. It is arbitrary text, so escape it for display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// How a client without a `peer` address reaches the leader: `http` or `follower`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
 }
 
 impl<T> Labeled<T> {
     /// Attaches a label.
     pub const fn new(inner: T, label: Option<String>) -> Self {
-        Self { inner, label }
+        Self { inner, label, via: None }
     }
 }
 

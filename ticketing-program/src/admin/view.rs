@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ticketing_host::calendar::Second;
-use ticketing_host::server::{Overseen, Overview};
+use ticketing_host::server::{Overseen, Overview, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
@@ -31,19 +31,21 @@ pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<
         connection: hold.connection.map(ConnectionId::value),
         peer: hold.connection.and_then(|id| peer_of(server, id)),
     };
-    labeled(lock, label.as_ref())
+    labeled(lock, label.as_ref(), hold.connection.and_then(|id| via_of(server, id)))
 }
 
-fn labeled<T>(inner: T, label: Option<&Label>) -> Labeled<T> {
-    Labeled::new(inner, label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned()))
+fn labeled<T>(inner: T, label: Option<&Label>, via: Option<String>) -> Labeled<T> {
+    let label = label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned());
+    Labeled { inner, label, via }
 }
 
 /// Returns the hold on `key` and its first `at_most` waiters.
 pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LabeledDetails> {
     let (hold, queue) = server.inspect_labeled(key, at_most)?;
-    let queue =
-        queue.iter().map(|(waiter, label)| labeled(waiter_view(server, waiter), label.as_ref())).collect();
-    Some(LabeledDetails { lock: lock_view(server, &hold), queue })
+    let queue = queue.iter().map(|(waiter, label)| {
+        labeled(waiter_view(server, waiter), label.as_ref(), via_of(server, waiter.connection))
+    });
+    Some(LabeledDetails { lock: lock_view(server, &hold), queue: queue.collect() })
 }
 
 fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
@@ -92,6 +94,15 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
 
 pub(super) fn peer_of(server: &dyn Overseen, id: ConnectionId) -> Option<String> {
     server.addresses().of(id).map(|address| address.to_string())
+}
+
+fn via_of(server: &dyn Overseen, id: ConnectionId) -> Option<String> {
+    let name = match server.addresses().via(id)? {
+        Via::Gateway => "http",
+        Via::Follower => "follower",
+        _ => return None,
+    };
+    Some(name.to_owned())
 }
 
 /// Converts a duration to seconds with millisecond precision.

@@ -98,6 +98,7 @@ export const timeOfDay = (time) => new Date(time).toLocaleTimeString("en-GB");
 
 /** Returns the address of a holder or waiter, or a placeholder if it has none. */
 export function addressOf(party) {
+  if (party.via) return `(via ${party.via})`;
   // A lock outlives the connection that acquired it.
   return party.peer ?? (party.connection === null ? "(unknown)" : "(disconnected)");
 }
