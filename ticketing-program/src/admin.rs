@@ -7,7 +7,8 @@
 //!
 //! The API has its own thread and runtime. It holds the server's mutex only to take a snapshot, and renders
 //! responses after releasing it. Each connection carries one request and is closed after 20 s. At most 64 are
-//! served concurrently, so slow readers can delay only other admin requests.
+//! served concurrently, so slow readers can delay only other admin requests. A connection that has not sent its
+//! request within 1 s gives up its slot if another needs it.
 //!
 //! # Access control
 //!
@@ -37,6 +38,7 @@ mod routes;
 mod scan;
 mod schema;
 mod serve;
+mod slots;
 mod view;
 mod web;
 
@@ -63,6 +65,7 @@ pub(crate) use process::record_start_time;
 pub use schema::{
     Break, Broken, Connection, Connections, Fault, Gate, Lock, LockDetails, Locks, Status, Totals, Waiter,
 };
+pub use slots::{ConnectionSlots, Slot};
 
 /// A handle to the admin API, which runs until the process exits.
 #[derive(Clone, Debug)]

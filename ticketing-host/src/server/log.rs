@@ -136,7 +136,7 @@ impl Log {
             Rejection::Tls(error) => error,
             Rejection::UnexpectedTls => &"this port does not use TLS",
         };
-        if let Some(suppressed) = self.faults.admit(Instant::now()) {
+        if let Some(suppressed) = self.errors.admit(Instant::now()) {
             info!(%peer, %reason, suppressed, "TLS handshake failed");
         }
     }

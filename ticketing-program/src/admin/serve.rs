@@ -11,11 +11,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ticketing_host::socket::configure_accepted;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::exchange::Exchange;
+use super::slots::{ConnectionSlots, Slot};
 use super::{State, routes};
 use crate::ADMIN_CONNECTIONS as CONNECTIONS;
 
@@ -29,9 +29,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Accepts and serves connections until the process exits.
 pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let permits = Arc::new(Semaphore::new(CONNECTIONS));
+    let slots = ConnectionSlots::new(CONNECTIONS);
     loop {
-        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let state = Arc::clone(&state);
@@ -40,10 +39,8 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
                 if let Err(error) = configure_accepted(&stream) {
                     debug!(%peer, %error, "failed to set socket options on an admin connection");
                 }
-                tokio::spawn(async move {
-                    serve_one(stream, Exchange::begin(peer), state).await;
-                    drop(permit);
-                });
+                let slot = slots.admit().await;
+                tokio::spawn(serve_one(stream, Exchange::begin(peer), slot, state));
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
@@ -55,17 +52,24 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
 }
 
 /// Serves one request, and closes the connection at its deadline even if the client is slow.
-async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchange, state: Arc<State>) {
+async fn serve_one(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    exchange: Exchange,
+    slot: Slot,
+    state: Arc<State>,
+) {
+    // A connection carries one request, so it is never idle.
+    slot.set_receiving();
     let peer = exchange.peer;
     let credentials = state.credentials();
     let exchanged = async {
         match &credentials.tls {
-            None => serve_http(stream, &exchange, state).await,
+            None => serve_http(stream, &exchange, &slot, state).await,
             #[cfg(feature = "tls")]
             Some(tls) => {
                 let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(tls.config()));
                 match acceptor.accept(stream).await {
-                    Ok(stream) => serve_http(stream, &exchange, state).await,
+                    Ok(stream) => serve_http(stream, &exchange, &slot, state).await,
                     Err(error) => {
                         debug!(%peer, %error, "TLS handshake failed on an admin connection");
                     }
@@ -76,14 +80,22 @@ async fn serve_one(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: Exchan
         }
     };
     tokio::select! {
+        biased;
         () = exchanged => {}
+        () = slot.evicted() => debug!(%peer, "closed a silent admin connection to admit another"),
         () = exchange.timed_out() => debug!(%peer, "admin request timed out"),
     }
 }
 
-async fn serve_http(stream: impl AsyncRead + AsyncWrite + Unpin, exchange: &Exchange, state: Arc<State>) {
+async fn serve_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    exchange: &Exchange,
+    slot: &Slot,
+    state: Arc<State>,
+) {
     let peer = exchange.peer;
     let service = service_fn(|request| {
+        slot.set_busy();
         let state = Arc::clone(&state);
         async move { Ok::<_, Infallible>(routes::handle(&state, exchange, request).await) }
     });

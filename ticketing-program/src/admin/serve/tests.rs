@@ -64,13 +64,13 @@ async fn slow_clients_time_out() {
         let (mut operator, stream) = duplex(LIVE.len());
         operator.write_all(request).await.expect("spare capacity");
         let start = Instant::now();
-        serve_one(stream, Exchange::begin(PEER), state()).await;
+        serve_one(stream, Exchange::begin(PEER), ConnectionSlots::new(1).admit().await, state()).await;
         assert_eq!(start.elapsed().as_secs(), limit.as_secs());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn connections_over_the_limit_wait_for_a_free_slot() {
+async fn silent_connections_make_room_for_a_request() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("a socket");
     let address = listener.local_addr().expect("an address");
@@ -89,7 +89,7 @@ async fn connections_over_the_limit_wait_for_a_free_slot() {
     }
     assert!(request().await < HEADER_TIMEOUT, "one slot is free");
     silent.push(TcpStream::connect(address).await.expect("connected"));
-    assert!(request().await >= HEADER_TIMEOUT, "the request waits until an idle connection times out");
+    assert!(request().await < HEADER_TIMEOUT, "a silent connection is closed before its timeout");
 }
 
 /// Opens a connection with a buffer of the given size. Returns the client's end and the task that serves it.
@@ -97,7 +97,7 @@ fn subscribe(state: &Arc<State>, capacity: usize) -> (DuplexStream, JoinHandle<(
     let (page, stream) = duplex(capacity);
     let state = Arc::clone(state);
     let served = tokio::spawn(async move {
-        serve_one(stream, Exchange::begin(PEER), state).await;
+        serve_one(stream, Exchange::begin(PEER), ConnectionSlots::new(1).admit().await, state).await;
     });
     (page, served)
 }
