@@ -6,7 +6,7 @@ use hyper::HeaderMap;
 use ticketing_host::input::bearer_token;
 use ticketing_program::admin::gate;
 use ticketing_proto::key::Key;
-use ticketing_proto::server::Keyring;
+use ticketing_proto::server::{Credential, Keyring};
 use ticketing_proto::wire::auth::Secret;
 use tokio_rustls::rustls::ServerConfig;
 
@@ -30,10 +30,12 @@ impl Access {
 
     /// Rejects requests that a web page may have caused, directly or through DNS rebinding.
     pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        gate::check_host(headers, true)
+            .map_err(|_| Problem::new(Code::InvalidHost, "send exactly one valid Host header"))?;
         let host = gate::check_host(headers, !self.keyring.is_open()).map_err(|_| {
             Problem::new(
                 Code::ForbiddenHost,
-                "send one Host header; it must be an IP address or localhost unless the server has \
+                "Host must be an IP address or localhost unless the server has \
                  --secret-file or --credentials-file (in nginx, add `proxy_set_header Host $http_host;`)",
             )
         })?;
@@ -41,13 +43,13 @@ impl Access {
             .map_err(|_| Problem::new(Code::ForbiddenOrigin, "cross-origin requests are not allowed"))
     }
 
-    /// Returns the configured secret that the request's bearer token matches.
-    pub(crate) fn authenticate(&self, headers: &HeaderMap) -> Result<Secret, Problem> {
+    /// Returns the credential that the request's bearer token matches.
+    pub(crate) fn authenticate(&self, headers: &HeaderMap) -> Result<Credential, Problem> {
         let given = gate::bearer(headers).unwrap_or_default();
         // A secret that is all whitespace must not match a missing token.
         let is_missing = bearer_token(given.expose()).is_empty() && !self.keyring.is_open();
         let credential = self.keyring.find_by(given.expose(), bearer_token).filter(|_| !is_missing);
-        Ok(credential.ok_or_else(unauthorized)?.secret().clone())
+        credential.cloned().ok_or_else(unauthorized)
     }
 
     /// Checks that `secret` is still valid and covers `keys`.
@@ -56,10 +58,11 @@ impl Access {
         keys.iter()
             .all(|key| credential.covers(key.as_key_ref()))
             .then_some(())
-            .ok_or_else(Problem::forbidden)
+            .ok_or_else(|| Problem::forbidden().by_gateway())
     }
 }
 
 fn unauthorized() -> Problem {
     Problem::new(Code::Unauthorized, "missing, wrong or revoked secret; send `Authorization: Bearer SECRET`")
+        .by_gateway()
 }

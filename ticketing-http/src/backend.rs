@@ -1,8 +1,10 @@
 //! The gateway's link to the lock server.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 
+use ticketing_host::server::{RejectedBy, Rejection};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A byte stream that carries the lock protocol without TLS.
@@ -25,4 +27,11 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     /// Returns the reason if it should not.
     fn readiness(&self) -> Result<(), String>;
+
+    /// Reports a rejected caller, for the server's log and metrics. The default implementation does nothing.
+    ///
+    /// Callers control how often this happens, so limit the rate of any logging.
+    fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
+        let _ = (peer, rejection, by);
+    }
 }

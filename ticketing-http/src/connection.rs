@@ -12,8 +12,10 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ticketing_host::server::{RejectedBy, Rejection};
 use ticketing_host::socket::set_fast_keepalive;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _, Interest};
+use ticketing_program::admin::Slot;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -30,11 +32,13 @@ const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
 const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How long to discard input before closing. Unread input causes a reset, which can destroy the response.
 const DRAIN: Duration = Duration::from_secs(1);
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
 const HTTPS_REQUIRED: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this port requires TLS; use https://\n";
 
-pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State) {
+pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, slot: &Slot, state: &State) {
     let deadline = Instant::now() + READ_TIMEOUT;
     let (mut reader, mut writer) = stream.split();
     let socket = writer.as_ref();
@@ -43,22 +47,34 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
             debug!(%peer, %error, "failed to set the keepalive of an HTTP connection");
         }
     };
+    let reject = |rejection: Rejection<'_>| state.backend.report(peer, rejection, RejectedBy::Gateway);
     let exchange = async {
-        let mut transport = tokio::io::join(&mut reader, SharedWriter(socket));
-        let tls = state.access.borrow().tls.clone();
-        let Some(tls) = tls else { return serve_http(&mut transport, peer, state, deadline, &probe).await };
+        let mut transport = tokio::io::join(ReportingReader(&mut reader, slot), SharedWriter(socket));
         let mut first = [0];
         tokio::select! {
             peeked = timeout_at(deadline, socket.peek(&mut first)) => peeked??,
             () = state.stopping() => return Ok(()),
         };
+        let tls = state.access.borrow().tls.clone();
+        let Some(tls) = tls else {
+            if first[0] == TLS_HANDSHAKE {
+                reject(Rejection::UnexpectedTls);
+            }
+            return serve_http(&mut transport, peer, slot, state, deadline, &probe).await;
+        };
         if first[0].is_ascii_uppercase() {
+            reject(Rejection::Tls(&io::Error::other("received plaintext HTTP")));
             return transport.write_all(HTTPS_REQUIRED).await;
         }
         // Boxing keeps the TLS state out of every plaintext connection's task.
         let handshake = Box::pin(TlsAcceptor::from(tls).accept(transport));
-        let mut transport = Box::new(timeout_at(deadline, handshake).await??);
-        serve_http(&mut transport, peer, state, deadline, &probe).await
+        let mut transport = Box::new(timeout_at(deadline, handshake).await?.inspect_err(|error| {
+            // Other errors come from the transport, for example from a health check that only connects.
+            if error.kind() == io::ErrorKind::InvalidData {
+                reject(Rejection::Tls(error));
+            }
+        })?);
+        serve_http(&mut transport, peer, slot, state, deadline, &probe).await
     };
     tokio::select! {
         biased;
@@ -66,9 +82,15 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
         result = exchange => if let Err(error) = result {
             debug!(%peer, %error, "HTTP connection failed");
         },
+        () = slot.evicted() => debug!(%peer, "closed an idle HTTP connection to admit another"),
     }
     if writer.shutdown().await.is_ok() {
-        let _ = timeout(DRAIN, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+        let mut sink = tokio::io::sink();
+        tokio::select! {
+            biased;
+            _ = timeout(DRAIN, tokio::io::copy(&mut reader, &mut sink)) => {}
+            () = slot.evicted() => {}
+        }
     }
 }
 
@@ -79,6 +101,7 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, state: &State
 async fn serve_http(
     transport: &mut dyn Transport,
     peer: SocketAddr,
+    slot: &Slot,
     state: &State,
     deadline: Instant,
     probe: &(dyn Fn(bool) + Sync),
@@ -86,15 +109,20 @@ async fn serve_http(
     let has_request = AtomicBool::new(false);
     let service = service_fn(|request| {
         has_request.store(true, Ordering::Relaxed);
+        // A pipelined request needs no further read.
+        slot.set_receiving();
         async move {
-            let mut responding = pin!(routes::respond(state, peer, request));
-            if let Ok(response) = timeout(PROBE_DELAY, &mut responding).await {
-                return Ok::<_, Infallible>(response);
-            }
-            probe(true);
-            let response = responding.await;
-            probe(false);
-            Ok(response)
+            let mut responding = pin!(routes::respond(state, peer, slot, request));
+            let response = if let Ok(response) = timeout(PROBE_DELAY, &mut responding).await {
+                response
+            } else {
+                probe(true);
+                let response = responding.await;
+                probe(false);
+                response
+            };
+            slot.set_idle();
+            Ok::<_, Infallible>(response)
         }
     });
     let mut connection = pin!(
@@ -114,8 +142,10 @@ async fn serve_http(
         biased;
         result = &mut connection => return result.map_err(io::Error::other),
         () = silent => return Err(io::ErrorKind::TimedOut.into()),
-        () = state.stopping() => connection.as_mut().graceful_shutdown(),
+        () = state.stopping() => {}
+        () = slot.evicted() => {}
     }
+    connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
 }
 
@@ -128,6 +158,21 @@ async fn disconnected(socket: &TcpStream) {
         if socket.ready(Interest::READABLE).await.map_or(true, tokio::io::Ready::is_read_closed) {
             return;
         }
+    }
+}
+
+/// Reports to the slot when a request begins to arrive.
+struct ReportingReader<'a, R>(R, &'a Slot);
+
+impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
+        self.1.set_receiving();
+        Poll::Ready(Ok(()))
     }
 }
 

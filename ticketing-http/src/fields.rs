@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
+use ticketing_host::input::parse_duration;
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef, MAX_KEYS};
 use ticketing_proto::label::MAX_LABEL_LEN;
@@ -100,18 +101,23 @@ fn keys(value: &Value) -> Result<Vec<Key>, String> {
     items.iter().enumerate().map(parse).collect()
 }
 
+/// Parses a number of seconds, or a string in the CLI's duration syntax, and rounds it up.
 fn whole_seconds(value: &Value) -> Option<Duration> {
-    Duration::try_from_secs_f64(value.as_f64().filter(|seconds| *seconds >= 0.0)?.ceil()).ok()
+    let seconds = match value {
+        Value::String(text) => parse_duration(text).ok()?.as_secs_f64(),
+        _ => value.as_f64().filter(|seconds| *seconds >= 0.0)?,
+    };
+    Duration::try_from_secs_f64(seconds.ceil()).ok()
 }
 
 pub(crate) fn wait(value: &Value) -> Result<Duration, String> {
     let wait = whole_seconds(value).filter(|wait| wait.as_secs() <= u16::MAX.into());
-    Ok(wait.ok_or("must be a number of seconds from 0 to 65535")?)
+    Ok(wait.ok_or(r#"must be from 0 to 65535 seconds, such as 10 or "2m""#)?)
 }
 
 pub(crate) fn lease(value: &Value) -> Result<Lease, String> {
     let lease = whole_seconds(value).and_then(|lease| Lease::new(lease).ok());
-    Ok(lease.ok_or("must be a number of seconds from 1 to 250")?)
+    Ok(lease.ok_or(r#"must be from 1 to 250 seconds, such as 30 or "30s""#)?)
 }
 
 pub(crate) fn label(value: &Value) -> Result<String, String> {

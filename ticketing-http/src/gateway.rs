@@ -28,7 +28,8 @@ pub struct Gateway {
 impl Gateway {
     /// Listens on `address` and serves on the current tokio runtime until [`shut_down`](Self::shut_down).
     ///
-    /// Connections beyond `max_connections` wait in the listen backlog.
+    /// At `max_connections`, a new connection replaces the one that has been idle for longest. If none is idle, it
+    /// waits in the listen backlog.
     ///
     /// # Errors
     /// Fails if the address cannot be bound.
@@ -72,7 +73,7 @@ impl Gateway {
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let State { connections, waiting, metrics, .. } = &*self.state;
         page.gauge("ticketing_http_connections", "Open HTTP API connections.", connections.used());
-        page.gauge("ticketing_http_connections_limit", "Limit on HTTP API connections.", connections.limit);
+        page.gauge("ticketing_http_connections_limit", "Limit on HTTP API connections.", connections.limit());
         page.gauge("ticketing_http_waiting_requests", "Pending HTTP acquires with a wait.", waiting.used());
         metrics.write(page);
     }
@@ -107,11 +108,8 @@ async fn accept(listener: TcpListener, state: &Arc<State>) {
                 if let Err(error) = socket::configure_accepted(&stream) {
                     debug!(%peer, %error, "failed to set socket options on an HTTP connection");
                 }
-                let (slot, state) = (state.connections.take().await, Arc::clone(state));
-                tokio::spawn(async move {
-                    connection::serve(stream, peer, &state).await;
-                    drop(slot);
-                });
+                let (slot, state) = (state.connections.admit().await, Arc::clone(state));
+                tokio::spawn(async move { connection::serve(stream, peer, &slot, &state).await });
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {

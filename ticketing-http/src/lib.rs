@@ -26,3 +26,4 @@ pub use access::Access;
 pub use backend::{Backend, Connecting, Transport};
 pub use gateway::Gateway;
 pub use limits::BACKEND_CONNECTIONS;
+pub use ticketing_host::server::{RejectedBy, Rejection};

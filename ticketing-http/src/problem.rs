@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::json;
+use ticketing_host::server::RejectedBy;
 use ticketing_proto::client::{AcquireError, CallError, ReleaseError};
 use ticketing_proto::id::RequestId;
 
@@ -50,6 +51,7 @@ codes! {
     InvalidBody = "invalid_body", BAD_REQUEST;
     InvalidField = "invalid_field", BAD_REQUEST;
     UnknownField = "unknown_field", BAD_REQUEST;
+    InvalidHost = "invalid_host", BAD_REQUEST;
     Unauthorized = "unauthorized", UNAUTHORIZED;
     Forbidden = "forbidden", FORBIDDEN;
     ForbiddenHost = "forbidden_host", FORBIDDEN;
@@ -72,6 +74,8 @@ codes! {
 #[derive(Debug)]
 pub(crate) struct Problem {
     pub(crate) code: Code,
+    /// Who denied access, if the code is `Unauthorized` or `Forbidden`.
+    pub(crate) rejected_by: RejectedBy,
     detail: String,
     is_definite: bool,
     field: Option<String>,
@@ -84,7 +88,8 @@ impl Problem {
         // `Unavailable` is never definite, even if nothing was forwarded: the caller's HTTP stack may have
         // sent an earlier copy of the request without reporting it.
         let is_definite = !matches!(code, Code::Unavailable | Code::Superseded);
-        Self { code, detail: detail.to_string(), is_definite, field: None, request_id: None }
+        let rejected_by = RejectedBy::Leader;
+        Self { code, rejected_by, detail: detail.to_string(), is_definite, field: None, request_id: None }
     }
 
     pub(crate) fn of_field(code: Code, field: &str, reason: impl Display) -> Self {
@@ -101,6 +106,11 @@ impl Problem {
 
     pub(crate) fn forbidden() -> Self {
         Self::new(Code::Forbidden, "the bearer token's key prefixes do not cover every key involved")
+    }
+
+    /// Marks a denial of access that the leader has not seen.
+    pub(crate) fn by_gateway(self) -> Self {
+        Self { rejected_by: RejectedBy::Gateway, ..self }
     }
 
     fn unconfirmed() -> Self {

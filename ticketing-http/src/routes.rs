@@ -7,6 +7,10 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{ALLOW, CONNECTION, HeaderValue};
 use hyper::{Method, Request};
 use ticketing_host::clock;
+use ticketing_host::server::Rejection;
+use ticketing_program::admin::Slot;
+use ticketing_proto::server::Credential;
+use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -34,7 +38,7 @@ enum Operation {
 
 impl Route {
     fn find(path: &str) -> Option<Self> {
-        Some(match path {
+        Some(match path.strip_suffix('/').unwrap_or(path) {
             "/v1/acquire" => Self::Lock(Operation::Acquire),
             "/v1/renew" => Self::Lock(Operation::Renew),
             "/v1/release" => Self::Lock(Operation::Release),
@@ -55,9 +59,14 @@ impl Route {
     }
 }
 
-pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<Incoming>) -> Response {
+pub(crate) async fn respond(
+    state: &State,
+    peer: SocketAddr,
+    slot: &Slot,
+    request: Request<Incoming>,
+) -> Response {
     let route = Route::find(request.uri().path());
-    let result = dispatch(state, route, request).await;
+    let result = dispatch(state, peer, slot, route, request).await;
     let code = result.as_ref().err().map(|problem| problem.code);
     if route != Some(Route::Ready) {
         code.map_or(&state.metrics.successes, |code| &state.metrics.problems[code as usize]).increment();
@@ -68,8 +77,8 @@ pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<In
     if let (Some(route), Some(Code::MethodNotAllowed)) = (route, code) {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static(route.methods()));
     }
-    // Only authenticated callers may occupy a connection between requests.
-    if state.is_crowded() || !matches!(route, Some(Route::Lock(_))) {
+    // Only authenticated callers may occupy a connection between requests, and only while no other needs it.
+    if state.connections.is_contended() || !matches!(route, Some(Route::Lock(_))) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -77,6 +86,8 @@ pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<In
 
 async fn dispatch(
     state: &State,
+    peer: SocketAddr,
+    slot: &Slot,
     route: Option<Route>,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
@@ -96,7 +107,12 @@ async fn dispatch(
         return Err(Problem::shutting_down());
     }
     match route {
-        Route::Lock(operation) => execute(state, operation, request).await,
+        Route::Lock(operation) => {
+            let credential = state.access.borrow().authenticate(request.headers());
+            let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
+            let result = execute(state, slot, credential.secret().clone(), operation, request).await;
+            result.inspect_err(|problem| report(state, peer, problem, Some(&credential)))
+        }
         Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
         Route::Ready => {
             state.backend.readiness().map_err(|reason| Problem::new(Code::Unavailable, reason))?;
@@ -105,12 +121,23 @@ async fn dispatch(
     }
 }
 
+/// Reports `problem` to the backend if it is a denial of access.
+fn report(state: &State, peer: SocketAddr, problem: &Problem, credential: Option<&Credential>) {
+    let rejection = match (problem.code, credential) {
+        (Code::Unauthorized, _) => Rejection::WrongSecret,
+        (Code::Forbidden, Some(credential)) => Rejection::Forbidden(credential),
+        _ => return,
+    };
+    state.backend.report(peer, rejection, problem.rejected_by);
+}
+
 async fn execute(
     state: &State,
+    slot: &Slot,
+    secret: Secret,
     operation: Operation,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let secret = state.access.borrow().authenticate(request.headers())?;
     let call = Call { state, secret, received: clock::now() };
     if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
         let name = query.split(['=', '&']).next().unwrap_or(query);
@@ -124,6 +151,7 @@ async fn execute(
     let body = timeout(READ_TIMEOUT, read_body(request.into_body())).await.map_err(|_| {
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
+    slot.set_busy();
     let reply = match operation {
         Operation::Acquire => call.acquire(body).await,
         Operation::Renew => call.renew(&body).await,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ticketing_program::admin::ConnectionSlots;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::access::Access;
@@ -14,7 +15,7 @@ pub(crate) struct State {
     pub(crate) pool: Pool,
     pub(crate) access: watch::Sender<Access>,
     pub(crate) is_stopping: watch::Sender<bool>,
-    pub(crate) connections: Slots,
+    pub(crate) connections: ConnectionSlots,
     /// Acquires with a wait. They cannot use every connection, or holders could neither renew nor release.
     pub(crate) waiting: Slots,
     /// Interrupted acquires that are kept for a retry.
@@ -30,7 +31,7 @@ impl State {
             backend,
             access: watch::Sender::new(access),
             is_stopping: watch::Sender::new(false),
-            connections: Slots::new(max_connections),
+            connections: ConnectionSlots::new(max_connections as usize),
             waiting: Slots::new((max_connections - max_connections.div_ceil(10)).max(1)),
             retained: Slots::new(max_connections),
             metrics: Metrics::default(),
@@ -41,11 +42,6 @@ impl State {
     pub(crate) async fn stopping(&self) {
         // This cannot fail, because `self` owns the sender.
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
-    }
-
-    /// Returns whether connections are too scarce to keep idle ones open.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.connections.used() > self.waiting.limit as usize
     }
 }
 
@@ -67,10 +63,6 @@ impl Slots {
 
     pub(crate) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_owned().ok()
-    }
-
-    pub(crate) async fn take(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     /// Waits until no slot is in use.

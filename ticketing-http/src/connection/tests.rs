@@ -34,8 +34,9 @@ async fn exchange_with(request: &str, probe: &(dyn Fn(bool) + Sync)) -> (String,
     let state = state();
     let (mut client, mut server) = tokio::io::duplex(4096);
     client.write_all(request.as_bytes()).await.unwrap();
-    let start = Instant::now();
-    let _ = serve_http(&mut server, ([127, 0, 0, 1], 1).into(), &state, start + READ_TIMEOUT, probe).await;
+    let (slot, start) = (state.connections.admit().await, Instant::now());
+    let _ =
+        serve_http(&mut server, ([127, 0, 0, 1], 1).into(), &slot, &state, start + READ_TIMEOUT, probe).await;
     drop(server);
     let mut response = String::new();
     client.read_to_string(&mut response).await.unwrap();
@@ -104,8 +105,9 @@ async fn the_host_of_a_waiting_caller_is_probed_every_second() {
         }
     };
     let state = state();
+    let slot = state.connections.admit().await;
     tokio::select! {
-        () = serve(stream, peer, &state) => panic!("the connection closed"),
+        () = serve(stream, peer, &slot, &state) => panic!("the connection closed"),
         due = timeout(Duration::from_secs(60), probed) => assert!(matches!(due, Ok(..=100)), "{due:?}"),
     }
 }

@@ -1,7 +1,9 @@
 //! Connects the gateway to the leader: in process, or through a tunnel over the peer protocol.
 
+use std::net::SocketAddr;
+
 use ticketing_cluster::NodeHandle;
-use ticketing_http::{Backend, Connecting, Transport};
+use ticketing_http::{Backend, Connecting, RejectedBy, Rejection, Transport};
 use ticketing_proto::server::NotReady;
 use ticketing_tokio::ServerHandle;
 
@@ -33,6 +35,10 @@ impl Backend for LocalBackend {
             };
             Ok(stream)
         })
+    }
+
+    fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
+        self.server.report(peer, rejection, by);
     }
 
     fn readiness(&self) -> Result<(), String> {

@@ -1,10 +1,12 @@
 //! Bearer tokens, scopes, reloads and the guards against web pages.
 
+use std::time::Instant;
+
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::support::{Api, ID, OTHER_ID};
-use crate::support::Evidence;
+use crate::support::{Evidence, eventually};
 
 const SHARED: &str = "the-shared-secret-of-all";
 const OLD: &str = "the-old-secret-of-the-team";
@@ -46,6 +48,56 @@ fn scopes_apply_to_every_operation_and_secrets_stay_out_of_the_log() {
     let log = files.read("log");
     assert!(log.contains("HTTP request completed"), "{log}");
     assert!(![SHARED, OLD, NEW, &ID[..8]].iter().any(|secret| log.contains(secret)), "{log}");
+}
+
+#[test]
+fn rejected_callers_are_counted_once_and_logged_at_a_limited_rate() {
+    let files = Evidence::new();
+    let named = files.write("named", format!("all {SHARED} *\nteam {OLD} a/"));
+    let (_server, api) = Api::start_in(&files, &["--credentials-file", &named]);
+    let (all, team) = (api.with_secret(SHARED), api.with_secret(OLD));
+    let logged = |text: &str| -> Vec<String> {
+        files.read("log").lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+    };
+    all.queue(Some(ID)).ok();
+    // The gateway rejects the acquire. Only the leader knows the keys of the cancelled request.
+    for (operation, body) in [("acquire", json!({"key": "k"})), ("cancel", json!({"request_id": ID}))] {
+        let sent = team.send(operation, body);
+        let peer = format!("peer={} credential=team", sent.0.local_addr().unwrap());
+        sent.problem(403, "forbidden");
+        eventually("a log line", || logged(&peer).iter().any(|line| line.contains("prefixes")));
+    }
+    api.await_metric("ticketing_requests_forbidden_total 2");
+
+    let (start, first) = (Instant::now(), api.with_secret(NEW).queue(None));
+    let peer = format!("peer={} ", first.0.local_addr().unwrap());
+    first.problem(401, "unauthorized");
+    for _ in 0..99 {
+        api.queue(None).problem(401, "unauthorized");
+    }
+    api.await_metric("ticketing_handshake_failures_total{reason=\"wrong_secret\"} 100");
+    eventually("a log line", || logged("wrong secret").iter().any(|line| line.contains(&peer)));
+    assert!(logged("wrong secret").len() as u64 <= start.elapsed().as_secs() + 1);
+
+    api.open("\x16\x03\x01").text();
+    api.await_metric("ticketing_handshake_failures_total{reason=\"unexpected_tls\"} 1");
+}
+
+#[test]
+fn a_holder_is_shown_as_an_http_caller_even_after_its_gateway_connection_closes() {
+    let files = Evidence::new();
+    let named = files.write("named", format!("team {OLD} k"));
+    let (server, api) = Api::start(&["--credentials-file", &named]);
+    api.with_secret(OLD).take("k");
+    let _waiting = api.with_secret(OLD).queue(None);
+    api.await_waiters(1);
+    assert_eq!(api.locks(&["show", "k"]).matches("(via http)").count(), 2);
+
+    files.write("named", format!("team {NEW} k"));
+    server.signal(Signal::SIGHUP);
+    eventually("no connection", || api.admin("/api/connections").ok()["connections"] == json!([]));
+    assert_eq!(api.admin("/api/locks/k").ok()["via"], "http");
+    assert!(api.locks(&["list"]).contains("(via http)"));
 }
 
 #[test]

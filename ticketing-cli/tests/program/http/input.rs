@@ -13,8 +13,8 @@ fn an_unknown_or_invalid_field_is_named() {
     for (field, values) in [
         ("key", json!([null, "", "a b", "a\r", 1, "é".repeat(65)])),
         ("keys", json!([["k"]])),
-        ("wait", json!([-0.1, 65536, 1e300, "5"])),
-        ("lease", json!([0, 250.1, true])),
+        ("wait", json!([-0.1, 65536, 1e300, "", "-1", "1e3", "19h"])),
+        ("lease", json!([0, 250.1, true, "0s", "5m", "30 parsecs"])),
         ("label", json!([1, "é".repeat(65)])),
         ("request_id", json!(["job-1", "0".repeat(32), "é".repeat(18)])),
     ] {
@@ -42,6 +42,24 @@ fn an_unknown_or_invalid_field_is_named() {
         "wait"
     );
     api.send("acquire", "\u{feff}{\"key\": \"k\"}\r\n").ok();
+}
+
+#[test]
+fn unambiguous_variants_are_accepted() {
+    let (_server, api) = Api::start(&[]);
+    for (key, wait, lease, seconds) in [("a", "10", "100s", 100.0), ("b", "1h 30m", "3m", 180.0)] {
+        let held = api.send("acquire/", json!({"key": key, "wait": wait, "lease": lease})).ok();
+        assert!((seconds - 60.0..seconds).contains(&held["valid_for"].as_f64().unwrap()), "{held}");
+    }
+    api.raw("GET /readyz/", "\r\n").ok();
+}
+
+#[test]
+fn a_missing_repeated_or_malformed_host_is_a_bad_request() {
+    let (_server, api) = Api::start(&[]);
+    for headers in ["Accept: */*", "Host: localhost\r\nHost: localhost", "Host: a b"] {
+        api.with_headers(headers).queue(None).problem(400, "invalid_host");
+    }
 }
 
 #[test]

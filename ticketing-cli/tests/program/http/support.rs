@@ -56,6 +56,11 @@ impl Api {
         self.with_headers(&format!("Host: locks.example\r\nAuthorization: Bearer {secret}"))
     }
 
+    /// Opens a connection and sends exactly `bytes`.
+    pub(super) fn open(&self, bytes: &str) -> Sent {
+        Sent::to(self.address, bytes)
+    }
+
     /// Sends a request line and the usual headers, followed by `rest`.
     pub(super) fn raw(&self, target: &str, rest: &str) -> Sent {
         Sent::to(
@@ -87,6 +92,13 @@ impl Api {
 
     pub(super) fn admin(&self, path: &str) -> Sent {
         Sent::to(self.admin, &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+    }
+
+    /// Runs `ticketing locks` against the admin API, and returns its output.
+    pub(super) fn locks(&self, arguments: &[&str]) -> String {
+        let admin = format!("--admin={}", self.admin);
+        let output = ticketing("locks").args(arguments).arg(admin).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
     }
 
     pub(super) fn await_waiters(&self, count: u32) {
