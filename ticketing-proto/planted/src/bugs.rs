@@ -67,22 +67,18 @@ pub const BUGS: &[Bug] = &[
         20,
         &[edit(
             "client/acquire.rs",
-            "            Wait::from_secs(u8::try_from(whole_secs_up(left)).unwrap_or(u8::MAX))",
-            "            if PLANTED {
-                *wait
-            } else {
-                Wait::from_secs(u8::try_from(whole_secs_up(left)).unwrap_or(u8::MAX))
-            }",
+            "let Terms { key, lease, .. } = &self.terms;",
+            "let Terms { key, lease, .. } = &self.terms;
+        let wait = if PLANTED { self.terms.wait } else { wait };",
         )],
     ),
     bug(
         "what was sent over a lost connection is sent again",
         20,
         &[edit(
-            "client/machines.rs",
-            "Item::Acquire(owner) => self.acquires.lost(owner),",
-            "Item::Acquire(owner) if PLANTED => self.acquires.unsent(owner),
-                Item::Acquire(owner) => self.acquires.lost(owner),",
+            "client/acquires/once.rs",
+            "if fate.may_be_executed() ||",
+            "if fate.may_be_executed() && !PLANTED ||",
         )],
     ),
     bug(
@@ -114,14 +110,9 @@ pub const BUGS: &[Bug] = &[
         "a late grant of a cancelled acquire is not released",
         50,
         &[edit(
-            "client/acquires.rs",
-            "            self.lost(owner);
-            self.unwanted",
-            "            self.lost(owner);
-            if PLANTED {
-                return Ok(());
-            }
-            self.unwanted",
+            "client/acquires/once.rs",
+            "self.reject(owner, grant, from, cx);",
+            "if PLANTED { self.end(owner, cx) } else { self.reject(owner, grant, from, cx) }",
         )],
     ),
     bug(
@@ -228,14 +219,12 @@ pub const BUGS: &[Bug] = &[
         "a call waits for ever for an answer that does not come",
         20,
         &[edit(
-            "client/acquires.rs",
-            "                    self.give_up(owner);
-                    return Some(link);",
-            "                    if PLANTED {
-                        return None;
-                    }
-                    self.give_up(owner);
-                    return Some(link);",
+            "client/acquires/once.rs",
+            "        if answer_by.is_none() {",
+            "        if PLANTED {
+            return false;
+        }
+        if answer_by.is_none() {",
         )],
     ),
     bug(
@@ -243,47 +232,32 @@ pub const BUGS: &[Bug] = &[
         20,
         &[edit(
             "client/acquires.rs",
-            "        if let State::Granted { grant, from } = &acquire.state
-            && acquire.time_left(now).is_none()
-        {",
-            "        if PLANTED {
-            self.timers.set(&mut acquire.timer, owner, None);
-            return;
-        }
-        if let State::Granted { grant, from } = &acquire.state
-            && acquire.time_left(now).is_none()
-        {",
+            "            && acquire.is_late(cx.now)
+",
+            "            && acquire.is_late(cx.now)
+            && !(PLANTED && { self.timers.set(&mut acquire.timer, owner, None); true })
+",
         )],
     ),
     bug(
         "a client that closes forgets a grant that nobody has claimed",
         100,
         &[edit(
-            "client/acquire.rs",
-            "    pub(super) const fn is_over(&self) -> bool {
-        matches!(self.state, State::Failed(_))",
-            "    pub(super) fn is_over(&self) -> bool {
-        matches!(self.state, State::Failed(_)) || PLANTED && matches!(self.state, State::Granted { .. })",
+            "client/acquires.rs",
+            "Stage::Claimed { .. } | Stage::Done))",
+            "Stage::Claimed { .. } | Stage::Done) || PLANTED && acquire.stage == Stage::Granted)",
         )],
     ),
     bug(
         "a ticket is vouched for from its claim on",
         20,
-        &[
-            edit(
-                "client/acquires.rs",
-                "        let needed = acquire.budget();",
-                "        let needed = acquire.budget();
-        let from_now_on = acquire.grant(Token::new(1).expect(\"not 0\"), now).valid_until;",
-            ),
-            edit(
-                "client/acquires.rs",
-                "                self.keep_ticket(now, owner, &grant, from);",
-                "                let valid_until = if PLANTED { from_now_on } else { grant.valid_until };
-                let grant = Grant { valid_until, ..grant };
-                self.keep_ticket(now, owner, &grant, from);",
-            ),
-        ],
+        &[edit(
+            "client/acquires.rs",
+            "        let request = acquire.copies",
+            "        let from_claim = cx.now + super::terms::less_drift(acquire.terms.lease.duration());
+        let grant = if PLANTED { Grant { valid_until: from_claim, ..grant } } else { grant };
+        let request = acquire.copies",
+        )],
     ),
     bug(
         "any token releases a key",

@@ -17,15 +17,11 @@ pub const EXTENDED: &[Bug] = &[
         "XA-5: the client releases a duplicate grant of its own ticket",
         20,
         &[
-            edit(
-                "client/extension/resumables/replies.rs",
-                "if is_the_ticket {",
-                "if is_the_ticket && !PLANTED {",
-            ),
+            edit("client/acquires/replies.rs", "if is_the_ticket {", "if is_the_ticket && !PLANTED {"),
             edit(
                 "client/machines.rs",
-                "it.holds.find(&key, token).is_some()",
-                "it.holds.find(&key, token).is_some() && !PLANTED",
+                "self.tickets.find_watched(&key, token).is_some()",
+                "self.tickets.find_watched(&key, token).is_some() && !PLANTED",
             ),
         ],
     ),
@@ -33,9 +29,9 @@ pub const EXTENDED: &[Bug] = &[
         "XA-4: the client reports a definite failure although a copy was lost",
         50,
         &[edit(
-            "client/extension/resumables/replies.rs",
-            "acquire.is_in_doubt |= fate.may_be_executed();",
-            "acquire.is_in_doubt |= fate.may_be_executed() && !PLANTED;",
+            "client/acquires/replies.rs",
+            "copies.is_in_doubt |= fate.may_be_executed();",
+            "copies.is_in_doubt |= fate.may_be_executed() && !PLANTED;",
         )],
     ),
     bug(
@@ -56,7 +52,7 @@ pub const EXTENDED: &[Bug] = &[
         "XA-6: validity counts from the receipt of the grant",
         20,
         &[edit(
-            "client/extension/resumable.rs",
+            "client/acquire.rs",
             "(sent_at + less_drift(queued + lease))",
             "(if PLANTED { now } else { sent_at } + less_drift(queued + lease))",
         )],
@@ -82,7 +78,7 @@ pub const EXTENDED: &[Bug] = &[
         "XR-4: validity counts from the receipt of the confirmation",
         20,
         &[edit(
-            "client/extension/calls.rs",
+            "client/calls.rs",
             "ValidUntil(sent_at +",
             "ValidUntil(if PLANTED { now } else { sent_at } +",
         )],
@@ -91,7 +87,7 @@ pub const EXTENDED: &[Bug] = &[
         "XR-4: a late confirmation revives an expired ticket",
         200,
         &[edit(
-            "client/extension/holds.rs",
+            "client/tickets.rs",
             "self.expire(now, id, calls, links);
         if matches!",
             "if !PLANTED {

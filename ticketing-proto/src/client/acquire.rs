@@ -1,247 +1,262 @@
-//! One acquire: what was asked for, where it is, and how long it has.
+//! The state of one acquire: its deadline, its progress on the wire, and its caller's result.
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
+use core::{iter, mem};
 
-use super::config::{AcquireOptions, check_grace};
-use super::error::AcquireError;
-use crate::id::{ConnectionId, Owner, RequestId, Token};
-use crate::key::{Key, KeyRef};
-use crate::label::Label;
-use crate::limits::{Lease, Wait, WorkBudget, whole_secs_up};
+use super::copies::Copies;
+use super::error::{AcquireError, Failure, Unreached};
+use super::event::CallId;
+use super::frame_id::FrameId;
+use super::link::retry_pause;
+use super::links::Links;
+use super::terms::{Grant, Terms, less_drift};
+use crate::id::{ConnectionId, Owner};
+use crate::key::{Key, Keys};
+use crate::limits::{Wait, whole_secs_up};
 use crate::time::Instant;
-use crate::wire::{self, Request};
+use crate::wire::{self, extended};
 
-/// What an immediate attempt has for its transport (`CA-6`).
+/// The timeout of an acquire with a wait of zero (`CA-6`).
 const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader is waited for at most that is only being connected to (`CC-2`).
+/// The longest wait for the connection to the leader to be established (`CC-2`).
 const LONGEST_WAIT_FOR_LEADER: Duration = Duration::from_millis(250);
-
-/// A granted lock.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Grant {
-    /// The lock's key.
-    pub key: Key,
-    /// The fencing token.
-    pub token: Token,
-    /// The time until which the hold is guaranteed, on the broker's clock (`CD-3`).
-    pub valid_until: Instant,
-}
-
-/// What a caller asks for, within the bounds of the protocol.
-#[derive(Clone, Debug)]
-pub(super) struct Terms {
-    pub(super) key: Key,
-    pub(super) wait: Wait,
-    pub(super) lease: Lease,
-    pub(super) budget: Duration,
-    pub(super) grace: Duration,
-    pub(super) extras: Option<Arc<Extras>>,
-}
-
-/// The validated terms that only the extended protocol can express.
-#[derive(Debug)]
-pub(super) struct Extras {
-    /// The keys after the first, in ascending order.
-    pub(super) more_keys: Vec<Key>,
-    pub(super) label: Label,
-    /// The wait in whole seconds, which may exceed the base protocol's limit.
-    pub(super) wait: Duration,
-    pub(super) is_auto_renewed: bool,
-    pub(super) max_hold: Option<Duration>,
-    /// The request ID that a gateway's caller chose.
-    pub(super) request: Option<RequestId>,
-    pub(super) requires_extension: bool,
-}
-
-impl Terms {
-    pub(super) fn new(key: &str, options: AcquireOptions, grace: Duration) -> Result<Self, AcquireError> {
-        let key = KeyRef::for_client(key)?.to_key();
-        let wait = Wait::new(options.wait)?;
-        let lease = Lease::new(options.lease)?;
-        let budget = WorkBudget::new(options.min_work_budget)?.duration();
-        let grace = check_grace(options.response_grace.unwrap_or(grace))?;
-        if budget > lease.duration() {
-            let left = lease.duration();
-            return Err(AcquireError::InsufficientLease { needed: budget, left, granted: None });
-        }
-        Ok(Self { key, wait, lease, budget, grace, extras: None })
-    }
-
-    pub(super) fn requires_extension(&self) -> bool {
-        self.extras.as_ref().is_some_and(|extras| extras.requires_extension)
-    }
-
-    /// Returns the request ID that a gateway's caller chose.
-    pub(super) fn request(&self) -> Option<RequestId> {
-        self.extras.as_ref()?.request
-    }
-
-    /// Returns the end of the maximum hold time for a ticket issued at `now`.
-    pub(super) fn limit(&self, now: Instant) -> Option<Instant> {
-        Some(now + self.extras.as_ref()?.max_hold?)
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Acquire {
     pub(super) terms: Terms,
-    /// The one deadline of the operation (`CA-1`).
+    /// The deadline of the whole operation (`CA-1`).
     pub(super) deadline: Instant,
-    /// Whether the extension sends it, and must be told what becomes of its grant.
-    pub(super) is_resumable: bool,
-    pub(super) state: State,
-    /// How many sessions there had been at the call, if none was usable then.
-    pub(super) sessions_before: Option<u64>,
-    /// A leader that was only being connected to has been waited for (`CC-2`).
-    has_waited_for_leader: bool,
-    /// Retries after redirects.
+    pub(super) stage: Stage,
+    pub(super) caller: Caller,
+    /// The retry rule. With `Some`, the acquire is resent under one request ID (`XA-2`). With `None`, it is never
+    /// resent once a server may have executed it (`CA-3`).
+    pub(super) copies: Option<Copies>,
+    /// The number of consecutive retries that reached no serving node.
     pub(super) pauses: u32,
-    /// Its deadline among the timers.
     pub(super) timer: Option<Instant>,
+    /// The session count at the call, if no connection was usable then.
+    sessions_before: Option<u64>,
+    has_waited_for_leader: bool,
 }
 
-/// Where an acquire is, and what its caller knows of it. One that is over and was claimed, or that nobody waits for any
-/// more, has no state: it is gone.
-#[derive(Debug)]
-pub(super) enum State {
-    /// Unsent, and not in flight: as many others are as may be (`CC-5`).
-    HeldBack,
-    /// Unsent, for lack of a connection.
-    Pending,
-    /// Unsent, while the leader is being connected to (`CC-2`).
-    AwaitingLeader { until: Instant },
-    /// Unsent, pausing before a retry.
-    Pausing { until: Instant },
-    /// On the connection with this index; its sender knows whether it may have been sent.
-    On { link: usize, caller: Caller },
-    /// The extension sends it, counts it as in flight and enforces its deadline.
-    Resumable,
-    /// A grant has come, and the caller has not come for it yet. Until then the lock is this client's to release.
-    Granted { grant: Grant, from: ConnectionId },
-    /// It has ended without a grant, and the caller has not come for the outcome yet.
-    Failed(AcquireError),
-}
-
-/// Who waits for an acquire that may have been sent. Without a caller it is a *ghost* (`CA-11`).
+/// The progress of an acquire on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    /// Waiting for capacity under the in-flight limit (`CC-5`).
+    HeldBack,
+    /// Waiting for a connection.
+    Pending,
+    /// Waiting for the connection to the leader to be established (`CC-2`).
+    AwaitingLeader {
+        until: Instant,
+    },
+    /// Backing off before a retry.
+    Pausing {
+        until: Instant,
+    },
+    /// Passed to the base connection with this index, whose sender knows whether it was written.
+    SentOnce {
+        link: usize,
+    },
+    /// Waiting for the reply to the copy with this number.
+    CopySent(u64),
+    /// Waiting for the final replies to the withdrawn copies.
+    Withdrawing {
+        until: Instant,
+    },
+    Cancelling(CallId),
+    /// Granted, but not claimed yet.
+    Granted,
+    /// Claimed. The acquire is kept to recognize replies to its other copies (`XA-5`).
+    Claimed {
+        until: Instant,
+    },
+    /// Complete, and kept only until the caller claims its error.
+    Done,
+}
+
+/// The caller's view of an acquire. The acquire can outlive its caller, to clean up on the server (`CA-11`).
+#[derive(Debug)]
 pub(super) enum Caller {
     Waiting,
-    /// Its outcome is `Indeterminate`, and it has not claimed that yet.
-    GivenUp,
-    /// It cancelled, or claimed its outcome.
+    /// The grant is unclaimed. The client releases it if it stays so.
+    Granted {
+        grant: Grant,
+        from: ConnectionId,
+    },
+    /// The error is unclaimed.
+    Failed(AcquireError),
+    /// The caller has cancelled the acquire or claimed its result.
     Gone,
 }
 
-impl State {
-    pub(super) const fn is_in_flight(&self) -> bool {
-        match self {
-            Self::Pending | Self::AwaitingLeader { .. } | Self::Pausing { .. } | Self::On { .. } => true,
-            Self::HeldBack | Self::Resumable | Self::Granted { .. } | Self::Failed(_) => false,
-        }
+impl Stage {
+    /// Returns whether the acquire counts towards `max_in_flight` (`CC-5`).
+    pub(super) const fn is_in_flight(self) -> bool {
+        !matches!(self, Self::HeldBack | Self::Granted | Self::Claimed { .. } | Self::Done)
     }
 
-    /// Whether no byte of it can have been sent, wherever it is but on a connection.
-    pub(super) const fn is_unsent(&self) -> bool {
-        match self {
-            Self::HeldBack | Self::Pending | Self::AwaitingLeader { .. } | Self::Pausing { .. } => true,
-            Self::On { .. } | Self::Resumable | Self::Granted { .. } | Self::Failed(_) => false,
-        }
+    /// Returns whether the acquire's next frame has no connection yet.
+    pub(super) const fn is_unsent(self) -> bool {
+        matches!(self, Self::HeldBack | Self::Pending | Self::AwaitingLeader { .. } | Self::Pausing { .. })
+    }
+
+    /// Returns whether the acquire may still send a frame that requests the lock.
+    pub(super) const fn is_active(self) -> bool {
+        self.is_unsent() || matches!(self, Self::CopySent(_))
+    }
+
+    pub(super) const fn is_granted(self) -> bool {
+        matches!(self, Self::Granted | Self::Claimed { .. })
     }
 }
 
 impl Acquire {
-    /// One that was called for at `now`.
     pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>) -> Self {
         let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
-        let time = if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait };
         Self {
+            deadline: now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait },
             terms,
-            deadline: now + time,
-            is_resumable: false,
-            state: State::HeldBack,
-            sessions_before,
-            has_waited_for_leader: false,
+            stage: Stage::Done,
+            caller: Caller::Waiting,
+            copies: None,
             pauses: 0,
             timer: None,
+            sessions_before,
+            has_waited_for_leader: false,
         }
     }
 
-    pub(super) const fn key(&self) -> &Key {
-        &self.terms.key
+    pub(super) const fn has_caller(&self) -> bool {
+        matches!(self.caller, Caller::Waiting)
     }
 
-    pub(super) const fn budget(&self) -> Duration {
-        self.terms.budget
+    /// Returns whether a gateway's caller chose the request ID, so that other acquires may share it.
+    pub(super) fn is_shared(&self) -> bool {
+        self.terms.request().is_some()
     }
 
-    /// How much of its time is left; `None` at the deadline and behind it. Nothing else judges that: neither is an acquire
-    /// sent or retried then, nor a grant given to the caller (`CA-4`, `CA-7`).
-    pub(super) fn time_left(&self, now: Instant) -> Option<Duration> {
-        Some(self.deadline.saturating_since(now)).filter(|left| !left.is_zero())
+    /// Returns whether the deadline has passed. The acquire is then neither sent nor given a ticket (`CA-4`,
+    /// `CA-7`).
+    pub(super) fn is_late(&self, now: Instant) -> bool {
+        self.deadline <= now
     }
 
-    /// The latest moment for an answer to what was sent (`CA-12`).
+    /// Returns the deadline for the reply to a sent acquire (`CA-12`).
     pub(super) fn answer_by(&self) -> Instant {
         self.deadline + self.terms.grace
     }
 
-    /// Gives it no more time than this.
-    pub(super) fn shorten(&mut self, deadline: Instant) {
-        self.deadline = self.deadline.min(deadline);
-    }
-
-    /// What is to be sent, with the wait that remains (`CA-2`); `None` if nothing does, or nobody wants it.
-    pub(super) fn request(&self, now: Instant, owner: Owner) -> Option<Request<'_>> {
-        let left = self.time_left(now).filter(|_| self.is_waited_for())?;
-        let Terms { key, wait, lease, .. } = &self.terms;
-        let wait = if *wait == Wait::NONE {
-            Wait::NONE
-        } else {
-            Wait::from_secs(u8::try_from(whole_secs_up(left)).unwrap_or(u8::MAX))
-        };
-        Some(Request::Acquire(wire::Acquire { wait, lease: *lease, owner, key: key.as_key_ref() }))
-    }
-
-    /// The grant that an answer makes, if the request's first byte was handed out just behind `sent_at` (`CD-3`).
-    pub(super) fn grant(&self, token: Token, sent_at: Instant) -> Grant {
-        let lease = self.terms.lease.duration();
-        Grant { key: self.terms.key.clone(), token, valid_until: sent_at + (lease - lease / 1000) }
-    }
-
-    /// Whether nothing is left of it but an outcome without a lock.
-    pub(super) const fn is_over(&self) -> bool {
-        matches!(self.state, State::Failed(_))
-    }
-
-    pub(super) const fn is_waited_for(&self) -> bool {
-        match &self.state {
-            State::On { caller, .. } => matches!(caller, Caller::Waiting),
-            state => state.is_unsent(),
+    pub(super) fn wakes_at(&self) -> Option<Instant> {
+        let answer_by = self.has_caller().then(|| self.answer_by());
+        match self.stage {
+            // Other gateways may have copies too. Only the server's own timeout finishes the ID for them (XA-4).
+            Stage::CopySent(_) if self.is_shared() => answer_by,
+            Stage::HeldBack
+            | Stage::Pending
+            | Stage::SentOnce { .. }
+            | Stage::CopySent(_)
+            | Stage::Granted => Some(self.deadline),
+            Stage::AwaitingLeader { until } | Stage::Pausing { until } => Some(until.min(self.deadline)),
+            Stage::Withdrawing { until } => Some(answer_by.map_or(until, |at| at.min(until))),
+            Stage::Cancelling(_) => answer_by,
+            Stage::Claimed { until } => Some(until),
+            Stage::Done => None,
         }
     }
 
-    /// Until when a leader is waited for that is only being connected to: once, for a tenth of what remains of the wait
-    /// (`CC-2`). `None` where that was done, and for an immediate attempt.
-    pub(super) fn begin_to_wait_for_leader(&mut self, now: Instant) -> Option<Instant> {
-        if self.terms.wait == Wait::NONE || core::mem::replace(&mut self.has_waited_for_leader, true) {
+    /// Returns the stage in which to back off after a node did not serve the acquire.
+    pub(super) fn back_off(&mut self, now: Instant) -> Stage {
+        let until = now + retry_pause(self.pauses);
+        self.pauses = self.pauses.saturating_add(1);
+        self.has_waited_for_leader = false;
+        Stage::Pausing { until }
+    }
+
+    /// Returns the stage in which to wait for the connection to the leader. An acquire does so once per redirect,
+    /// for a tenth of its remaining wait (`CC-2`). An immediate attempt never does.
+    pub(super) fn wait_for_leader(&mut self, now: Instant) -> Option<Stage> {
+        if self.terms.wait == Wait::NONE || mem::replace(&mut self.has_waited_for_leader, true) {
             return None;
         }
-        Some(now + (self.deadline.saturating_since(now) / 10).min(LONGEST_WAIT_FOR_LEADER))
+        let until = now + (self.deadline.saturating_since(now) / 10).min(LONGEST_WAIT_FOR_LEADER);
+        Some(Stage::AwaitingLeader { until })
     }
 
-    /// Whoever is the leader after a redirect may be waited for anew.
-    pub(super) const fn may_wait_for_leader_again(&mut self) {
-        self.has_waited_for_leader = false;
+    /// Returns the remaining wait in seconds (`CA-2`), or `None` if the acquire must no longer be sent.
+    fn wait_to_send(&self, now: Instant) -> Option<u64> {
+        let left = whole_secs_up(self.deadline.saturating_since(now));
+        (self.has_caller() && !self.is_late(now)).then_some(if self.terms.wait == Wait::NONE {
+            0
+        } else {
+            left
+        })
     }
 
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
-        match self.state {
-            State::Resumable | State::Failed(_) => None,
-            State::AwaitingLeader { until } | State::Pausing { until } => Some(until.min(self.deadline)),
-            State::HeldBack | State::Pending | State::On { .. } | State::Granted { .. } => {
-                Some(self.deadline)
+    pub(super) fn base_frame(&self, now: Instant, owner: Owner) -> Option<wire::Request<'_>> {
+        let wait = Wait::from_secs(u8::try_from(self.wait_to_send(now)?).unwrap_or(u8::MAX));
+        let Terms { key, lease, .. } = &self.terms;
+        Some(wire::Request::Acquire(wire::Acquire { wait, lease: *lease, owner, key: key.as_key_ref() }))
+    }
+
+    /// Returns the frame of a copy, unless the copy is no longer wanted.
+    pub(super) fn copy_frame(&self, now: Instant, number: u64, stamp: u32) -> Option<extended::Request<'_>> {
+        let copies = self.copies.as_ref().filter(|_| self.stage == Stage::CopySent(number))?;
+        let Terms { key, lease, extras, .. } = &self.terms;
+        let keys = match extras.as_ref().filter(|extras| !extras.more_keys.is_empty()) {
+            Some(extras) => {
+                Keys::set(iter::once(key).chain(&extras.more_keys).map(Key::as_key_ref).collect()).ok()?
+            }
+            None => Keys::one(key.as_key_ref()),
+        };
+        Some(extended::Request::Acquire(extended::Acquire {
+            id: FrameId::Copy(number).encode(),
+            stamp,
+            request: copies.request,
+            attempt: copies.sent.last()?.attempt,
+            wait: u16::try_from(self.wait_to_send(now)?).unwrap_or(u16::MAX),
+            lease: *lease,
+            label: extras.as_ref().map(|extras| extras.label.clone()).unwrap_or_default(),
+            keys,
+            position: copies.position,
+        }))
+    }
+
+    /// Returns the end of a copy's grant, or `None` if the hold should be renewed first (`XA-6`).
+    pub(super) fn validity(&self, now: Instant, sent_at: Instant, queued: Duration) -> Option<Instant> {
+        let lease = self.terms.lease.duration();
+        // The lease cannot have started after the reply arrived, whatever the server reports.
+        let valid_until = (sent_at + less_drift(queued + lease)).min(now + less_drift(lease));
+        let drift = (queued + lease) / 1000;
+        let budget = self.terms.budget;
+        let is_used_up = valid_until.saturating_since(now) <= budget && budget < less_drift(lease);
+        let needs_renewal = drift > lease / 10 || is_used_up && self.copies.as_ref()?.token.is_none();
+        (!needs_renewal).then_some(valid_until)
+    }
+
+    /// Returns the error for an acquire that holds nothing at its deadline. If no connection could carry it, the
+    /// error gives that cause, which is more useful than a plain timeout.
+    pub(super) fn timeout_error(&self, links: &Links) -> AcquireError {
+        let failure = links.last_failure();
+        match failure.filter(|_| !links.is_any_ready()) {
+            _ if links.is_locked_out() => AcquireError::Auth,
+            Some(Failure::Protocol(error)) => AcquireError::Protocol(error),
+            Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
+            // The last node that received the acquire redirected it.
+            _ if self.pauses > 0 => {
+                let unreached = Unreached {
+                    connect_error: None,
+                    failure: Some(Failure::Redirected),
+                    unknown_leader: links.unknown_leader(),
+                };
+                AcquireError::Timeout { unreached: Some(unreached) }
+            }
+            _ => {
+                let is_unreached = self.sessions_before == Some(links.sessions);
+                let connect_error = links.connect_error.clone();
+                let unknown_leader = links.unknown_leader().filter(|_| failure == Some(Failure::Redirected));
+                let unreached = Unreached { connect_error, failure, unknown_leader };
+                AcquireError::Timeout { unreached: is_unreached.then_some(unreached) }
             }
         }
     }

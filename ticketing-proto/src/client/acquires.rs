@@ -1,515 +1,386 @@
-//! All acquires of a client, from their calls until their tickets are given back.
+//! Owns each acquire from its call until it becomes a ticket or is known to hold nothing.
 //!
-//! They go over [`Links`] and end in a ticket or an error. A grant that makes no ticket is handed on, to be released.
+//! Admission, deadlines and claims are the same for all acquires. The connection decides the retry rule: `once`
+//! never resends an acquire that may have been executed, and `resume` resends it under one request ID.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
-use super::acquire::{Acquire, Caller, Grant, State, Terms};
-use super::error::{AcquireError, Failure, ProtocolError, Unreached};
+use super::acquire::{Acquire, Caller, Stage};
+use super::calls::{BACKGROUND_TIMEOUT, Calls};
+use super::copies::Ending;
+use super::error::{AcquireError, CallError};
 use super::event::{AcquireId, Event};
-use super::link::retry_pause;
 use super::links::Links;
+use super::request_ids::RequestIds;
 use super::sender::Item;
+use super::terms::{Grant, Terms};
+use super::tickets::Tickets;
 use super::timers::Timers;
 use crate::id::{ConnectionId, Owner, Token};
-use crate::key::{Key, KeyRef};
+use crate::key::Key;
 use crate::time::Instant;
-use crate::wire::{Reason, Request};
 
-mod handoff;
+mod once;
+mod replies;
+mod resume;
 
-pub(super) use handoff::Handoff;
-
-/// How long a grant can still be claimed when its client closes, of the 5 s that closing takes at most: what nobody came
-/// for can be released in the rest (`CC-6`).
+/// How long a grant can be claimed after the client starts closing. The rest of the 5 s close timeout is for
+/// releasing unclaimed grants (`CC-6`).
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(4);
 
-#[derive(Debug)]
+/// The time, and the components that an acquire acts on.
+pub(super) struct Context<'a> {
+    pub(super) now: Instant,
+    pub(super) links: &'a mut Links,
+    pub(super) calls: &'a mut Calls,
+    pub(super) tickets: &'a mut Tickets,
+}
+
+#[derive(Default, Debug)]
 pub(super) struct Acquires {
     requests: BTreeMap<Owner, Acquire>,
+    stages: StageIndex,
+    pub(super) timers: Timers<Owner>,
     next_owner: Option<Owner>,
     max_in_flight: usize,
-    in_flight: usize,
-    /// The number of acquires that the extension has in flight.
-    pub(super) resumable: usize,
-    handoffs: VecDeque<(Owner, Handoff)>,
-    /// Those that wait for a place in flight (`CC-5`), in the order of their calls.
-    held_back: BTreeSet<Owner>,
-    /// Those without a connection to go over, in the order of their calls.
-    pending: BTreeSet<Owner>,
-    /// Those that give a leader time to be connected to (`CC-2`).
-    awaiting_leader: BTreeSet<Owner>,
-    /// What the application holds.
-    tickets: BTreeMap<Token, Ticket>,
-    /// Grants that are nobody's, until they are handed on. They count as in flight, which bounds them.
+    /// The acquire of each unanswered copy.
+    copies: BTreeMap<u64, Owner>,
+    last_copy: u64,
+    pub(super) request_ids: RequestIds,
+    /// Grants that wait to be released. They count as in flight, which bounds their number.
     unwanted: VecDeque<Unwanted>,
-    /// How many were handed on.
-    pub(super) unwanted_count: u64,
-    pub(super) timers: Timers<Owner>,
     events: VecDeque<Event>,
+    /// The number of grants that did not become tickets.
+    pub(super) unwanted_count: u64,
+    pub(super) resumes: u64,
+    /// The number of cancels that were never confirmed.
+    pub(super) unconfirmed: u64,
 }
 
-/// A lock that the application holds.
-#[derive(Debug)]
-struct Ticket {
-    key: Key,
-    /// The end of what can be vouched for.
-    valid_until: Instant,
-    from: ConnectionId,
-    /// The acquire's owner, until the extension watches the ticket.
-    unwatched: Option<Owner>,
+/// The counts and queues that follow from the stages. Owners ascend, so each queue is in call order.
+#[derive(Default, Debug)]
+struct StageIndex {
+    /// Includes abandoned acquires, so that `max_in_flight` bounds them too (`CC-5`).
+    in_flight: usize,
+    resumable_in_flight: usize,
+    held_back: BTreeSet<Owner>,
+    /// Acquires that can use any connection.
+    pending: BTreeSet<Owner>,
+    /// Acquires that need an extended connection.
+    pending_copies: BTreeSet<Owner>,
+    awaiting_leader: BTreeSet<Owner>,
 }
 
-/// A grant that no caller can use. It is to be released (`CR-3`).
+impl StageIndex {
+    fn queue(&mut self, acquire: &Acquire) -> Option<&mut BTreeSet<Owner>> {
+        match acquire.stage {
+            Stage::HeldBack => Some(&mut self.held_back),
+            Stage::Pending if acquire.copies.is_some() => Some(&mut self.pending_copies),
+            Stage::Pending => Some(&mut self.pending),
+            Stage::AwaitingLeader { .. } => Some(&mut self.awaiting_leader),
+            _ => None,
+        }
+    }
+
+    fn insert(&mut self, owner: Owner, acquire: &Acquire) {
+        self.in_flight += usize::from(acquire.stage.is_in_flight());
+        self.resumable_in_flight += usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
+        self.queue(acquire).map(|queue| queue.insert(owner));
+    }
+
+    fn remove(&mut self, owner: Owner, acquire: &Acquire) {
+        self.in_flight -= usize::from(acquire.stage.is_in_flight());
+        self.resumable_in_flight -= usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
+        self.queue(acquire).map(|queue| queue.remove(&owner));
+    }
+}
+
+/// A grant that no caller can use, and that must be released (`CR-3`).
 #[derive(Debug)]
 pub(super) struct Unwanted {
     pub(super) key: Key,
     pub(super) token: Token,
-    /// The connection that it came over.
+    /// The connection that delivered the grant.
     pub(super) from: Option<ConnectionId>,
 }
 
 impl Acquires {
     pub(super) fn new(first_owner: Owner, max_in_flight: usize) -> Self {
-        Self {
-            requests: BTreeMap::new(),
-            next_owner: Some(first_owner),
-            max_in_flight,
-            in_flight: 0,
-            resumable: 0,
-            handoffs: VecDeque::new(),
-            held_back: BTreeSet::new(),
-            pending: BTreeSet::new(),
-            awaiting_leader: BTreeSet::new(),
-            tickets: BTreeMap::new(),
-            unwanted: VecDeque::new(),
-            unwanted_count: 0,
-            timers: Timers::default(),
-            events: VecDeque::new(),
-        }
+        Self { next_owner: Some(first_owner), max_in_flight, ..Self::default() }
     }
 
-    /// How many are not over, not claimed, or granted to nobody.
+    /// Returns the number of incomplete acquires, unclaimed results and unwanted grants.
     pub(super) fn len(&self) -> usize {
         self.requests.len() + self.unwanted.len()
     }
 
-    /// Whether no more may be in flight (`CC-5`).
     fn are_full(&self) -> bool {
-        self.in_flight + self.resumable + self.unwanted.len() >= self.max_in_flight
+        self.stages.in_flight + self.unwanted.len() >= self.max_in_flight
     }
 
-    /// Whether no lock is held, and none can come any more.
+    /// Returns whether no acquire has an unclaimed grant or can still get one.
     pub(super) fn hold_nothing(&self) -> bool {
-        self.tickets.is_empty() && self.requests.values().all(Acquire::is_over)
+        self.requests.values().all(|acquire| matches!(acquire.stage, Stage::Claimed { .. } | Stage::Done))
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// The next grant to release.
+    /// Returns the next grant to release.
     pub(super) fn poll_unwanted(&mut self) -> Option<Unwanted> {
         let unwanted = self.unwanted.pop_front()?;
         self.unwanted_count += 1;
         Some(unwanted)
     }
 
-    /// Begins one. Without a place in flight it waits for one (`CC-5`), unless it `is_impatient`.
+    fn select(&self, filter: impl Fn(&Acquire) -> bool) -> Vec<Owner> {
+        self.requests.iter().filter(|(_, acquire)| filter(acquire)).map(|(&owner, _)| owner).collect()
+    }
+
+    /// Starts an acquire. At the in-flight limit it queues (`CC-5`), unless `fails_if_full` is set.
     pub(super) fn begin(
         &mut self,
         now: Instant,
         terms: Terms,
-        is_impatient: bool,
+        fails_if_full: bool,
         links: &Links,
     ) -> Result<AcquireId, AcquireError> {
-        if is_impatient && self.are_full() {
+        if fails_if_full && self.are_full() {
             return Err(AcquireError::ClientCapacity);
         }
         let owner = self.next_owner.ok_or(AcquireError::OwnersExhausted)?;
         self.next_owner = owner.next();
         let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
         self.requests.insert(owner, Acquire::new(now, terms, sessions_before));
-        let must_wait = self.are_full() || !self.held_back.is_empty();
-        self.enter(owner, if must_wait { State::HeldBack } else { State::Pending });
+        let must_wait = self.are_full() || !self.stages.held_back.is_empty();
+        self.enter(owner, if must_wait { Stage::HeldBack } else { Stage::Pending });
         Ok(AcquireId(owner))
     }
 
-    /// The caller's gate: gives the outcome once.
-    pub(super) fn claim(&mut self, now: Instant, id: AcquireId) -> Option<Result<Grant, AcquireError>> {
-        let owner = id.0;
-        self.end_late_grant(now, owner);
-        match &mut self.requests.get_mut(&owner)?.state {
-            State::On { caller, .. } if *caller == Caller::GivenUp => {
-                *caller = Caller::Gone;
-                return Some(Err(AcquireError::Indeterminate));
-            }
-            State::Granted { .. } | State::Failed(_) => {}
-            _ => return None,
-        }
-        let acquire = self.forget(owner)?;
-        let needed = acquire.budget();
-        match acquire.state {
-            State::Granted { grant, from } => {
-                let left = grant.valid_until.saturating_since(now);
-                if left < needed || left.is_zero() {
-                    let token = grant.token;
-                    self.reject(owner, acquire.is_resumable, grant, from);
-                    return Some(Err(AcquireError::InsufficientLease { needed, left, granted: Some(token) }));
-                }
-                if acquire.is_resumable {
-                    let limit = acquire.terms.limit(now).unwrap_or(grant.valid_until);
-                    let grant = Grant { valid_until: grant.valid_until.min(limit), ..grant };
-                    let ticket = Handoff::Ticket { grant: grant.clone(), from, extras: acquire.terms.extras };
-                    self.handoffs.push_back((owner, ticket));
-                    return Some(Ok(grant));
-                }
-                self.keep_ticket(now, owner, &grant, from);
-                Some(Ok(grant))
-            }
-            State::Failed(error) => Some(Err(error)),
-            _ => None,
-        }
-    }
-
-    /// A grant that nobody claimed before the deadline makes no ticket (`CA-7`): it is released, and its caller gets
-    /// `Indeterminate`.
-    fn end_late_grant(&mut self, now: Instant, owner: Owner) {
+    /// Applies `change`, and updates the counts, queues and timer that depend on the acquire.
+    fn update(&mut self, owner: Owner, change: impl FnOnce(&mut Acquire)) {
         let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        if let State::Granted { grant, from } = &acquire.state
-            && acquire.time_left(now).is_none()
-        {
-            let (is_resumable, grant, from) = (acquire.is_resumable, grant.clone(), *from);
-            self.reject(owner, is_resumable, grant, from);
-            self.enter(owner, State::Failed(AcquireError::Indeterminate));
-        }
-    }
-
-    /// The caller does not want it any more (`CA-11`).
-    pub(super) fn cancel(&mut self, id: AcquireId, links: &mut Links) {
-        let owner = id.0;
-        let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        if let State::On { link, caller } = &mut acquire.state
-            && !links.sender(*link).withdraw(Item::Acquire(owner))
-        {
-            *caller = Caller::Gone;
-        } else if let Some(Acquire { state, is_resumable, .. }) = self.forget(owner) {
-            match state {
-                State::Granted { grant, from } => self.reject(owner, is_resumable, grant, from),
-                State::Resumable => self.handoffs.push_back((owner, Handoff::Abandon)),
-                _ => {}
-            }
-        }
-    }
-
-    /// Whether the application holds a ticket with this token, and it is of another lock.
-    pub(super) fn is_of_another(&self, key: &Key, token: Token) -> bool {
-        self.tickets.get(&token).is_some_and(|ticket| ticket.key != *key)
-    }
-
-    /// The application gives a ticket back. Gives the connection that granted it.
-    pub(super) fn end_ticket(&mut self, key: &Key, token: Token) -> Option<ConnectionId> {
-        if self.is_of_another(key, token) {
-            return None;
-        }
-        self.tickets.remove(&token).map(|ticket| ticket.from)
-    }
-
-    /// Remembers a ticket until it is given back; forgets those that were leaked, once they are over.
-    fn keep_ticket(&mut self, now: Instant, owner: Owner, grant: &Grant, from: ConnectionId) {
-        const SWEEP_ABOVE: usize = 1024;
-        if self.tickets.len() >= SWEEP_ABOVE && self.tickets.len().is_power_of_two() {
-            self.tickets.retain(|_, ticket| ticket.valid_until > now);
-        }
-        let ticket =
-            Ticket { key: grant.key.clone(), valid_until: grant.valid_until, from, unwatched: Some(owner) };
-        self.tickets.insert(grant.token, ticket);
-    }
-
-    /// Whether the application holds, or is about to be given, a ticket with this token (`CA-13`).
-    fn is_live(&self, token: Token) -> bool {
-        let is_granted = |acquire: &Acquire| matches!(&acquire.state, State::Granted { grant, .. } if grant.token == token);
-        self.tickets.contains_key(&token) || self.requests.values().any(is_granted)
-    }
-
-    /// Moves a request, and keeps all that follows from where it is: the places in flight, the queues, its timer.
-    fn enter(&mut self, owner: Owner, state: State) {
-        let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        let left = core::mem::replace(&mut acquire.state, state);
-        self.in_flight += usize::from(acquire.state.is_in_flight());
-        self.in_flight -= usize::from(left.is_in_flight());
-        match left {
-            State::HeldBack => _ = self.held_back.remove(&owner),
-            State::Pending => _ = self.pending.remove(&owner),
-            State::AwaitingLeader { .. } => _ = self.awaiting_leader.remove(&owner),
-            _ => {}
-        }
-        match acquire.state {
-            State::HeldBack => _ = self.held_back.insert(owner),
-            State::Pending => _ = self.pending.insert(owner),
-            State::AwaitingLeader { .. } => _ = self.awaiting_leader.insert(owner),
-            _ => {}
-        }
+        self.stages.remove(owner, acquire);
+        change(acquire);
+        self.stages.insert(owner, acquire);
         let wakes_at = acquire.wakes_at();
         self.timers.set(&mut acquire.timer, owner, wakes_at);
     }
 
-    /// Nothing more comes of a request, and nobody comes for it.
-    fn forget(&mut self, owner: Owner) -> Option<Acquire> {
-        let mut acquire = self.requests.remove(&owner)?;
-        self.in_flight -= usize::from(acquire.state.is_in_flight());
-        self.held_back.remove(&owner);
-        self.pending.remove(&owner);
-        self.awaiting_leader.remove(&owner);
-        self.timers.set(&mut acquire.timer, owner, None);
-        Some(acquire)
+    fn enter(&mut self, owner: Owner, stage: Stage) {
+        self.update(owner, |acquire| acquire.stage = stage);
     }
 
-    /// A request leaves its connection, or whatever it was in. One with a caller that waits comes to this state; one whose
-    /// caller was given up keeps to that outcome; and a ghost is gone.
-    fn move_on(&mut self, owner: Owner, state: State) {
-        let Some(acquire) = self.requests.get(&owner) else { return };
-        match &acquire.state {
-            State::On { caller: Caller::GivenUp, .. } => {
-                self.enter(owner, State::Failed(AcquireError::Indeterminate));
-            }
-            State::On { caller: Caller::Gone, .. } => _ = self.forget(owner),
-            State::Granted { .. } | State::Failed(_) => {}
-            _ => {
-                if matches!(state, State::Granted { .. } | State::Failed(_)) {
-                    self.events.push_back(Event::AcquireEnded(AcquireId(owner)));
-                }
-                self.enter(owner, state);
-            }
+    /// Gives the caller its result, if it is still waiting.
+    fn report(&mut self, owner: Owner, result: Caller) {
+        let Some(acquire) = self.requests.get_mut(&owner).filter(|acquire| acquire.has_caller()) else {
+            return;
+        };
+        acquire.caller = result;
+        self.events.push_back(Event::AcquireEnded(AcquireId(owner)));
+        if matches!(acquire.stage, Stage::Withdrawing { .. } | Stage::Cancelling(_)) {
+            self.update(owner, |_| {});
         }
     }
 
-    /// Its connection did not take it: it may go over another one.
-    pub(super) fn unsent(&mut self, owner: Owner) {
-        self.move_on(owner, State::Pending);
-    }
-
-    /// Its connection is over, and it may have been sent (`CA-9`).
-    pub(super) fn lost(&mut self, owner: Owner) {
-        self.fail(owner, AcquireError::Indeterminate);
-    }
-
-    /// Its connection says that it was not executed (`CA-10`): with a caller it is unsent again, and ends so if its time is over.
-    pub(super) fn redirected(&mut self, now: Instant, owner: Owner) {
+    /// Stops tracking the acquire's frames. Later replies to its copies are ignored.
+    fn forget_copies(&mut self, owner: Owner, cx: &mut Context<'_>) {
         let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        let until = now + retry_pause(acquire.pauses);
-        acquire.pauses = acquire.pauses.saturating_add(1);
-        acquire.may_wait_for_leader_again();
-        self.move_on(owner, State::Pausing { until });
-    }
-
-    /// Nothing more comes of a request.
-    pub(super) fn fail(&mut self, owner: Owner, error: AcquireError) {
-        self.move_on(owner, State::Failed(error));
-    }
-
-    /// Gives the caller of a request that may have been sent its outcome, `Indeterminate`; the request goes on as a ghost.
-    fn give_up(&mut self, owner: Owner) {
-        if let Some(Acquire { state: State::On { caller, .. }, .. }) = self.requests.get_mut(&owner)
-            && *caller == Caller::Waiting
-        {
-            *caller = Caller::GivenUp;
-            self.events.push_back(Event::AcquireEnded(AcquireId(owner)));
+        for copy in acquire.copies.iter_mut().flat_map(|copies| copies.sent.drain(..)) {
+            self.copies.remove(&copy.number);
+            cx.links.sender(copy.link).forget(Item::Copy(copy.number));
+        }
+        if let Stage::Cancelling(call) = acquire.stage {
+            cx.calls.end(call, Err(CallError::Unconfirmed), cx.links);
         }
     }
 
-    /// A request's timer has run out. Gives the connection that owes it an answer for too long, if one does (`CA-4`).
-    pub(super) fn due(&mut self, now: Instant, owner: Owner, links: &mut Links) -> Option<usize> {
-        let acquire = self.requests.get_mut(&owner)?;
-        match acquire.state {
-            State::Granted { .. } => self.end_late_grant(now, owner),
-            State::Failed(_) => {}
-            State::On { link, .. } => {
-                let answer_by = acquire.answer_by();
-                if links.sender(link).withdraw(Item::Acquire(owner)) {
-                    let error = unsent_error(acquire, links);
-                    self.fail(owner, error);
-                } else if now < answer_by {
-                    self.timers.set(&mut acquire.timer, owner, Some(answer_by));
-                } else {
-                    self.timers.set(&mut acquire.timer, owner, None);
-                    self.give_up(owner);
-                    return Some(link);
+    /// Completes an acquire, and removes it unless its caller has an error to claim.
+    fn end(&mut self, owner: Owner, cx: &mut Context<'_>) {
+        self.forget_copies(owner, cx);
+        self.enter(owner, Stage::Done);
+        if self.requests.get(&owner).is_some_and(|acquire| matches!(acquire.caller, Caller::Gone)) {
+            self.requests.remove(&owner);
+        }
+    }
+
+    fn fail(&mut self, owner: Owner, error: AcquireError, cx: &mut Context<'_>) {
+        self.report(owner, Caller::Failed(error));
+        self.end(owner, cx);
+    }
+
+    fn grant(&mut self, owner: Owner, grant: Grant, from: ConnectionId) {
+        self.report(owner, Caller::Granted { grant, from });
+        self.enter(owner, Stage::Granted);
+    }
+
+    /// Releases a grant that does not become a ticket (`CR-3`).
+    fn reject(&mut self, owner: Owner, grant: Grant, from: ConnectionId, cx: &mut Context<'_>) {
+        if self.requests.get(&owner).is_some_and(|acquire| acquire.copies.is_some()) {
+            self.unwanted_count += 1;
+        } else {
+            self.unwanted.push_back(Unwanted { key: grant.key, token: grant.token, from: Some(from) });
+        }
+        self.give_up(owner, Ending::Fail(AcquireError::Closed), cx);
+    }
+
+    /// Takes the result of an acquire. A grant becomes a ticket if it is in time and has enough lease left.
+    pub(super) fn claim(
+        &mut self,
+        id: AcquireId,
+        cx: &mut Context<'_>,
+    ) -> Option<Result<Grant, AcquireError>> {
+        let owner = id.0;
+        self.reject_late_grant(owner, cx);
+        let acquire = self.requests.get_mut(&owner).filter(|acquire| !acquire.has_caller())?;
+        let (grant, from) = match mem::replace(&mut acquire.caller, Caller::Gone) {
+            Caller::Waiting | Caller::Gone => return None,
+            Caller::Granted { grant, from } => (grant, from),
+            Caller::Failed(error) => {
+                if acquire.stage == Stage::Done {
+                    self.requests.remove(&owner);
                 }
+                return Some(Err(error));
             }
-            _ if acquire.time_left(now).is_some() => self.enter(owner, State::Pending),
-            _ => {
-                let error = unsent_error(acquire, links);
-                self.fail(owner, error);
+        };
+        let (needed, left) = (acquire.terms.budget, grant.valid_until.saturating_since(cx.now));
+        if left < needed || left.is_zero() {
+            let granted = Some(grant.token);
+            self.reject(owner, grant, from, cx);
+            return Some(Err(AcquireError::InsufficientLease { needed, left, granted }));
+        }
+        let request = acquire.copies.as_ref().map(|copies| copies.request);
+        let grant = cx.tickets.issue(cx.now, owner, grant, from, request, &acquire.terms);
+        if acquire.copies.as_ref().is_some_and(|copies| !copies.sent.is_empty()) {
+            self.enter(owner, Stage::Claimed { until: cx.now + BACKGROUND_TIMEOUT });
+        } else {
+            self.end(owner, cx);
+        }
+        Some(Ok(grant))
+    }
+
+    /// Rejects a grant that was not claimed before the deadline. Its caller gets `Indeterminate` (`CA-7`).
+    fn reject_late_grant(&mut self, owner: Owner, cx: &mut Context<'_>) {
+        if let Some(acquire) = self.requests.get_mut(&owner)
+            && acquire.stage == Stage::Granted
+            && acquire.is_late(cx.now)
+            && let Caller::Granted { grant, from } =
+                mem::replace(&mut acquire.caller, Caller::Failed(AcquireError::Indeterminate))
+        {
+            self.reject(owner, grant, from, cx);
+        }
+    }
+
+    /// Abandons an acquire that its caller no longer wants (`CA-11`).
+    pub(super) fn cancel(&mut self, id: AcquireId, cx: &mut Context<'_>) {
+        let owner = id.0;
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
+        match (mem::replace(&mut acquire.caller, Caller::Gone), acquire.stage) {
+            (Caller::Gone, _) => {}
+            (Caller::Granted { grant, from }, _) => self.reject(owner, grant, from, cx),
+            (_, Stage::SentOnce { link }) if !cx.links.sender(link).withdraw(Item::Acquire(owner)) => {}
+            (_, Stage::Withdrawing { .. } | Stage::Cancelling(_)) => self.update(owner, |_| {}),
+            (_, Stage::Done) => self.end(owner, cx),
+            _ => self.give_up(owner, Ending::Fail(AcquireError::Closed), cx),
+        }
+    }
+
+    /// Handles an acquire's timer. Returns the connection whose reply is overdue, if any (`CA-4`).
+    pub(super) fn handle_timeout(&mut self, owner: Owner, cx: &mut Context<'_>) -> Option<usize> {
+        let acquire = self.requests.get(&owner)?;
+        match acquire.stage {
+            Stage::SentOnce { link } => return self.handle_overdue(owner, link, cx).then_some(link),
+            Stage::AwaitingLeader { .. } | Stage::Pausing { .. } if !acquire.is_late(cx.now) => {
+                self.enter(owner, Stage::Pending);
             }
+            Stage::HeldBack
+            | Stage::Pending
+            | Stage::AwaitingLeader { .. }
+            | Stage::Pausing { .. }
+            | Stage::CopySent(_) => self.give_up(owner, Ending::Timeout, cx),
+            Stage::Withdrawing { until } if until <= cx.now => self.cancel_request(owner, cx),
+            Stage::Withdrawing { .. } | Stage::Cancelling(_) => {
+                self.report(owner, Caller::Failed(AcquireError::Indeterminate));
+            }
+            Stage::Granted => self.reject_late_grant(owner, cx),
+            Stage::Claimed { .. } | Stage::Done => self.end(owner, cx),
         }
         None
     }
 
-    /// What is to be sent, if anything is.
-    pub(super) fn request(&self, now: Instant, owner: Owner) -> Option<Request<'_>> {
-        self.requests.get(&owner)?.request(now, owner)
-    }
-
-    /// `A`
-    pub(super) fn granted(
-        &mut self,
-        link: usize,
-        token: Token,
-        owner: Owner,
-        key: KeyRef<'_>,
-        links: &mut Links,
-    ) -> Result<(), Failure> {
-        let from = links.connection(link);
-        let Some((sent_at, from)) = self.correlate(link, owner, key, links).zip(from) else {
-            if !self.is_live(token) {
-                self.unwanted.push_back(Unwanted { key: key.to_key(), token, from });
-            }
-            return Err(ProtocolError::UnknownGrant.into());
-        };
-        let Some(acquire) = self.requests.get(&owner) else { return Ok(()) };
-        let grant = acquire.grant(token, sent_at);
-        if acquire.is_waited_for() {
-            // Whether it came in time is judged when it is claimed, or else by its timer.
-            self.move_on(owner, State::Granted { grant, from });
-        } else {
-            self.lost(owner);
-            self.unwanted.push_back(Unwanted { key: grant.key, token, from: Some(from) });
+    /// Fails every acquire that could still send a frame (`CC-3`, `CC-6`). The result is `error` if the acquire is
+    /// known to hold nothing. Otherwise it is indeterminate, and a cancel continues in the background.
+    pub(super) fn fail_all(&mut self, error: &AcquireError, cx: &mut Context<'_>) {
+        for owner in self.select(|acquire| acquire.stage.is_active()) {
+            self.give_up(owner, Ending::Fail(error.clone()), cx);
         }
-        Ok(())
-    }
-
-    /// An `A` whose key is none: the token is released where the request is known that it answers (`CA-13`).
-    pub(super) fn granted_without_key(&mut self, link: usize, token: Token, owner: Owner) {
-        let Some(acquire) = self.requests.get(&owner) else { return };
-        if matches!(acquire.state, State::On { link: on, .. } if on == link) && !self.is_live(token) {
-            let key = acquire.key().clone();
-            self.unwanted.push_back(Unwanted { key, token, from: None });
+        for owner in self.select(|acquire| acquire.copies.is_some()) {
+            self.report(owner, Caller::Failed(AcquireError::Indeterminate));
         }
     }
 
-    /// `T` and `B`: a certain answer that grants nothing (`CA-8`).
-    pub(super) fn refused(
-        &mut self,
-        link: usize,
-        owner: Owner,
-        key: KeyRef<'_>,
-        error: AcquireError,
-        links: &mut Links,
-    ) -> Result<(), Failure> {
-        self.correlate(link, owner, key, links).ok_or(ProtocolError::UnknownAnswer)?;
-        self.fail(owner, error);
-        Ok(())
-    }
-
-    /// An `E` that carries no id: it is a certain request's only if that is the only one (`ER`).
-    pub(super) fn rejected(&mut self, link: usize, reason: Reason, links: &mut Links) -> Result<(), Failure> {
-        let sender = links.sender(link);
-        match (reason, sender.only_unanswered()) {
-            (Reason::BadKey | Reason::BadLease, Some(Item::Acquire(owner))) => {
-                sender.answered(Item::Acquire(owner));
-                self.fail(owner, AcquireError::Rejected(reason));
-                Ok(())
-            }
-            _ => Err(ProtocolError::UnknownError(reason).into()),
-        }
-    }
-
-    /// The moment just before the first byte of the request that an answer on this connection belongs to.
-    fn correlate(&self, link: usize, owner: Owner, key: KeyRef<'_>, links: &mut Links) -> Option<Instant> {
-        let acquire = self.requests.get(&owner)?;
-        let is_there = matches!(acquire.state, State::On { link: on, .. } if on == link);
-        if !is_there || acquire.key().as_bytes() != key.as_bytes() {
-            return None;
-        }
-        links.sender(link).answered(Item::Acquire(owner))
-    }
-
-    /// Every connection was refused: who waits for one waits in vain (`CC-3`).
-    pub(super) fn fail_unsent(&mut self) {
-        let unsent = self.requests.iter().filter(|(_, acquire)| acquire.state.is_unsent());
-        let owners: Vec<_> = unsent.map(|(&owner, _)| owner).collect();
-        owners.into_iter().for_each(|owner| self.fail(owner, AcquireError::Auth));
-    }
-
-    /// Whether somebody waits for the answer.
-    pub(super) fn is_wanted(&self, owner: Owner) -> bool {
-        self.requests.get(&owner).is_some_and(Acquire::is_waited_for)
-    }
-
-    /// The client is closed (`CC-6`).
-    pub(super) fn close(&mut self, now: Instant, links: &mut Links) {
-        let owners: Vec<_> = self.requests.keys().copied().collect();
-        for owner in owners {
-            let Some(acquire) = self.requests.get_mut(&owner) else { continue };
-            match acquire.state {
-                State::Granted { .. } => {
-                    acquire.shorten(now + CLAIM_TIMEOUT);
-                    let claim_by = acquire.wakes_at();
-                    self.timers.set(&mut acquire.timer, owner, claim_by);
+    /// Fails the pending acquires, and limits the time in which grants can be claimed (`CC-6`).
+    pub(super) fn close(&mut self, cx: &mut Context<'_>) {
+        let claim_by = cx.now + CLAIM_TIMEOUT;
+        for owner in self.select(|_| true) {
+            match self.requests[&owner].stage {
+                Stage::Granted => {
+                    self.update(owner, |acquire| acquire.deadline = acquire.deadline.min(claim_by));
                 }
-                State::On { link, .. } if !links.sender(link).withdraw(Item::Acquire(owner)) => {
-                    self.give_up(owner);
+                Stage::SentOnce { link } if cx.links.sender(link).withdraw(Item::Acquire(owner)) => {
+                    self.fail(owner, AcquireError::Closed, cx);
                 }
-                State::Resumable | State::Failed(_) => {}
-                _ => self.fail(owner, AcquireError::Closed),
+                Stage::SentOnce { .. } => self.report(owner, Caller::Failed(AcquireError::Indeterminate)),
+                _ => {}
+            }
+        }
+        self.fail_all(&AcquireError::Closed, cx);
+    }
+
+    /// Admits acquires up to the in-flight limit (`CC-5`), and sends those that have a connection.
+    pub(super) fn dispatch(&mut self, cx: &mut Context<'_>) {
+        loop {
+            self.dispatch_copies(cx);
+            while !self.are_full()
+                && let Some(&owner) = self.stages.held_back.first()
+            {
+                self.enter(owner, Stage::Pending);
+            }
+            let blocked = self.stages.pending_copies.len();
+            while let Some(&owner) = self.stages.pending.first()
+                && let Some(link) = cx.links.route()
+            {
+                self.start(owner, link, cx);
+            }
+            if self.stages.pending_copies.len() == blocked {
+                return;
             }
         }
     }
 
-    /// Places in flight are given to those that wait for one (`CC-5`), and what can go somewhere goes.
-    pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
-        while !self.are_full()
-            && let Some(&owner) = self.held_back.first()
+    /// Chooses the retry rule of a pending acquire, and sends the acquire on `link`.
+    fn start(&mut self, owner: Owner, link: usize, cx: &mut Context<'_>) {
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
+        if cx.links.leader_is_coming()
+            && let Some(stage) = acquire.wait_for_leader(cx.now)
         {
-            self.enter(owner, State::Pending);
-        }
-        while let Some(&owner) = self.pending.first() {
-            let Some(link) = links.route() else { return };
-            let leader_is_coming = links.leader_is_coming();
-            let acquire = self.requests.get_mut(&owner).filter(|_| leader_is_coming);
-            if let Some(until) = acquire.and_then(|acquire| acquire.begin_to_wait_for_leader(now)) {
-                self.enter(owner, State::AwaitingLeader { until });
-            } else if !(links.allows_extension && self.hand_off(owner, link, links)) {
-                self.enter(owner, State::On { link, caller: Caller::Waiting });
-                links.sender(link).enqueue(Item::Acquire(owner));
-            }
+            self.enter(owner, stage);
+        } else if cx.links.is_extended(link) || acquire.terms.requires_extension() {
+            self.start_resumable(owner, link, cx.links);
+        } else {
+            self.enter(owner, Stage::SentOnce { link });
+            cx.links.sender(link).enqueue(Item::Acquire(owner));
         }
     }
 
-    /// The leader has changed, or its connection: nobody waits for it any more who did.
+    /// Stops waiting for the connection to the leader, because that connection or the leader has changed.
     pub(super) fn end_waits_for_leader(&mut self) {
-        while let Some(&owner) = self.awaiting_leader.first() {
-            self.enter(owner, State::Pending);
-        }
-    }
-}
-
-/// The outcome of a request that no server has, at its deadline. It is certain either way; what kept every connection from
-/// carrying it says more than the time.
-fn unsent_error(acquire: &Acquire, links: &Links) -> AcquireError {
-    let failure = links.last_failure();
-    match failure.filter(|_| !links.is_any_ready()) {
-        _ if links.is_locked_out() => AcquireError::Auth,
-        Some(Failure::Protocol(error)) => AcquireError::Protocol(error),
-        Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
-        // The last server that had it sent it away.
-        _ if acquire.pauses > 0 => {
-            let unreached = Unreached {
-                connect_error: None,
-                failure: Some(Failure::Redirected),
-                unknown_leader: links.unknown_leader(),
-            };
-            AcquireError::Timeout { unreached: Some(unreached) }
-        }
-        _ => {
-            let is_unreached = acquire.sessions_before == Some(links.sessions);
-            let connect_error = links.connect_error.clone();
-            let unknown_leader = links.unknown_leader().filter(|_| failure == Some(Failure::Redirected));
-            let unreached = Unreached { connect_error, failure, unknown_leader };
-            AcquireError::Timeout { unreached: is_unreached.then_some(unreached) }
+        while let Some(&owner) = self.stages.awaiting_leader.first() {
+            self.enter(owner, Stage::Pending);
         }
     }
 }

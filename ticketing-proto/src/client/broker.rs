@@ -2,12 +2,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::acquire::{Grant, Terms};
 use super::config::{AcquireOptions, BrokerConfig, ConfigError};
 use super::error::{AcquireError, Failure, ReleaseError, Released};
 use super::event::{AcquireId, Event, ReleaseId, Stats};
 use super::links::Reload;
 use super::machines::{Machines, Timer};
+use super::terms::{Grant, Terms};
+use super::tickets::Ticket;
 use crate::id::{ConnectionId, Token};
 use crate::key::Key;
 use crate::time::Instant;
@@ -102,29 +103,25 @@ impl Broker {
     /// Returns the client's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
-        let Machines { acquires, releases, links, .. } = &self.machines;
-        let mut stats = Stats {
+        let Machines { acquires, releases, links, tickets, renewals, dropped_withdrawals, .. } =
+            &self.machines;
+        Stats {
             sessions: links.sessions,
             failed_sessions: links.failed_sessions,
-            compensations_overflowed: releases.overflowed,
-            compensations_expired: releases.expired,
+            compensations_overflowed: releases.overflowed + *dropped_withdrawals,
+            compensations_expired: releases.expired + acquires.unconfirmed,
             compensated_grants: acquires.unwanted_count,
-            renewals: 0,
-            resumes: 0,
-            lost_tickets: 0,
-        };
-        if let Some(extension) = &self.machines.extension {
-            extension.add_stats(&mut stats);
+            renewals: *renewals,
+            resumes: acquires.resumes,
+            lost_tickets: tickets.lost,
         }
-        stats
     }
 
     /// Returns the number of pending or unclaimed requests, including abandoned in-flight acquires. A
     /// completed release is not counted, even if duplicate replies may still arrive.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        let calls = self.machines.extension.as_ref().map_or(0, |extension| extension.outstanding());
-        self.machines.acquires.len() + self.machines.releases.len() + calls
+        self.machines.acquires.len() + self.machines.releases.len() + self.machines.calls.len()
     }
 
     /// Starts an acquire. The caller must later [`claim`](Self::claim) or [`cancel`](Self::cancel) it.
@@ -203,7 +200,8 @@ impl Broker {
     /// releases it and returns `InsufficientLease` (`CD-3`).
     pub fn claim(&mut self, now: Instant, id: AcquireId) -> Option<Result<Grant, AcquireError>> {
         let now = self.advance(now);
-        let outcome = self.machines.acquires.claim(now, id)?;
+        let (acquires, mut cx) = self.machines.acquires(now);
+        let outcome = acquires.claim(id, &mut cx)?;
         self.machines.dispatch(now);
         Some(outcome)
     }
@@ -212,7 +210,8 @@ impl Broker {
     /// is released.
     pub fn cancel(&mut self, now: Instant, id: AcquireId) {
         let now = self.advance(now);
-        self.machines.acquires.cancel(id, &mut self.machines.links);
+        let (acquires, mut cx) = self.machines.acquires(now);
+        acquires.cancel(id, &mut cx);
         self.machines.dispatch(now);
     }
 
@@ -224,14 +223,12 @@ impl Broker {
     /// for up to 30 s if it is unconfirmed.
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
-        if !self.machines.release_extended(now, key, token)
-            && self.machines.acquires.is_of_another(key, token)
-        {
-            self.machines.dispatch(now);
-            return self.machines.releases.refuse(token);
-        }
-        let from = self.machines.acquires.end_ticket(key, token);
-        let id = self.machines.releases.begin(now, key, token, from);
+        let (is_started, from) = self.release_ticket(now, key, token);
+        let id = if !is_started && self.machines.tickets.base_key(token).is_some_and(|other| other != key) {
+            self.machines.releases.refuse(token)
+        } else {
+            self.machines.releases.begin(now, key, token, from)
+        };
         self.machines.dispatch(now);
         id
     }
@@ -250,11 +247,26 @@ impl Broker {
     /// Releases a dropped ticket in the background (`CR-3`).
     pub fn discard(&mut self, now: Instant, key: Key, token: Token) {
         let now = self.advance(now);
-        let from = self.machines.acquires.end_ticket(&key, token);
-        if !self.machines.release_extended(now, &key, token) {
+        if let (false, from) = self.release_ticket(now, &key, token) {
             self.machines.releases.compensate(now, key, token, from);
         }
         self.machines.dispatch(now);
+    }
+
+    fn end_ticket(&mut self, key: &Key, token: Token) -> Option<Ticket> {
+        let Machines { tickets, calls, links, .. } = &mut self.machines;
+        tickets.end(key, token, calls, links)
+    }
+
+    /// Ends a ticket, and starts its background release if it is extended. Returns whether that has started, and the
+    /// connection that granted a base ticket.
+    fn release_ticket(&mut self, now: Instant, key: &Key, token: Token) -> (bool, Option<ConnectionId>) {
+        match self.end_ticket(key, token) {
+            Some(Ticket { renewal: Some(_), from, .. }) => {
+                (self.machines.releases.begin_extended(now, key, token, from), None)
+            }
+            base => (false, base.map(|ticket| ticket.from)),
+        }
     }
 
     /// Starts closing the client (`CC-6`). [`Event::Closed`] signals completion.
@@ -270,11 +282,12 @@ impl Broker {
     /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
-        let Machines { acquires, releases, links, extension, .. } = &mut self.machines;
+        let Machines { acquires, releases, links, tickets, results, .. } = &mut self.machines;
         acquires
             .poll_event()
             .or_else(|| releases.poll_event())
-            .or_else(|| extension.as_mut()?.poll_event())
+            .or_else(|| tickets.events.pop_front())
+            .or_else(|| results.events.pop_front())
             .or_else(|| links.poll_event())
     }
 
@@ -292,7 +305,9 @@ impl Broker {
             Timer::Release(_) => "a release's deadline or retry",
             Timer::Link(_) => "a connection's backoff, handshake or drain",
             Timer::Probe(_) => "a connection's liveness probe",
-            Timer::Extension => "a renewal, or an extended request's deadline or retry",
+            Timer::Ticket(_) | Timer::Call(_) | Timer::Recheck => {
+                "a renewal, or an extended request's deadline or retry"
+            }
             Timer::Close => "the client's close timeout",
         })
     }

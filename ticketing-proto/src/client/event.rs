@@ -16,6 +16,9 @@ impl AcquireId {
     }
 }
 
+/// Identifies a ticket. The token alone does not, because a restarted server may repeat one.
+pub(super) type TicketId = (Token, Owner);
+
 /// Identifies a release until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReleaseId(pub(super) u64);

@@ -1,23 +1,26 @@
 //! What a client consists of, and the ways between its parts: what comes in goes to the one that it concerns, and what
 //! one of them has for another is handed on.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::acquires::{Acquires, Unwanted};
+use super::acquires::{Acquires, Context, Unwanted};
+use super::call_results::CallResults;
+use super::calls::{Calls, Origin};
 use super::codec::{self, Incoming};
 use super::config::BrokerConfig;
 use super::error::{AcquireError, Failure, ProtocolError, Released};
-use super::extension::{Extension, Fate};
+use super::event::{CallId, TicketId};
+use super::fate::Fate;
 use super::links::{Carried, Links, Reload};
 use super::releases::{self, Releases};
 use super::sender::Item;
+use super::tickets::Tickets;
 use super::timers::earlier;
 use crate::id::{ConnectionId, Owner};
 use crate::time::Instant;
 use crate::tls::{End, TlsError};
-use crate::wire::{Reason, Reply};
+use crate::wire::{Reason, Reply, Request};
 
 mod extended;
 
@@ -29,8 +32,14 @@ pub(super) struct Machines {
     pub(super) acquires: Acquires,
     pub(super) releases: Releases,
     pub(super) links: Links,
-    /// Absent in a base-only client until it watches a ticket or makes an extended call.
-    pub(super) extension: Option<Box<Extension>>,
+    pub(super) tickets: Tickets,
+    pub(super) calls: Calls,
+    pub(super) results: CallResults,
+    /// When to retry the extended requests that found only base connections.
+    recheck_at: Option<Instant>,
+    pub(super) renewals: u64,
+    /// The number of grant withdrawals that were dropped because too many calls were pending.
+    pub(super) dropped_withdrawals: u64,
     life: Life,
 }
 
@@ -49,7 +58,9 @@ enum Life {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Timer {
     Acquire(Owner),
-    Extension,
+    Ticket(TicketId),
+    Call(CallId),
+    Recheck,
     Release(releases::Timer),
     /// The connection with this index: backoff, handshake, drain.
     Link(usize),
@@ -64,9 +75,20 @@ impl Machines {
             acquires: Acquires::new(config.first_owner, config.max_in_flight),
             releases: Releases::default(),
             links: Links::new(now, config),
-            extension: None,
+            tickets: Tickets::default(),
+            calls: Calls::default(),
+            results: CallResults::default(),
+            recheck_at: None,
+            renewals: 0,
+            dropped_withdrawals: 0,
             life: Life::Open,
         }
+    }
+
+    /// Splits off the acquires from the components that they act on.
+    pub(super) const fn acquires(&mut self, now: Instant) -> (&mut Acquires, Context<'_>) {
+        let Self { acquires, links, calls, tickets, .. } = self;
+        (acquires, Context { now, links, calls, tickets })
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -83,28 +105,31 @@ impl Machines {
             Life::Closing { until } => Some((until, Timer::Close)),
             _ => None,
         };
-        let extension =
-            self.extension.as_ref().and_then(|it| it.next_timer()).map(|(at, _)| (at, Timer::Extension));
+        let ticket = self.tickets.timers.first().map(|(at, id)| (at, Timer::Ticket(id)));
+        let call = self.calls.timers.first().map(|(at, id)| (at, Timer::Call(id)));
+        let extension = earlier(earlier(ticket, call), self.recheck_at.map(|at| (at, Timer::Recheck)));
         // The timers are listed in the order of `Timer`, so only their times need comparing.
         earlier(earlier(earlier(acquire, extension), earlier(release, link)), earlier(probe, close))
     }
 
     /// Does what was due at `now`. New connections are made at `latest`, which may be later.
     pub(super) fn do_due(&mut self, now: Instant, latest: Instant) {
-        let count = self.acquires.timers.len() + self.releases.timers.len() + self.links.timers.len() + 1;
-        for _ in 0..count + self.links.probe_deadlines().count() + usize::from(self.extension.is_some()) {
+        // After a long pause, one request passes through up to four timers.
+        let requests = 4 * (self.acquires.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
+        let others =
+            self.releases.timers.len() + self.links.timers.len() + self.links.probe_deadlines().count();
+        for _ in 0..requests + others + 2 {
             let Some((_, timer)) = self.next_timer().filter(|&(at, _)| at <= now) else { break };
             match timer {
                 Timer::Acquire(owner) => {
-                    let silent = self.acquires.due(now, owner, &mut self.links);
+                    let (acquires, mut cx) = self.acquires(now);
+                    let silent = acquires.handle_timeout(owner, &mut cx);
                     silent.into_iter().for_each(|link| self.drain(now, link, Failure::Overdue));
                     self.release_unwanted(now);
                 }
-                Timer::Extension => {
-                    if let Some(extension) = &mut self.extension {
-                        extension.handle_timeout(now, &mut self.acquires, &mut self.links);
-                    }
-                }
+                Timer::Ticket(id) => self.tickets.handle_timeout(now, id, &mut self.calls, &mut self.links),
+                Timer::Call(id) => self.calls.handle_timeout(now, id, &mut self.links),
+                Timer::Recheck => self.recheck_at = None,
                 Timer::Release(timer) => {
                     let silent = self.releases.due(now, timer, &mut self.links);
                     silent.into_iter().for_each(|link| self.drain(now, link, Failure::Overdue));
@@ -129,10 +154,9 @@ impl Machines {
     pub(super) fn close(&mut self, now: Instant) {
         if self.life == Life::Open {
             self.life = Life::Closing { until: now + CLOSE_TIMEOUT };
-            self.acquires.close(now, &mut self.links);
-            if let Some(extension) = &mut self.extension {
-                extension.close(now, &mut self.acquires, &mut self.links);
-            }
+            self.calls.close(&mut self.links);
+            let (acquires, mut cx) = self.acquires(now);
+            acquires.close(&mut cx);
             self.dispatch(now);
         }
     }
@@ -153,23 +177,21 @@ impl Machines {
 
     /// Appends what goes out over a connection next.
     pub(super) fn send(&mut self, now: Instant, link: usize, out: &mut Vec<u8>) {
-        let Self { acquires, releases, links, extension, .. } = self;
-        let extended =
-            extension.as_ref().filter(|_| links.is_extended(link)).map(|it| (it, *links.stamp(link)));
+        let Self { acquires, releases, links, calls, tickets, .. } = self;
+        let (is_extended, stamp) = (links.is_extended(link), *links.stamp(link));
         let encode = |item, out: &mut Vec<u8>| {
-            if let Some((extension, stamp)) = extended {
-                let request = match item {
-                    Item::Release(token) => releases.extended_request(token),
-                    _ => extension.request(now, item, stamp),
-                };
-                return request.map(|request| request.encode(out)).is_some();
-            }
-            let request = match item {
-                Item::Acquire(owner) => acquires.request(now, owner),
-                Item::Release(token) => releases.request(token),
-                Item::Call(_) | Item::Copy(_) => None,
+            let base = |request: Request<'_>, out: &mut Vec<u8>| codec::encode(&request, out);
+            let encoded = match item {
+                Item::Acquire(owner) => acquires.base_frame(now, owner).map(|frame| base(frame, out)),
+                Item::Release(token) if !is_extended => releases.request(token).map(|frame| base(frame, out)),
+                Item::Release(token) => releases.extended_request(token).map(|frame| frame.encode(out)),
+                Item::Copy(number) => acquires.copy_frame(now, number, stamp).map(|frame| frame.encode(out)),
+                Item::Call(number) => match calls.request(now, number) {
+                    Some((_, Origin::ManualRenewal(ticket))) if !tickets.is_valid(now, ticket) => None,
+                    call => call.map(|(frame, _)| frame.encode(out)),
+                },
             };
-            request.map(|request| codec::encode(&request, out)).is_some()
+            encoded.is_some()
         };
         if let Err(error) = links.send(now, link, encode, out) {
             self.fail_tls(now, link, error);
@@ -189,7 +211,8 @@ impl Machines {
                 Ok(Some(Incoming::Extended(reply))) => self.handle_extended_reply(now, link, reply),
                 Ok(Some(Incoming::Reply(reply))) => self.handle_reply(now, link, reply),
                 Ok(Some(Incoming::MalformedGrant { token, owner, error })) => {
-                    self.acquires.granted_without_key(link, token, owner);
+                    let (acquires, cx) = self.acquires(now);
+                    acquires.handle_malformed_grant(link, token, owner, &cx);
                     self.end_session(now, link, Failure::Protocol(error));
                 }
                 Ok(None) => break,
@@ -214,23 +237,20 @@ impl Machines {
     }
 
     fn handle_reply(&mut self, now: Instant, link: usize, reply: Reply<'_>) {
-        let links = &mut self.links;
+        let Self { acquires, releases, links, calls, tickets, .. } = self;
         links.probe(link).cancel();
+        let cx = &mut Context { now, links, calls, tickets };
         let answered = match reply {
-            Reply::Acquired { token, owner, key } => self.acquires.granted(link, token, owner, key, links),
+            Reply::Acquired { token, owner, key } => acquires.handle_granted(link, token, owner, key, cx),
             Reply::TimedOut { owner, key } => {
-                self.acquires.refused(link, owner, key, AcquireError::Timeout { unreached: None }, links)
+                acquires.handle_refused(link, owner, key, AcquireError::Timeout { unreached: None }, cx)
             }
-            Reply::Busy { owner, key } => self.acquires.refused(link, owner, key, AcquireError::Busy, links),
-            Reply::Released { token, key } => {
-                self.releases.answered(link, token, key, Released::Released, links)
-            }
+            Reply::Busy { owner, key } => acquires.handle_refused(link, owner, key, AcquireError::Busy, cx),
+            Reply::Released { token, key } => releases.answered(link, token, key, Released::Released, links),
             Reply::NotHeld { token: 0, .. } => {
                 links.probe(link).handle_reply().then_some(()).ok_or(ProtocolError::UnknownAnswer.into())
             }
-            Reply::NotHeld { token, key } => {
-                self.releases.answered(link, token, key, Released::NotHeld, links)
-            }
+            Reply::NotHeld { token, key } => releases.answered(link, token, key, Released::NotHeld, links),
             Reply::LeaderChanged { leader } => {
                 self.set_leader(link, leader);
                 Ok(())
@@ -241,7 +261,7 @@ impl Machines {
             }
             Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Failure::Redirected),
             Reply::Error(Reason::AuthFailed) => Err(Failure::Auth),
-            Reply::Error(reason) => self.acquires.rejected(link, reason, links),
+            Reply::Error(reason) => acquires.handle_rejected(link, reason, cx),
         };
         match answered {
             Ok(()) => self.links.accept(link),
@@ -293,30 +313,20 @@ impl Machines {
     pub(super) fn end_session(&mut self, now: Instant, link: usize, failure: Failure) {
         let Some(Carried { unsent, sent }) = self.links.end(now, link, failure) else { return };
         self.return_unsent(now, link, unsent);
-        for item in sent {
-            match item {
-                Item::Acquire(owner) => self.acquires.lost(owner),
-                Item::Release(token) => self.releases.lost(link, token, &mut self.links),
-                Item::Call(_) | Item::Copy(_) => self.handle_fate(now, item, Fate::Lost),
-            }
-        }
+        self.handle_unanswered(now, link, sent, Fate::Lost);
         self.end_waits_for(link);
         self.handle_refusals(now);
     }
 
     /// Fails or annotates the requests that a refused secret keeps from being sent (`CC-3`).
     pub(super) fn handle_refusals(&mut self, now: Instant) {
-        if let Some(extension) = &mut self.extension
-            && self.links.reload != Reload::Requested
-            && self.links.is_locked_out()
-        {
-            extension.holds.note_locked_out();
+        if self.links.reload != Reload::Requested && self.links.is_locked_out() {
+            self.tickets.note_locked_out();
         }
         if self.links.are_refused() {
-            self.acquires.fail_unsent();
-            if let Some(extension) = &mut self.extension {
-                extension.fail_unauthenticated(now, &mut self.acquires, &mut self.links);
-            }
+            self.calls.fail_unauthenticated(&mut self.links);
+            let (acquires, mut cx) = self.acquires(now);
+            acquires.fail_all(&AcquireError::Auth, &mut cx);
         }
     }
 
@@ -324,21 +334,25 @@ impl Machines {
     fn redirect(&mut self, now: Instant, link: usize) {
         let Carried { unsent, sent } = self.links.take_requests(link);
         self.return_unsent(now, link, unsent);
-        for item in sent {
-            match item {
-                Item::Acquire(owner) => self.acquires.redirected(now, owner),
-                Item::Release(token) => self.releases.redirected(now, link, token, &mut self.links),
-                Item::Call(_) | Item::Copy(_) => self.handle_fate(now, item, Fate::Redirected),
-            }
-        }
+        self.handle_unanswered(now, link, sent, Fate::Redirected);
     }
 
     fn return_unsent(&mut self, now: Instant, link: usize, unsent: Vec<Item>) {
-        for item in unsent {
-            match item {
-                Item::Acquire(owner) => self.acquires.unsent(owner),
-                Item::Release(token) => self.releases.unsent(link, token, &mut self.links),
-                Item::Call(_) | Item::Copy(_) => self.handle_fate(now, item, Fate::Unsent),
+        self.handle_unanswered(now, link, unsent, Fate::Unsent);
+    }
+
+    /// Passes the requests that left a connection without a reply back to their owners.
+    fn handle_unanswered(&mut self, now: Instant, link: usize, items: Vec<Item>, fate: Fate) {
+        let Self { acquires, releases, links, calls, tickets, .. } = self;
+        let cx = &mut Context { now, links, calls, tickets };
+        for item in items {
+            match (item, fate) {
+                (Item::Acquire(owner), _) => acquires.handle_unanswered(owner, fate, cx),
+                (Item::Copy(number), _) => acquires.handle_copy_fate(number, fate, cx),
+                (Item::Call(number), _) => cx.calls.handle_fate(now, number, fate, cx.links),
+                (Item::Release(token), Fate::Unsent) => releases.unsent(link, token, cx.links),
+                (Item::Release(token), Fate::Redirected) => releases.redirected(now, link, token, cx.links),
+                (Item::Release(token), Fate::Lost | Fate::Unknown) => releases.lost(link, token, cx.links),
             }
         }
     }
@@ -347,9 +361,9 @@ impl Machines {
     /// whose callers went away meanwhile (`CA-11`), and releases that are over.
     pub(super) fn drop_unwanted(&mut self, now: Instant, link: usize, mut taken_back: Vec<Item>) {
         taken_back.retain(|&item| match item {
-            Item::Acquire(owner) => !self.acquires.is_wanted(owner),
+            Item::Acquire(owner) => !self.acquires.has_caller(owner),
             Item::Release(token) => !self.releases.is_wanted(token),
-            Item::Copy(number) => !self.extension.as_ref().is_some_and(|it| it.wants_copy(number)),
+            Item::Copy(number) => !self.acquires.wants_copy(number),
             Item::Call(_) => false,
         });
         taken_back.iter().for_each(|&item| _ = self.links.sender(link).withdraw(item));
@@ -361,7 +375,7 @@ impl Machines {
         while self.releases.has_place()
             && let Some(Unwanted { key, token, from }) = self.acquires.poll_unwanted()
         {
-            if self.extension.as_ref().is_some_and(|it| it.holds.find(&key, token).is_some()) {
+            if self.tickets.find_watched(&key, token).is_some() {
                 continue;
             }
             self.releases.compensate(now, key, token, from);
@@ -372,16 +386,18 @@ impl Machines {
     pub(super) fn dispatch(&mut self, now: Instant) {
         self.release_unwanted(now);
         self.releases.dispatch(now, &mut self.links);
-        if self.extension.is_some() {
+        if self.links.allows_extension {
             self.dispatch_extended(now);
         } else {
-            self.acquires.dispatch(now, &mut self.links);
+            let (acquires, mut cx) = self.acquires(now);
+            acquires.dispatch(&mut cx);
         }
         self.links.update_probes(now);
         if matches!(self.life, Life::Closing { .. })
             && self.releases.is_empty()
             && self.acquires.hold_nothing()
-            && self.extension.as_ref().is_none_or(|extension| extension.holds_nothing())
+            && self.tickets.is_empty()
+            && self.calls.are_settled()
         {
             self.stop(now, true);
         }

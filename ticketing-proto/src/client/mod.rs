@@ -84,17 +84,19 @@
 //! There is no per-connection API, because the guarantees span connections: late grants are released
 //! elsewhere, unsent requests move, and owner IDs are unique across the client.
 //!
-//! Internally, `Acquires`, `Releases` and `Links` each own their state and timers. The first two submit
-//! requests to `Links`, and `Machines` passes results between them. `Extension` adds resumable acquires and
-//! renewal.
+//! Internally, `Acquires`, `Tickets`, `Calls`, `Releases` and `Links` each own their state and timers. They
+//! submit requests to `Links`, and `Machines` routes replies and results between them.
 mod acquire;
 mod acquires;
 mod broker;
+mod call_results;
+mod calls;
 mod codec;
 mod config;
+mod copies;
 mod error;
 mod event;
-mod extension;
+mod fate;
 mod frame_id;
 mod link;
 mod links;
@@ -102,15 +104,18 @@ mod machines;
 mod options;
 mod probe;
 mod releases;
+mod request_ids;
 mod sender;
+mod terms;
+mod tickets;
 mod timers;
 
-pub use acquire::Grant;
 pub use broker::Broker;
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
 pub use error::{AcquireError, CallError, Failure, Loss, ProtocolError, ReleaseError, Released, Unreached};
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
 pub use options::LockOptions;
 pub use releases::MAX_COMPENSATIONS;
+pub use terms::Grant;
 
 pub use crate::wire::extended::Cancelled;

@@ -4,9 +4,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::acquire::{Extras, Terms};
 use super::config::AcquireOptions;
 use super::error::AcquireError;
+use super::terms::{Extras, Terms};
 use crate::id::RequestId;
 use crate::key::{KeyRef, MAX_KEYS};
 use crate::label::Label;

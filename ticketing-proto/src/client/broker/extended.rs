@@ -1,13 +1,12 @@
 //! The part of the [`Broker`] API that uses the extended protocol.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::Broker;
-use crate::client::extension::{Answer, Extension, Op};
-use crate::client::links::Links;
+use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
 use crate::client::machines::Machines;
+use crate::client::request_ids::RequestIds;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
 };
@@ -28,7 +27,7 @@ impl Broker {
     pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
         let mut broker = Self::new(now, config)?;
         broker.machines.links.allows_extension = true;
-        broker.machines.extension = Some(Box::new(Extension::new(seed)));
+        broker.machines.acquires.request_ids = RequestIds::new(seed);
         Ok(broker)
     }
 
@@ -69,13 +68,13 @@ impl Broker {
     /// Returns the secret request ID of a ticket, or `None` if the ticket is a base ticket or has ended.
     #[must_use]
     pub fn request_id(&self, key: &Key, token: Token) -> Option<RequestId> {
-        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.renewal?.request)
+        Some(self.machines.tickets.find_watched(key, token)?.renewal?.request)
     }
 
     /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has ended.
     #[must_use]
     pub fn valid_until(&self, key: &Key, token: Token) -> Option<Instant> {
-        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.valid_until)
+        Some(self.machines.tickets.find_watched(key, token)?.valid_until)
     }
 
     /// Requests [`Event::Lost`] for a base ticket. Extended tickets are always watched.
@@ -83,9 +82,7 @@ impl Broker {
     /// Returns `false` if the ticket is unknown or its loss was already reported.
     pub fn watch(&mut self, now: Instant, key: &Key, token: Token) -> bool {
         let now = self.advance(now);
-        if let Some((owner, grant)) = self.machines.acquires.watch(key, token) {
-            self.machines.extension.get_or_insert_default().holds.insert(now, owner, grant, None, None);
-        }
+        self.machines.tickets.watch(now, key, token);
         self.valid_until(key, token).is_some()
     }
 
@@ -94,11 +91,9 @@ impl Broker {
     /// The client no longer renews the hold, reports its loss or waits for it when closing.
     pub fn detach(&mut self, now: Instant, key: &Key, token: Token) -> Option<RequestId> {
         let now = self.advance(now);
-        let Machines { extension, acquires, links, .. } = &mut self.machines;
-        acquires.end_ticket(key, token);
-        let renewal = extension.as_mut().and_then(|extension| extension.end_ticket(key, token, links));
+        let ticket = self.end_ticket(key, token);
         self.machines.dispatch(now);
-        renewal.map(|renewal| renewal.request)
+        Some(ticket?.renewal?.request)
     }
 
     /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.
@@ -106,10 +101,10 @@ impl Broker {
     /// The server keeps the hold if another request has found or renewed it (`XA-5`).
     pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
         let now = self.advance(now);
-        if let Some(extension) =
-            self.machines.extension.as_mut().filter(|_| self.machines.links.allows_extension)
-        {
-            extension.withdraw_grant(now, request, token);
+        if self.machines.calls.len() >= MAX_BACKGROUND {
+            self.machines.dropped_withdrawals += 1;
+        } else if self.machines.links.allows_extension {
+            self.machines.calls.withdraw_grant(now, request, token);
             self.machines.dispatch(now);
         }
     }
@@ -119,12 +114,10 @@ impl Broker {
     /// [`Event::RenewEnded`] follows within 5 s. The caller must later call [`claim_renew`](Self::claim_renew)
     /// or [`forget_call`](Self::forget_call).
     pub fn renew(&mut self, now: Instant, key: &Key, token: Token, lease: Option<Duration>) -> CallId {
-        let is_base = self.machines.acquires.has_base_ticket(key, token);
-        self.call(now, Event::RenewEnded, |now, extension, links| {
+        self.call(now, Event::RenewEnded, |now, Machines { tickets, calls, links, .. }| {
             let lease = lease.map(Lease::new).transpose()?;
-            let missing = if is_base { CallError::Unsupported } else { CallError::NotHeld };
-            let (hold, _) = extension.holds.find(key, token).ok_or(missing)?;
-            extension.renew(now, hold, lease, links)
+            let (ticket, _) = tickets.find(key, token).ok_or(CallError::NotHeld)?;
+            tickets.renew(now, ticket, lease, calls, links)
         })
     }
 
@@ -140,14 +133,14 @@ impl Broker {
         if self.request_id(key, token) == Some(request) {
             return self.renew(now, key, token, Some(lease));
         }
-        self.call(now, Event::RenewEnded, |now, extension, _| {
-            Ok(extension.call(now, Op::Renew { request, token, lease: Lease::new(lease)?, key: key.clone() }))
+        self.call(now, Event::RenewEnded, |now, state| {
+            Ok(begin(now, state, Op::Renew { request, token, lease: Lease::new(lease)?, key: key.clone() }))
         })
     }
 
     /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was claimed.
     pub fn claim_renew(&mut self, id: CallId) -> Option<Result<Instant, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.machines.results.claim(id, |answer| match answer {
             Answer::ValidUntil(valid_until) => Some(valid_until),
             _ => None,
         })
@@ -159,14 +152,17 @@ impl Broker {
     /// [`Event::CancelEnded`] follows within 5 s. The caller must later call
     /// [`claim_cancel`](Self::claim_cancel) or [`forget_call`](Self::forget_call).
     pub fn cancel_by_id(&mut self, now: Instant, request: RequestId) -> CallId {
-        self.call(now, Event::CancelEnded, |now, extension, links| Ok(extension.cancel(now, request, links)))
+        self.call(now, Event::CancelEnded, |now, state| {
+            state.tickets.cancel(request, &mut state.calls, &mut state.links);
+            Ok(begin(now, state, Op::Cancel(request)))
+        })
     }
 
     /// Takes the result of a cancel. Returns `None` if it is pending or was claimed.
     ///
     /// After a retry, [`Cancelled::Nothing`] may mean that an earlier attempt succeeded.
     pub fn claim_cancel(&mut self, id: CallId) -> Option<Result<Cancelled, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.machines.results.claim(id, |answer| match answer {
             Answer::Cancelled(effect) => Some(effect),
             _ => None,
         })
@@ -177,12 +173,12 @@ impl Broker {
     /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping) or
     /// [`forget_call`](Self::forget_call).
     pub fn ping(&mut self, now: Instant) -> CallId {
-        self.call(now, Event::PingEnded, |now, extension, _| Ok(extension.call(now, Op::Ping)))
+        self.call(now, Event::PingEnded, |now, state| Ok(begin(now, state, Op::Ping)))
     }
 
     /// Takes the result of a ping: the round-trip time. Returns `None` if it is pending or was claimed.
     pub fn claim_ping(&mut self, id: CallId) -> Option<Result<Duration, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.machines.results.claim(id, |answer| match answer {
             Answer::RoundTrip(round_trip) => Some(round_trip),
             _ => None,
         })
@@ -191,32 +187,37 @@ impl Broker {
     /// Discards the result of a renewal, cancel or ping, which continues in the background.
     pub fn forget_call(&mut self, now: Instant, id: CallId) {
         self.advance(now);
-        if let Some(extension) = &mut self.machines.extension {
-            extension.forget(id);
-        }
+        self.machines.results.forget(id);
     }
 
     fn call(
         &mut self,
         now: Instant,
         event: fn(CallId) -> Event,
-        start: impl FnOnce(Instant, &mut Extension, &mut Links) -> Result<CallId, CallError>,
+        start: impl FnOnce(Instant, &mut Machines) -> Result<CallId, CallError>,
     ) -> CallId {
         let now = self.advance(now);
-        let is_closed = self.machines.is_closed();
-        let Machines { extension, links, .. } = &mut self.machines;
-        let extension = extension.get_or_insert_default();
-        let started = if is_closed {
+        let state = &mut self.machines;
+        let started = if state.is_closed() {
             Err(CallError::Closed)
-        } else if !links.allows_extension {
+        } else if !state.links.allows_extension {
             Err(CallError::Unsupported)
-        } else if links.are_refused() {
+        } else if state.links.are_refused() {
             Err(CallError::Auth)
         } else {
-            start(now, extension, links)
+            start(now, state)
         };
-        let id = extension.await_call(started, event);
-        self.machines.dispatch(now);
+        let id = started.unwrap_or_else(|_| state.calls.next_id());
+        state.results.expect(id, event(id));
+        if let Err(error) = started {
+            state.results.complete(id, Err(error));
+        }
+        state.dispatch(now);
         id
     }
+}
+
+/// Starts a call that the application waits for.
+fn begin(now: Instant, state: &mut Machines, op: Op) -> CallId {
+    state.calls.begin(op, Origin::Application, now + CALL_TIMEOUT)
 }

@@ -1,12 +1,10 @@
-//! Connects the extension to the rest of the client.
+//! Routes the replies and results of the extended protocol between the client's components.
 
 use super::Machines;
+use crate::client::acquires::Context;
+use crate::client::calls::{Answer, Origin, RECHECK};
 use crate::client::error::{Failure, ProtocolError};
-use crate::client::extension::Fate;
 use crate::client::frame_id::FrameId;
-use crate::client::sender::Item;
-use crate::id::Token;
-use crate::key::Key;
 use crate::time::Instant;
 use crate::wire::extended::{Reason, Reply};
 
@@ -52,17 +50,21 @@ impl Machines {
             Reply::Error { .. } | Reply::Unknown { .. } | Reply::Pong { .. } => {}
             _ => self.links.note_serving(link),
         }
-        let Self { extension, acquires, releases, links, .. } = self;
-        match (reply.id().and_then(FrameId::decode), extension) {
-            (Some(FrameId::Release(number)), _) => {
-                releases.handle_extended_reply(now, link, number, reply, links)
-            }
-            (Some(FrameId::Probe), _)
+        let Self { acquires, releases, links, calls, tickets, .. } = self;
+        match reply.id().and_then(FrameId::decode) {
+            Some(FrameId::Release(number)) => releases.handle_extended_reply(now, link, number, reply, links),
+            Some(FrameId::Probe)
                 if matches!(reply, Reply::Pong { .. }) && links.probe(link).handle_reply() =>
             {
                 Ok(())
             }
-            (Some(id), Some(extension)) => Ok(extension.handle_reply(now, link, id, reply, acquires, links)?),
+            Some(FrameId::Copy(number)) => Ok(acquires.handle_copy_reply(
+                link,
+                number,
+                reply,
+                &mut Context { now, links, calls, tickets },
+            )?),
+            Some(FrameId::Call(number)) => Ok(calls.handle_reply(now, link, number, reply, links)?),
             _ => Err(ProtocolError::UnknownAnswer.into()),
         }
     }
@@ -75,39 +77,60 @@ impl Machines {
         }
     }
 
-    pub(super) fn handle_fate(&mut self, now: Instant, item: Item, fate: Fate) {
-        if let Some(extension) = &mut self.extension {
-            extension.handle_fate(now, item, fate, &mut self.acquires, &mut self.links);
-        }
-    }
-
-    /// Stops tracking a ticket. If its hold is extended, starts the release and returns `true`.
-    pub(in crate::client) fn release_extended(&mut self, now: Instant, key: &Key, token: Token) -> bool {
-        let renewal = self.extension.as_mut().and_then(|it| it.end_ticket(key, token, &mut self.links));
-        renewal.is_some_and(|renewal| self.releases.begin_extended(now, key, token, renewal.from))
-    }
-
-    /// Dispatches acquires and extended requests. Each can create work for the other.
+    /// Sends every acquire and call that has a connection, and replaces the connections that cannot carry them.
     pub(super) fn dispatch_extended(&mut self, now: Instant) {
-        while let Self { extension: Some(extension), acquires, releases, links, .. } = self {
-            if links.allows_extension && links.take_route_change() {
-                extension.reroute(links);
-                releases.reroute(links);
-                releases.dispatch(now, links);
+        loop {
+            if self.links.take_route_change() {
+                self.acquires.reroute(&mut self.links);
+                self.calls.reroute(&self.links);
+                self.releases.reroute(&self.links);
+                self.releases.dispatch(now, &mut self.links);
             }
-            extension.dispatch(now, acquires, links);
-            acquires.dispatch(now, links);
-            if acquires.has_handoffs() {
-                continue;
-            }
-            if !links.allows_extension {
-                return;
-            }
-            if !extension.is_idle() || releases.has_extended() {
+            self.dispatch_calls(now);
+            let Self { acquires, releases, links, calls, tickets, .. } = self;
+            acquires.dispatch(&mut Context { now, links, calls, tickets });
+            let is_blocked = (calls.has_pending() || acquires.has_pending_copies()) && links.is_any_ready();
+            self.recheck_at = is_blocked.then(|| self.recheck_at.unwrap_or(now + RECHECK));
+            if acquires.has_resumable_in_flight() || !calls.are_settled() || releases.has_extended() {
                 links.hurry(now);
             }
             let Some((link, failure)) = links.next_to_replace(now) else { return };
             self.end_session(now, link, failure);
+        }
+    }
+
+    /// Delivers the results of calls and sends new calls. Each can cause the other.
+    fn dispatch_calls(&mut self, now: Instant) {
+        loop {
+            self.deliver_results(now);
+            if self.links.is_stopping() {
+                self.calls.stop(&mut self.links);
+            } else if !self.is_closed() {
+                self.tickets.dispatch(now, &mut self.calls);
+            }
+            self.calls.dispatch(now, &mut self.links);
+            if !self.calls.has_ended() {
+                return;
+            }
+        }
+    }
+
+    fn deliver_results(&mut self, now: Instant) {
+        let Self { acquires, links, calls, tickets, results, .. } = self;
+        let cx = &mut Context { now, links, calls, tickets };
+        while let Some((id, origin, mut outcome)) = cx.calls.poll_ended() {
+            if let Origin::AutoRenewal(ticket) = origin {
+                cx.tickets.end_auto_renewal(ticket);
+            }
+            match origin {
+                Origin::AutoRenewal(ticket) | Origin::ManualRenewal(ticket) => {
+                    outcome = cx.tickets.handle_renewal(now, ticket, id, outcome, cx.calls, cx.links);
+                }
+                Origin::Acquire(owner) => acquires.handle_cancelled(owner, id, outcome.is_ok(), cx),
+                Origin::Application | Origin::Background => {}
+            }
+            self.renewals += u64::from(matches!(outcome, Ok(Answer::ValidUntil(_))));
+            results.complete(id, outcome);
         }
     }
 }

@@ -3,8 +3,9 @@
 use alloc::vec::Vec;
 
 use super::{Release, Releases, State};
+use crate::client::calls::{BACKGROUND_TIMEOUT, MAX_BACKGROUND};
 use crate::client::error::{Failure, ProtocolError, ReleaseError, Released};
-use crate::client::extension::{BACKGROUND_TIMEOUT, Fate, MAX_BACKGROUND};
+use crate::client::fate::Fate;
 use crate::client::frame_id::FrameId;
 use crate::client::links::Links;
 use crate::client::sender::Item;

@@ -1,13 +1,10 @@
-//! Identifies tickets and generates request IDs.
+//! Generates request IDs.
 
 use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use crate::id::{Owner, RequestId, Token};
-
-/// Identifies a ticket. The token alone does not, because a restarted server may repeat one.
-pub(in crate::client) type HoldId = (Token, Owner);
+use crate::id::RequestId;
 
 /// Derives request IDs by hashing a secret seed and a counter, so one ID reveals nothing about another
 /// (`XA-1`).

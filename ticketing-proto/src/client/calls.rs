@@ -4,15 +4,15 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::ids::HoldId;
-use super::{BACKGROUND_TIMEOUT, Fate, RECHECK, less_drift};
-use crate::client::error::{CallError, ProtocolError};
-use crate::client::event::CallId;
-use crate::client::frame_id::FrameId;
-use crate::client::link::retry_pause;
-use crate::client::links::{Links, Route};
-use crate::client::sender::Item;
-use crate::client::timers::Timers;
+use super::error::{CallError, ProtocolError};
+use super::event::{CallId, TicketId};
+use super::fate::Fate;
+use super::frame_id::FrameId;
+use super::link::retry_pause;
+use super::links::{Links, Route};
+use super::sender::Item;
+use super::terms::less_drift;
+use super::timers::Timers;
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
@@ -21,6 +21,12 @@ use crate::wire::extended::{Cancelled, Reason, Reply, Request};
 
 /// The timeout of a call that the application waits for.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long cancels and releases of extended holds are retried. This outlasts several elections.
+pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum number of background releases of extended holds, and of withdrawn grants.
+pub(super) const MAX_BACKGROUND: usize = 1 << 17;
+/// How often a request that only finds base connections checks again.
+pub(super) const RECHECK: Duration = Duration::from_millis(250);
 /// How long a call waits for a reply before it is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The remaining time below which an unanswered renewal shortens the ping of its connection.
@@ -29,7 +35,7 @@ const URGENT_BELOW: Duration = Duration::from_secs(8);
 const MAX_ATTEMPTS: usize = 4;
 
 #[derive(Debug)]
-pub(in crate::client) enum Op {
+pub(super) enum Op {
     Renew {
         request: RequestId,
         token: Token,
@@ -53,20 +59,20 @@ pub(in crate::client) enum Op {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Origin {
     Application,
-    ManualRenewal(HoldId),
-    AutoRenewal(HoldId),
+    ManualRenewal(TicketId),
+    AutoRenewal(TicketId),
     Acquire(Owner),
     Background,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::client) enum Answer {
+pub(super) enum Answer {
     ValidUntil(Instant),
     Cancelled(Cancelled),
     RoundTrip(Duration),
 }
 
-pub(in crate::client) type Outcome = Result<Answer, CallError>;
+pub(super) type Outcome = Result<Answer, CallError>;
 
 #[derive(Debug)]
 struct Call {

@@ -1,0 +1,234 @@
+//! The extended protocol's retry rule: an acquire is resent until it is granted or known to hold nothing (`XA`).
+
+use core::time::Duration;
+
+use super::{Acquires, Context};
+use crate::client::acquire::{Acquire, Caller, Stage};
+use crate::client::calls::{BACKGROUND_TIMEOUT, Op, Origin, RECHECK};
+use crate::client::copies::{Copies, Ending, SentCopy};
+use crate::client::error::AcquireError;
+use crate::client::event::CallId;
+use crate::client::link::retry_pause;
+use crate::client::links::{Links, Route};
+use crate::client::sender::Item;
+use crate::id::Owner;
+use crate::time::Instant;
+use crate::wire::extended::Request;
+
+/// How long a withdrawal may stay unanswered before the acquire is cancelled instead.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum number of unanswered copies that are tracked per acquire.
+const MAX_COPIES: usize = 4;
+
+impl Acquires {
+    pub(in crate::client) const fn has_resumable_in_flight(&self) -> bool {
+        self.stages.resumable_in_flight > 0
+    }
+
+    pub(in crate::client) fn has_pending_copies(&self) -> bool {
+        !self.stages.pending_copies.is_empty()
+    }
+
+    /// Returns whether a copy is the one that its acquire is waiting on.
+    pub(in crate::client) fn wants_copy(&self, number: u64) -> bool {
+        self.of_copy(number).is_some_and(|acquire| acquire.stage == Stage::CopySent(number))
+    }
+
+    pub(in crate::client) fn copy_frame(&self, now: Instant, number: u64, stamp: u32) -> Option<Request<'_>> {
+        self.of_copy(number)?.copy_frame(now, number, stamp)
+    }
+
+    fn of_copy(&self, number: u64) -> Option<&Acquire> {
+        self.requests.get(self.copies.get(&number)?)
+    }
+
+    /// Assigns a request ID, and sends the first copy.
+    pub(super) fn start_resumable(&mut self, owner: Owner, link: usize, links: &mut Links) {
+        let Some(acquire) = self.requests.get(&owner) else { return };
+        let request = acquire.terms.request().unwrap_or_else(|| self.request_ids.next());
+        self.update(owner, |acquire| {
+            (acquire.copies, acquire.pauses) = (Some(Copies::new(request, None)), 0);
+        });
+        self.send_copy(owner, link, links);
+    }
+
+    /// Stops tracking a copy, and returns it with its acquire.
+    pub(super) fn take_copy(
+        &mut self,
+        number: u64,
+        links: &mut Links,
+    ) -> Option<(Owner, &mut Acquire, SentCopy)> {
+        let owner = self.copies.remove(&number)?;
+        let acquire = self.requests.get_mut(&owner)?;
+        let sent = &mut acquire.copies.as_mut()?.sent;
+        let copy = sent.remove(sent.iter().position(|copy| copy.number == number)?);
+        links.sender(copy.link).forget(Item::Copy(number));
+        Some((owner, acquire, copy))
+    }
+
+    /// Drops the latest copy if none of it was sent.
+    pub(super) fn drop_unsent(&mut self, owner: Owner, links: &mut Links) {
+        if let Some(&copy) =
+            self.requests.get(&owner).and_then(|acquire| acquire.copies.as_ref()?.sent.last())
+            && links.sender(copy.link).sent_at(Item::Copy(copy.number)).is_none()
+            && let Some((_, Acquire { copies: Some(copies), .. }, _)) = self.take_copy(copy.number, links)
+        {
+            copies.unsend(copy);
+        }
+    }
+
+    /// Sends a new copy on `link`, or on the next available connection if `link` cannot carry it.
+    pub(super) fn send_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
+        self.drop_unsent(owner, links);
+        if !links.carries_extended(link) {
+            return self.enter(owner, Stage::Pending);
+        }
+        let Some(Acquire { copies: Some(copies), terms, .. }) = self.requests.get_mut(&owner) else { return };
+        self.resumes += u64::from(copies.is_in_doubt || copies.position.is_some());
+        self.last_copy += 1;
+        let number = self.last_copy;
+        let attempt = if terms.request().is_some() { u16::MAX } else { copies.next_attempt };
+        copies.next_attempt = attempt.saturating_add(1);
+        copies.sent.push(SentCopy { number, link, attempt });
+        if copies.sent.len() > MAX_COPIES {
+            copies.is_in_doubt = true;
+            let oldest = copies.sent[0].number;
+            self.take_copy(oldest, links);
+        }
+        self.copies.insert(number, owner);
+        links.sender(link).enqueue(Item::Copy(number));
+        self.enter(owner, Stage::CopySent(number));
+    }
+
+    pub(super) fn dispatch_copies(&mut self, cx: &mut Context<'_>) {
+        while let Some((&owner, acquire)) =
+            self.stages.pending_copies.first().and_then(|owner| self.requests.get_key_value(owner))
+        {
+            match cx.links.route_extended(cx.now, None) {
+                Route::Link(link) => self.send_copy(owner, link, cx.links),
+                Route::Wait => return,
+                // A base acquire would not find the hold that an earlier copy may have.
+                Route::Unsupported if !acquire.copies.as_ref().is_none_or(Copies::hold_nothing) => {
+                    self.enter(owner, Stage::Pausing { until: cx.now + RECHECK });
+                }
+                Route::Unsupported if acquire.terms.requires_extension() => {
+                    self.fail(owner, AcquireError::Unsupported, cx);
+                }
+                Route::Unsupported => self.update(owner, |acquire| acquire.copies = None),
+            }
+        }
+    }
+
+    /// Resumes the acquires that wait at a node other than the leader (`XA-7`). The old copy stays, because
+    /// the leader hint may be wrong.
+    pub(in crate::client) fn reroute(&mut self, links: &mut Links) {
+        let displaced = self.select(|acquire| {
+            let latest = acquire.copies.as_ref().and_then(|copies| copies.sent.last());
+            matches!(acquire.stage, Stage::CopySent(_))
+                && latest.is_some_and(|copy| links.is_displaced(copy.link))
+        });
+        for owner in displaced {
+            self.drop_unsent(owner, links);
+            self.enter(owner, Stage::Pending);
+        }
+    }
+
+    /// Stops requesting the lock, and makes sure that no copy keeps it. An acquire without copies ends immediately.
+    pub(super) fn give_up(&mut self, owner: Owner, ending: Ending, cx: &mut Context<'_>) {
+        self.drop_unsent(owner, cx.links);
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
+        let is_shared = acquire.is_shared();
+        let Some(copies) = acquire.copies.as_mut().filter(|copies| !copies.hold_nothing()) else {
+            return self.finish(owner, ending, cx);
+        };
+        copies.ending = ending;
+        let timeout = if is_shared {
+            copies.token.into_iter().for_each(|token| cx.calls.withdraw_grant(cx.now, copies.request, token));
+            BACKGROUND_TIMEOUT
+        } else if copies.ending == Ending::Timeout && !copies.is_in_doubt {
+            // The server's own timeout may be up to 1 s away, and a cancel would write to the Raft log.
+            WITHDRAW_TIMEOUT
+        } else {
+            return self.cancel_request(owner, cx);
+        };
+        self.withdraw_copies(owner, cx);
+        self.enter(owner, Stage::Withdrawing { until: cx.now + timeout });
+        self.settle(owner, cx);
+    }
+
+    pub(super) fn withdraw_copies(&self, owner: Owner, cx: &mut Context<'_>) {
+        let Some(Acquire { copies: Some(copies), .. }) = self.requests.get(&owner) else { return };
+        for copy in &copies.sent {
+            cx.calls.withdraw_copy(cx.now, copies.request, copy.number, copy.link, cx.links);
+        }
+    }
+
+    /// Cancels the request ID (`XA-3`). A shared ID is left to the gateway's caller.
+    pub(super) fn cancel_request(&mut self, owner: Owner, cx: &mut Context<'_>) {
+        let Some(acquire @ Acquire { copies: Some(copies), .. }) = self.requests.get(&owner) else { return };
+        if acquire.is_shared() {
+            return self.fail(owner, AcquireError::Indeterminate, cx);
+        }
+        let call =
+            cx.calls.begin(Op::Cancel(copies.request), Origin::Acquire(owner), cx.now + BACKGROUND_TIMEOUT);
+        self.enter(owner, Stage::Cancelling(call));
+    }
+
+    pub(in crate::client) fn handle_cancelled(
+        &mut self,
+        owner: Owner,
+        call: CallId,
+        is_confirmed: bool,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(Acquire { copies: Some(copies), stage, .. }) = self.requests.get(&owner) else { return };
+        if *stage != Stage::Cancelling(call) {
+            return;
+        }
+        self.unconfirmed += u64::from(!is_confirmed);
+        let ending =
+            if is_confirmed { copies.ending.clone() } else { Ending::Fail(AcquireError::Indeterminate) };
+        self.finish(owner, ending, cx);
+    }
+
+    /// Advances an acquire that only waits for the replies to its copies.
+    pub(super) fn settle(&mut self, owner: Owner, cx: &mut Context<'_>) {
+        let Some(acquire @ Acquire { copies: Some(copies), .. }) = self.requests.get(&owner) else { return };
+        let is_answered = copies.sent.is_empty();
+        match acquire.stage {
+            Stage::Withdrawing { .. } | Stage::Cancelling(_) if copies.hold_nothing() => {
+                self.finish(owner, copies.ending.clone(), cx);
+            }
+            Stage::Withdrawing { .. } if copies.is_in_doubt && (is_answered || !acquire.is_shared()) => {
+                self.cancel_request(owner, cx);
+            }
+            Stage::Claimed { .. } if is_answered => self.end(owner, cx),
+            _ => {}
+        }
+    }
+
+    /// Carries out the `ending` of an acquire that has nothing left to clean up.
+    fn finish(&mut self, owner: Owner, ending: Ending, cx: &mut Context<'_>) {
+        let Some(acquire) = self.requests.get(&owner).filter(|acquire| acquire.has_caller()) else {
+            return self.end(owner, cx);
+        };
+        let was_sent = acquire.copies.as_ref().is_some_and(|copies| copies.next_attempt > 0);
+        let error = match ending {
+            // A withdrawal does not finish the ID, so another gateway's copy may still be granted.
+            Ending::Timeout if acquire.is_shared() && was_sent && acquire.pauses == 0 => {
+                AcquireError::Indeterminate
+            }
+            Ending::Timeout => acquire.timeout_error(cx.links),
+            Ending::Fail(error) => error,
+            Ending::Restart => {
+                let position = acquire.copies.as_ref().and_then(|copies| copies.position);
+                let copies = Some(Copies::new(self.request_ids.next(), position));
+                self.forget_copies(owner, cx);
+                let stage = Stage::Pausing { until: cx.now + retry_pause(0) };
+                return self.update(owner, |it| (it.copies, it.stage, it.pauses) = (copies, stage, 0));
+            }
+        };
+        self.report(owner, Caller::Failed(error));
+        self.end(owner, cx);
+    }
+}

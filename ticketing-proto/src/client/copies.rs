@@ -1,0 +1,63 @@
+//! The copies of one resumable acquire (`XA-2`).
+
+use alloc::vec::Vec;
+
+use super::error::AcquireError;
+use crate::id::{Position, RequestId, Token};
+
+#[derive(Debug)]
+pub(super) struct Copies {
+    pub(super) request: RequestId,
+    /// The copies without a final reply, oldest first.
+    pub(super) sent: Vec<SentCopy>,
+    pub(super) next_attempt: u16,
+    pub(super) position: Option<Position>,
+    /// Whether a copy that is not in `sent` may have been granted, or may still be (`XA-4`).
+    pub(super) is_in_doubt: bool,
+    /// The token of the latest grant. Once the acquire is granted, it is the ticket's token.
+    pub(super) token: Option<Token>,
+    /// Why the acquire is withdrawing or cancelling.
+    pub(super) ending: Ending,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SentCopy {
+    pub(super) number: u64,
+    pub(super) link: usize,
+    pub(super) attempt: u16,
+}
+
+/// The action to take once the request ID is known to hold nothing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Ending {
+    Timeout,
+    Fail(AcquireError),
+    /// The caller still wants the lock, so continue with a new request ID.
+    Restart,
+}
+
+impl Copies {
+    pub(super) const fn new(request: RequestId, position: Option<Position>) -> Self {
+        Self {
+            request,
+            sent: Vec::new(),
+            next_attempt: 0,
+            position,
+            is_in_doubt: false,
+            token: None,
+            ending: Ending::Timeout,
+        }
+    }
+
+    /// Returns whether no copy holds the lock or can be granted later (`XA-4`).
+    pub(super) const fn hold_nothing(&self) -> bool {
+        self.sent.is_empty() && !self.is_in_doubt
+    }
+
+    /// Reuses the attempt number of the latest copy, which never left the client.
+    pub(super) fn unsend(&mut self, copy: SentCopy) {
+        if copy.attempt.checked_add(1) == Some(self.next_attempt) {
+            self.next_attempt = copy.attempt;
+        }
+    }
+}

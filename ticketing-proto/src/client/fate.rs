@@ -1,0 +1,36 @@
+//! The ways in which a frame can end without a result.
+
+use crate::wire::extended::{Reason, Reply};
+
+/// The way a frame ended without a result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fate {
+    Unsent,
+    /// The node did not execute it (`XF-2`).
+    Redirected,
+    /// Its connection closed.
+    Lost,
+    /// The node does not know the outcome.
+    Unknown,
+}
+
+impl Fate {
+    pub(super) const fn of(reply: Reply<'_>) -> Option<Self> {
+        match reply {
+            Reply::Moved { .. } | Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
+                Some(Self::Redirected)
+            }
+            Reply::Unknown { .. } => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+
+    pub(super) const fn may_be_executed(self) -> bool {
+        matches!(self, Self::Lost | Self::Unknown)
+    }
+
+    /// Returns whether the connection stays open, so that an immediate retry could spin.
+    pub(super) const fn needs_pause(self) -> bool {
+        matches!(self, Self::Redirected | Self::Unknown)
+    }
+}

@@ -1,0 +1,84 @@
+//! The validated arguments of an acquire, and its grant.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::config::{AcquireOptions, check_grace};
+use super::error::AcquireError;
+use crate::id::{RequestId, Token};
+use crate::key::{Key, KeyRef};
+use crate::label::Label;
+use crate::limits::{Lease, Wait, WorkBudget};
+use crate::time::Instant;
+
+/// A granted lock.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// The lock's key.
+    pub key: Key,
+    /// The fencing token.
+    pub token: Token,
+    /// The time until which the hold is guaranteed, on the broker's clock (`CD-3`).
+    pub valid_until: Instant,
+}
+
+/// The arguments of an acquire, within the protocol's limits.
+#[derive(Clone, Debug)]
+pub(super) struct Terms {
+    pub(super) key: Key,
+    pub(super) wait: Wait,
+    pub(super) lease: Lease,
+    pub(super) budget: Duration,
+    pub(super) grace: Duration,
+    pub(super) extras: Option<Arc<Extras>>,
+}
+
+/// The validated terms that only the extended protocol can express.
+#[derive(Debug)]
+pub(super) struct Extras {
+    /// The keys after the first, in ascending order.
+    pub(super) more_keys: Vec<Key>,
+    pub(super) label: Label,
+    /// The wait in whole seconds, which may exceed the base protocol's limit.
+    pub(super) wait: Duration,
+    pub(super) is_auto_renewed: bool,
+    pub(super) max_hold: Option<Duration>,
+    /// The request ID that a gateway's caller chose.
+    pub(super) request: Option<RequestId>,
+    pub(super) requires_extension: bool,
+}
+
+impl Terms {
+    pub(super) fn new(key: &str, options: AcquireOptions, grace: Duration) -> Result<Self, AcquireError> {
+        let key = KeyRef::for_client(key)?.to_key();
+        let wait = Wait::new(options.wait)?;
+        let lease = Lease::new(options.lease)?;
+        let budget = WorkBudget::new(options.min_work_budget)?.duration();
+        let grace = check_grace(options.response_grace.unwrap_or(grace))?;
+        if budget > lease.duration() {
+            let left = lease.duration();
+            return Err(AcquireError::InsufficientLease { needed: budget, left, granted: None });
+        }
+        Ok(Self { key, wait, lease, budget, grace, extras: None })
+    }
+
+    pub(super) fn requires_extension(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.requires_extension)
+    }
+
+    /// Returns the request ID that a gateway's caller chose.
+    pub(super) fn request(&self) -> Option<RequestId> {
+        self.extras.as_ref()?.request
+    }
+
+    /// Returns the end of the maximum hold time for a ticket issued at `now`.
+    pub(super) fn limit(&self, now: Instant) -> Option<Instant> {
+        Some(now + self.extras.as_ref()?.max_hold?)
+    }
+}
+
+/// Subtracts the clock drift allowance of 1000 ppm (`CD-3`).
+pub(super) fn less_drift(span: Duration) -> Duration {
+    span - span / 1000
+}

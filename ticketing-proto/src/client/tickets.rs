@@ -1,0 +1,351 @@
+//! Owns all tickets: tracks their validity, renews them and reports their loss (`XR-4`, `XR-5`).
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::calls::{Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
+use super::error::{CallError, Loss};
+use super::event::{AcquireId, CallId, Event, TicketId};
+use super::links::Links;
+use super::terms::{Extras, Grant, Terms, less_drift};
+use super::timers::Timers;
+use crate::id::{ConnectionId, Owner, RequestId, Token};
+use crate::key::Key;
+use crate::limits::Lease;
+use crate::time::Instant;
+
+/// The maximum number of automatic renewals in flight. It bounds the retries during an outage, and keeps a
+/// burst of renewals from queueing for so long that it is retried.
+const WINDOW: usize = 2048;
+/// The pause after a server refuses an automatic renewal without ending the hold.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(250);
+/// The number of tickets below which leaked base tickets are not looked for.
+const MIN_SWEEP: usize = 1024;
+
+/// The state that only an extended hold has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Renewal {
+    pub(super) request: RequestId,
+    lease: Lease,
+    is_automatic: bool,
+    /// The end of the maximum hold time.
+    limit: Option<Instant>,
+}
+
+/// Whether the loss of a ticket is reported. An extended ticket is always `Watched`, and is removed when lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Watch {
+    Unwatched,
+    Watched,
+    Lost,
+}
+
+#[derive(Debug)]
+pub(super) struct Ticket {
+    key: Key,
+    /// The terms of a hold that has several keys.
+    set: Option<Arc<Extras>>,
+    pub(super) valid_until: Instant,
+    /// The connection that delivered the grant.
+    pub(super) from: ConnectionId,
+    watch: Watch,
+    /// `None` for a base ticket, which can only expire.
+    pub(super) renewal: Option<Renewal>,
+    /// The renewals in flight.
+    calls: Vec<CallId>,
+    /// Whether one of `calls` is automatic.
+    is_renewing: bool,
+    /// The latest refusal since the last confirmed renewal.
+    refusal: Option<CallError>,
+    timer: Option<Instant>,
+}
+
+impl Ticket {
+    fn has_key(&self, key: &Key) -> bool {
+        self.key == *key || self.set.as_ref().is_some_and(|set| set.more_keys.contains(key))
+    }
+
+    /// Records a refused renewal, and returns the event to emit if the cause is new.
+    fn refuse(&mut self, (token, owner): TicketId, error: CallError) -> Option<Event> {
+        let is_new = self.refusal.replace(error) != Some(error);
+        is_new.then_some(Event::RenewalRefused { ticket: AcquireId(owner), token, error })
+    }
+
+    fn limit(&self) -> Option<Instant> {
+        self.renewal?.limit
+    }
+
+    fn is_at_limit(&self) -> bool {
+        self.limit() == Some(self.valid_until)
+    }
+
+    /// Returns when a third of the lease will have passed, if the hold is to be renewed then.
+    fn renews_at(&self) -> Option<Instant> {
+        let renewal =
+            self.renewal.filter(|it| it.is_automatic && !self.is_renewing && !self.is_at_limit())?;
+        let lease = renewal.lease.duration();
+        Some(Instant::from_origin(
+            self.valid_until.since_origin().saturating_sub(less_drift(lease) - lease / 3),
+        ))
+    }
+
+    /// Returns a renewal that reaches the limit but does not keep the lock much longer.
+    fn op(&self, now: Instant, token: Token, lease: Option<Lease>) -> Option<Op> {
+        let renewal = self.renewal?;
+        let lease = lease.unwrap_or(renewal.lease);
+        let left = renewal.limit.map(|limit| limit.saturating_since(now));
+        let enough = left.and_then(|left| Lease::new(left + left / 998).ok()).unwrap_or(lease);
+        Some(Op::Renew { request: renewal.request, token, lease: lease.min(enough), key: self.key.clone() })
+    }
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Tickets {
+    tickets: BTreeMap<TicketId, Ticket>,
+    /// Tickets that wait for a slot in the window, soonest to expire first.
+    due: BTreeSet<(Instant, TicketId)>,
+    renewing: usize,
+    /// The number of tickets at which to remove the expired ones that have no timer.
+    sweep_at: usize,
+    pub(super) timers: Timers<TicketId>,
+    pub(super) events: VecDeque<Event>,
+    pub(super) lost: u64,
+}
+
+impl Tickets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.tickets.is_empty()
+    }
+
+    /// Returns the tickets with this token, newest first.
+    fn with_token(&self, token: Token) -> impl Iterator<Item = (TicketId, &Ticket)> {
+        let newest = (token, Owner::new(u64::MAX).expect("not 0"));
+        self.tickets.range((token, Owner::FIRST)..=newest).rev().map(|(&id, ticket)| (id, ticket))
+    }
+
+    pub(super) fn find(&self, key: &Key, token: Token) -> Option<(TicketId, &Ticket)> {
+        self.with_token(token).find(|(_, ticket)| ticket.has_key(key))
+    }
+
+    /// Like [`find`](Self::find), for a ticket whose loss will be reported.
+    pub(super) fn find_watched(&self, key: &Key, token: Token) -> Option<&Ticket> {
+        Some(self.find(key, token)?.1).filter(|ticket| ticket.watch == Watch::Watched)
+    }
+
+    /// Returns the key of the newest base ticket with this token.
+    pub(super) fn base_key(&self, token: Token) -> Option<&Key> {
+        self.with_token(token).find(|(_, ticket)| ticket.renewal.is_none()).map(|(_, ticket)| &ticket.key)
+    }
+
+    pub(super) fn is_valid(&self, now: Instant, id: TicketId) -> bool {
+        self.tickets.get(&id).is_some_and(|ticket| now < ticket.valid_until)
+    }
+
+    /// Turns a grant into a ticket, which is renewable if it has a `request` ID. Returns the grant, with its
+    /// validity capped by the maximum hold time.
+    pub(super) fn issue(
+        &mut self,
+        now: Instant,
+        owner: Owner,
+        grant: Grant,
+        from: ConnectionId,
+        request: Option<RequestId>,
+        terms: &Terms,
+    ) -> Grant {
+        if self.tickets.len() >= self.sweep_at.max(MIN_SWEEP) {
+            self.tickets.retain(|_, ticket| ticket.watch == Watch::Watched || ticket.valid_until > now);
+            self.sweep_at = 2 * self.tickets.len();
+        }
+        let is_automatic = terms.extras.as_ref().is_some_and(|extras| extras.is_auto_renewed);
+        let limit = terms.limit(now);
+        let valid_until = limit.map_or(grant.valid_until, |limit| grant.valid_until.min(limit));
+        let ticket = Ticket {
+            key: grant.key.clone(),
+            set: terms.extras.as_ref().filter(|extras| !extras.more_keys.is_empty()).cloned(),
+            valid_until,
+            from,
+            watch: if request.is_some() { Watch::Watched } else { Watch::Unwatched },
+            renewal: request.map(|request| Renewal { request, lease: terms.lease, is_automatic, limit }),
+            calls: Vec::new(),
+            is_renewing: false,
+            refusal: None,
+            timer: None,
+        };
+        self.tickets.insert((grant.token, owner), ticket);
+        if request.is_some() {
+            self.schedule((grant.token, owner), now);
+        }
+        Grant { valid_until, ..grant }
+    }
+
+    /// Starts the expiry timer of a base ticket.
+    pub(super) fn watch(&mut self, now: Instant, key: &Key, token: Token) {
+        if let Some((id, _)) = self.find(key, token)
+            && let Some(ticket) = self.tickets.get_mut(&id).filter(|ticket| ticket.watch == Watch::Unwatched)
+        {
+            ticket.watch = Watch::Watched;
+            self.schedule(id, now);
+        }
+    }
+
+    /// Sets the timer for the next renewal, no sooner than `earliest`, or else for the end of validity.
+    fn schedule(&mut self, id: TicketId, earliest: Instant) {
+        let Some(ticket) = self.tickets.get_mut(&id) else { return };
+        let at = ticket.renews_at().map_or(ticket.valid_until, |at| at.max(earliest).min(ticket.valid_until));
+        self.timers.set(&mut ticket.timer, id, Some(at));
+    }
+
+    /// Forgets a ticket and stops its renewals.
+    fn remove(&mut self, id: TicketId, calls: &mut Calls, links: &mut Links) -> Option<Ticket> {
+        let mut ticket = self.tickets.remove(&id)?;
+        self.due.remove(&(ticket.valid_until, id));
+        self.timers.set(&mut ticket.timer, id, None);
+        ticket.calls.iter().for_each(|&call| calls.end(call, Err(CallError::NotHeld), links));
+        Some(ticket)
+    }
+
+    /// Forgets the ticket for `key` and `token`, and returns it.
+    pub(super) fn end(
+        &mut self,
+        key: &Key,
+        token: Token,
+        calls: &mut Calls,
+        links: &mut Links,
+    ) -> Option<Ticket> {
+        let mut newest = None;
+        while let Some((id, _)) = self.find(key, token) {
+            let ticket = self.remove(id, calls, links);
+            newest = newest.or(ticket);
+        }
+        newest
+    }
+
+    fn lose(&mut self, id: TicketId, reason: Loss, calls: &mut Calls, links: &mut Links) {
+        let Some(ticket) = self.remove(id, calls, links) else { return };
+        self.lost += 1;
+        self.events.push_back(Event::Lost { ticket: AcquireId(id.1), token: id.0, reason });
+        if ticket.renewal.is_none() {
+            // Its release still prefers the connection that granted it (CR-2).
+            self.tickets.insert(id, Ticket { watch: Watch::Lost, ..ticket });
+        }
+    }
+
+    /// Reports the loss of the tickets whose request ID is being cancelled.
+    pub(super) fn cancel(&mut self, request: RequestId, calls: &mut Calls, links: &mut Links) {
+        let matching =
+            self.tickets.iter().filter(|(_, ticket)| ticket.renewal.is_some_and(|it| it.request == request));
+        let ids: Vec<_> = matching.map(|(&id, _)| id).collect();
+        ids.into_iter().for_each(|id| self.lose(id, Loss::NotHeld, calls, links));
+    }
+
+    /// Reports the loss of a ticket whose validity has ended, even if its timer has not fired yet.
+    fn expire(&mut self, now: Instant, id: TicketId, calls: &mut Calls, links: &mut Links) {
+        if let Some(ticket) = self.tickets.get(&id).filter(|ticket| ticket.valid_until <= now) {
+            let reason = if ticket.is_at_limit() { Loss::MaxHold } else { Loss::Expired };
+            self.lose(id, reason, calls, links);
+        }
+    }
+
+    pub(super) fn handle_timeout(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        calls: &mut Calls,
+        links: &mut Links,
+    ) {
+        self.expire(now, id, calls, links);
+        if let Some(ticket) = self.tickets.get_mut(&id).filter(|ticket| ticket.watch == Watch::Watched) {
+            self.due.insert((ticket.valid_until, id));
+            self.timers.set(&mut ticket.timer, id, Some(ticket.valid_until));
+        }
+    }
+
+    /// Starts the automatic renewals that are due and fit in the window.
+    pub(super) fn dispatch(&mut self, now: Instant, calls: &mut Calls) {
+        while self.renewing < WINDOW
+            && let Some((_, id)) = self.due.pop_first()
+        {
+            if let Some(ticket) = self.tickets.get_mut(&id)
+                && let Some(op) = ticket.op(now, id.0, None)
+            {
+                ticket.calls.push(calls.begin(op, Origin::AutoRenewal(id), ticket.valid_until));
+                ticket.is_renewing = true;
+                self.renewing += 1;
+            }
+        }
+    }
+
+    /// Starts a manual renewal.
+    pub(super) fn renew(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        lease: Option<Lease>,
+        calls: &mut Calls,
+        links: &mut Links,
+    ) -> Result<CallId, CallError> {
+        self.tickets.get(&id).and_then(|ticket| ticket.renewal).ok_or(CallError::Unsupported)?;
+        self.expire(now, id, calls, links);
+        let ticket = self.tickets.get_mut(&id).ok_or(CallError::NotHeld)?;
+        let op = ticket.op(now, id.0, lease).ok_or(CallError::Unsupported)?;
+        let call = calls.begin(op, Origin::ManualRenewal(id), now + CALL_TIMEOUT);
+        ticket.calls.push(call);
+        Ok(call)
+    }
+
+    /// Records that no automatic renewal can be sent, because the secret is refused.
+    pub(super) fn note_locked_out(&mut self) {
+        let automatic = self
+            .tickets
+            .iter_mut()
+            .filter(|(_, ticket)| ticket.renewal.is_some_and(|it| it.is_automatic) && !ticket.is_at_limit());
+        self.events.extend(automatic.filter_map(|(&id, ticket)| ticket.refuse(id, CallError::Auth)));
+    }
+
+    /// Frees an automatic renewal's slot in the window.
+    pub(super) fn end_auto_renewal(&mut self, id: TicketId) {
+        self.renewing -= 1;
+        if let Some(ticket) = self.tickets.get_mut(&id) {
+            ticket.is_renewing = false;
+        }
+    }
+
+    /// Applies the result of a renewal, and returns what it means for the ticket.
+    pub(super) fn handle_renewal(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        call: CallId,
+        outcome: Outcome,
+        calls: &mut Calls,
+        links: &mut Links,
+    ) -> Outcome {
+        // The application may already have seen the ticket expire, so a late confirmation cannot revive it.
+        self.expire(now, id, calls, links);
+        if matches!(outcome, Err(CallError::NotHeld)) {
+            self.lose(id, Loss::NotHeld, calls, links);
+        }
+        let ticket = self.tickets.get_mut(&id).ok_or(CallError::NotHeld)?;
+        ticket.calls.retain(|&other| other != call);
+        self.due.remove(&(ticket.valid_until, id));
+        let Ok(Answer::ValidUntil(confirmed)) = outcome else {
+            if let Err(error) = outcome
+                && !matches!(error, CallError::Unconfirmed | CallError::Closed)
+            {
+                self.events.extend(ticket.refuse(id, error));
+            }
+            self.schedule(id, now + REFUSAL_PAUSE);
+            return outcome;
+        };
+        let valid_until =
+            ticket.limit().map_or(confirmed, |limit| confirmed.min(limit)).max(ticket.valid_until);
+        if valid_until > ticket.valid_until {
+            (ticket.valid_until, ticket.refusal) = (valid_until, None);
+            self.events.push_back(Event::Renewed { ticket: AcquireId(id.1), token: id.0, valid_until });
+        }
+        self.schedule(id, now);
+        Ok(Answer::ValidUntil(valid_until))
+    }
+}
