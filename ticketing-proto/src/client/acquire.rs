@@ -20,6 +20,8 @@ use crate::wire::{self, extended};
 const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait for the connection to the leader to be established (`CC-2`).
 const LONGEST_WAIT_FOR_LEADER: Duration = Duration::from_millis(250);
+/// The shortest interval between two checks of the leader timeout.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Acquire {
@@ -34,6 +36,10 @@ pub(super) struct Acquire {
     /// The number of consecutive retries that reached no serving node.
     pub(super) pauses: u32,
     pub(super) timer: Option<Instant>,
+    /// The time of the call, or the latest time at which a leader was known to have the acquire.
+    confirmed_at: Instant,
+    /// When to check the leader timeout next, if the acquire has one.
+    pub(super) check_at: Option<Instant>,
     /// The session count at the call, if no connection was usable then.
     sessions_before: Option<u64>,
     has_waited_for_leader: bool,
@@ -60,6 +66,10 @@ pub(super) enum Stage {
     },
     /// Waiting for the reply to the copy with this number.
     CopySent(u64),
+    /// Abandoned by a gateway's caller. Its waiter or grant is kept for a retry, but no copy is sent.
+    Lingering {
+        until: Instant,
+    },
     /// Waiting for the final replies to the withdrawn copies.
     Withdrawing {
         until: Instant,
@@ -116,6 +126,8 @@ impl Acquire {
         let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
         Self {
             deadline: now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait },
+            confirmed_at: now,
+            check_at: terms.leader_timeout().map(|timeout| now + timeout / 2),
             terms,
             stage: Stage::Done,
             caller: Caller::Waiting,
@@ -147,7 +159,36 @@ impl Acquire {
         self.deadline + self.terms.grace
     }
 
+    /// Returns whether the leader timeout has expired.
+    pub(super) fn is_cut_off(&self, now: Instant) -> bool {
+        self.terms.leader_timeout().is_some_and(|timeout| self.confirmed_at + timeout <= now)
+    }
+
+    /// Records that a leader had the acquire at `at`. An expired leader timeout stays expired: input that is read
+    /// after a pause of this process may be arbitrarily old.
+    pub(super) fn confirm(&mut self, now: Instant, at: Instant) {
+        if !self.is_cut_off(now) {
+            self.confirmed_at = self.confirmed_at.max(at);
+        }
+    }
+
+    /// Counts any reply on the connection of a waiting copy as a confirmation, and schedules the next check.
+    pub(super) fn check_leader(&mut self, now: Instant, links: &mut Links) {
+        let Some(timeout) = self.terms.leader_timeout() else { return };
+        let queued = self.copies.iter().flat_map(|copies| &copies.sent).filter(|copy| copy.is_queued);
+        if let Some(at) = queued.filter_map(|copy| links.probe(copy.link).last_input).max() {
+            self.confirm(now, at);
+        }
+        let next = (self.confirmed_at + timeout / 2).max(now + MIN_CHECK_INTERVAL);
+        self.check_at = Some(next.min(self.confirmed_at + timeout));
+    }
+
     pub(super) fn wakes_at(&self) -> Option<Instant> {
+        let check_at = self.check_at.filter(|_| self.stage.is_active());
+        self.stage_ends_at().into_iter().chain(check_at).min()
+    }
+
+    fn stage_ends_at(&self) -> Option<Instant> {
         let answer_by = self.has_caller().then(|| self.answer_by());
         match self.stage {
             // Other gateways may have copies too. Only the server's own timeout finishes the ID for them (XA-4).
@@ -160,7 +201,7 @@ impl Acquire {
             Stage::AwaitingLeader { until } | Stage::Pausing { until } => Some(until.min(self.deadline)),
             Stage::Withdrawing { until } => Some(answer_by.map_or(until, |at| at.min(until))),
             Stage::Cancelling(_) => answer_by,
-            Stage::Claimed { until } => Some(until),
+            Stage::Lingering { until } | Stage::Claimed { until } => Some(until),
             Stage::Done => None,
         }
     }
@@ -186,11 +227,8 @@ impl Acquire {
     /// Returns the remaining wait in seconds (`CA-2`), or `None` if the acquire must no longer be sent.
     fn wait_to_send(&self, now: Instant) -> Option<u64> {
         let left = whole_secs_up(self.deadline.saturating_since(now));
-        (self.has_caller() && !self.is_late(now)).then_some(if self.terms.wait == Wait::NONE {
-            0
-        } else {
-            left
-        })
+        (self.has_caller() && !self.is_late(now) && !self.is_cut_off(now))
+            .then_some(if self.terms.wait == Wait::NONE { 0 } else { left })
     }
 
     pub(super) fn base_frame(&self, now: Instant, owner: Owner) -> Option<wire::Request<'_>> {

@@ -23,6 +23,7 @@ use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::time::Instant;
 
+mod gateway;
 mod once;
 mod replies;
 mod resume;
@@ -293,6 +294,10 @@ impl Acquires {
     pub(super) fn handle_timeout(&mut self, owner: Owner, cx: &mut Context<'_>) -> Option<usize> {
         let acquire = self.requests.get(&owner)?;
         match acquire.stage {
+            stage if stage.is_active() && acquire.check_at.is_some_and(|at| at <= cx.now) => {
+                self.check_leader(owner, cx);
+            }
+            Stage::Lingering { .. } => self.give_up(owner, Ending::Fail(AcquireError::Closed), cx),
             Stage::SentOnce { link } => return self.handle_overdue(owner, link, cx).then_some(link),
             Stage::AwaitingLeader { .. } | Stage::Pausing { .. } if !acquire.is_late(cx.now) => {
                 self.enter(owner, Stage::Pending);

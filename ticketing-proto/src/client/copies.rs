@@ -16,6 +16,8 @@ pub(super) struct Copies {
     pub(super) is_in_doubt: bool,
     /// The token of the latest grant. Once the acquire is granted, it is the ticket's token.
     pub(super) token: Option<Token>,
+    /// Whether the copy that received the latest grant had been waiting.
+    pub(super) is_granted_from_queue: bool,
     /// Why the acquire is withdrawing or cancelling.
     pub(super) ending: Ending,
 }
@@ -25,6 +27,8 @@ pub(super) struct SentCopy {
     pub(super) number: u64,
     pub(super) link: usize,
     pub(super) attempt: u16,
+    /// Whether the server has reported the copy as waiting.
+    pub(super) is_queued: bool,
 }
 
 /// The action to take once the request ID is known to hold nothing.
@@ -45,6 +49,7 @@ impl Copies {
             position,
             is_in_doubt: false,
             token: None,
+            is_granted_from_queue: false,
             ending: Ending::Timeout,
         }
     }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::config::AcquireOptions;
 use super::error::AcquireError;
 use super::terms::{Extras, Terms};
-use crate::id::RequestId;
+use crate::id::{Position, RequestId};
 use crate::key::{KeyRef, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
@@ -40,6 +40,8 @@ pub struct LockOptions {
     pub(super) fails_if_full: bool,
     max_hold: Option<Duration>,
     request: Option<RequestId>,
+    position: Option<Position>,
+    leader_timeout: Option<Duration>,
 }
 
 impl From<AcquireOptions> for LockOptions {
@@ -61,6 +63,8 @@ impl LockOptions {
             fails_if_full: false,
             max_hold: None,
             request: None,
+            position: None,
+            leader_timeout: None,
         }
     }
 
@@ -131,6 +135,22 @@ impl LockOptions {
         Self { request: Some(request), ..self.renewable() }
     }
 
+    /// Rejoins the queue at the [position](super::Broker::position) of an earlier acquire (`XA-7`). Requires the
+    /// extension.
+    pub fn position(self, position: Position) -> Self {
+        Self { position: Some(position), ..self.renewable() }
+    }
+
+    /// Fails with [`AcquireError::Indeterminate`] once no leader has had the acquire in its queue for this long.
+    /// Requires the extension.
+    ///
+    /// The client sends no copy after that time, even if its own process was paused. A gateway needs this bound,
+    /// because the cluster eventually forgets that a request ID was cancelled through another gateway (`XA-4`). A
+    /// silent connection is only checked every 2 s (`XF-4`), so use at least 5 s.
+    pub fn leader_timeout(self, timeout: Duration) -> Self {
+        Self { leader_timeout: Some(timeout), ..self.renewable() }
+    }
+
     /// Returns the options that the base protocol shares.
     #[must_use]
     pub const fn acquire_options(&self) -> AcquireOptions {
@@ -170,6 +190,8 @@ impl LockOptions {
             is_auto_renewed: self.is_auto_renewed,
             max_hold: self.max_hold,
             request: self.request,
+            position: self.position,
+            leader_timeout: self.leader_timeout,
             requires_extension: self.requires_extension || self.requires_label || !rest.is_empty(),
         };
         terms.extras = Some(extras.into());

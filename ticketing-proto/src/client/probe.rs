@@ -28,6 +28,8 @@ pub(super) struct Probe {
     frame: Frame,
     is_extended: bool,
     last_output: Option<Instant>,
+    /// When the last extended reply arrived.
+    pub(super) last_input: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::config::{AcquireOptions, check_grace};
 use super::error::AcquireError;
-use crate::id::{RequestId, Token};
+use crate::id::{Position, RequestId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::limits::{Lease, Wait, WorkBudget};
@@ -46,6 +46,8 @@ pub(super) struct Extras {
     pub(super) max_hold: Option<Duration>,
     /// The request ID that a gateway's caller chose.
     pub(super) request: Option<RequestId>,
+    pub(super) position: Option<Position>,
+    pub(super) leader_timeout: Option<Duration>,
     pub(super) requires_extension: bool,
 }
 
@@ -70,6 +72,14 @@ impl Terms {
     /// Returns the request ID that a gateway's caller chose.
     pub(super) fn request(&self) -> Option<RequestId> {
         self.extras.as_ref()?.request
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.extras.as_ref()?.position
+    }
+
+    pub(super) fn leader_timeout(&self) -> Option<Duration> {
+        self.extras.as_ref()?.leader_timeout
     }
 
     /// Returns the end of the maximum hold time for a ticket issued at `now`.

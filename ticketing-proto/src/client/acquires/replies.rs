@@ -31,11 +31,14 @@ impl Acquires {
             return Ok(());
         }
         acquire.pauses = 0;
+        if matches!(reply, Reply::Queued { .. } | Reply::Acquired { .. }) {
+            acquire.confirm(cx.now, sent_at);
+        }
         match reply {
             Reply::Queued { position, .. } => {
-                if let Some(copies) = &mut acquire.copies
-                    && (acquire.stage == Stage::CopySent(number) || copies.position.is_none())
-                {
+                let Some(copies) = &mut acquire.copies else { return Ok(()) };
+                copies.sent.iter_mut().for_each(|copy| copy.is_queued |= copy.number == number);
+                if acquire.stage == Stage::CopySent(number) || copies.position.is_none() {
                     copies.position = Some(position);
                 }
             }
@@ -58,6 +61,9 @@ impl Acquires {
     }
 
     pub(in crate::client) fn handle_copy_fate(&mut self, number: u64, fate: Fate, cx: &mut Context<'_>) {
+        if let Some(&owner) = self.copies.get(&number) {
+            self.update(owner, |acquire| acquire.check_leader(cx.now, cx.links));
+        }
         let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
         let Some(copies) = &mut acquire.copies else { return };
         copies.is_in_doubt |= fate.may_be_executed();
@@ -79,7 +85,14 @@ impl Acquires {
         }
         let ending = match error {
             AcquireError::Finished if !acquire.is_shared() => Ending::Restart,
-            AcquireError::Finished | AcquireError::Superseded => {
+            // These results hold for every copy of a shared ID, including those that were lost (XA-4).
+            AcquireError::Finished
+            | AcquireError::Superseded
+            | AcquireError::Timeout { .. }
+            | AcquireError::Busy
+            | AcquireError::StorageFailed
+                if acquire.is_shared() =>
+            {
                 self.report(owner, Caller::Failed(error.clone()));
                 Ending::Fail(error)
             }
@@ -110,6 +123,8 @@ impl Acquires {
             let is_the_ticket = stage.is_granted() && copies.token == Some(token);
             if is_the_ticket {
                 // Another copy found the ticket's own hold (XA-5).
+            } else if matches!(stage, Stage::Lingering { .. }) && copies.token.is_none() {
+                copies.token = Some(token);
             } else if is_shared {
                 cx.calls.withdraw_grant(cx.now, copies.request, token);
             } else if stage.is_granted() {
@@ -119,7 +134,7 @@ impl Acquires {
             }
             return self.settle(owner, cx);
         }
-        copies.token = Some(token);
+        (copies.token, copies.is_granted_from_queue) = (Some(token), copy.is_queued);
         if is_late {
             self.unwanted_count += 1;
             return self.give_up(owner, Ending::Timeout, cx);

@@ -46,9 +46,8 @@ impl Acquires {
     pub(super) fn start_resumable(&mut self, owner: Owner, link: usize, links: &mut Links) {
         let Some(acquire) = self.requests.get(&owner) else { return };
         let request = acquire.terms.request().unwrap_or_else(|| self.request_ids.next());
-        self.update(owner, |acquire| {
-            (acquire.copies, acquire.pauses) = (Some(Copies::new(request, None)), 0);
-        });
+        let copies = Some(Copies::new(request, acquire.terms.position()));
+        self.update(owner, |acquire| (acquire.copies, acquire.pauses) = (copies, 0));
         self.send_copy(owner, link, links);
     }
 
@@ -89,7 +88,7 @@ impl Acquires {
         let number = self.last_copy;
         let attempt = if terms.request().is_some() { u16::MAX } else { copies.next_attempt };
         copies.next_attempt = attempt.saturating_add(1);
-        copies.sent.push(SentCopy { number, link, attempt });
+        copies.sent.push(SentCopy { number, link, attempt, is_queued: false });
         if copies.sent.len() > MAX_COPIES {
             copies.is_in_doubt = true;
             let oldest = copies.sent[0].number;
@@ -203,6 +202,7 @@ impl Acquires {
                 self.cancel_request(owner, cx);
             }
             Stage::Claimed { .. } if is_answered => self.end(owner, cx),
+            Stage::Lingering { .. } if is_answered && copies.token.is_none() => self.end(owner, cx),
             _ => {}
         }
     }
@@ -212,13 +212,14 @@ impl Acquires {
         let Some(acquire) = self.requests.get(&owner).filter(|acquire| acquire.has_caller()) else {
             return self.end(owner, cx);
         };
-        let was_sent = acquire.copies.as_ref().is_some_and(|copies| copies.next_attempt > 0);
         let error = match ending {
-            // A withdrawal does not finish the ID, so another gateway's copy may still be granted.
-            Ending::Timeout if acquire.is_shared() && was_sent && acquire.pauses == 0 => {
-                AcquireError::Indeterminate
-            }
-            Ending::Timeout => acquire.timeout_error(cx.links),
+            Ending::Timeout => match acquire.timeout_error(cx.links) {
+                // No server has finished the ID, so another gateway's copy may hold the lock or get it later.
+                AcquireError::Timeout { unreached: None } if acquire.is_shared() => {
+                    AcquireError::Indeterminate
+                }
+                error => error,
+            },
             Ending::Fail(error) => error,
             Ending::Restart => {
                 let position = acquire.copies.as_ref().and_then(|copies| copies.position);

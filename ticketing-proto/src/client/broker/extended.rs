@@ -10,7 +10,7 @@ use crate::client::request_ids::RequestIds;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
 };
-use crate::id::{RequestId, Token};
+use crate::id::{Position, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
 use crate::time::Instant;
@@ -63,6 +63,31 @@ impl Broker {
             return Err(AcquireError::Unsupported);
         }
         self.admit(now, terms, options.fails_if_full)
+    }
+
+    /// Returns the queue position of a pending acquire, once a server has reported it (`XA-7`).
+    #[must_use]
+    pub fn position(&self, id: AcquireId) -> Option<Position> {
+        self.machines.acquires.position(id)
+    }
+
+    /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the acquire found
+    /// the keys free, or found its own hold (`XA-2`).
+    #[must_use]
+    pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
+        self.machines.acquires.is_granted_from_queue(id)
+    }
+
+    /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same
+    /// [request ID](LockOptions::request_id). Its waiter or unclaimed grant is withdrawn only after `delay`, unless a
+    /// repeat has taken it over (`XA-5`). No further copy is sent.
+    ///
+    /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
+    pub fn cancel_after(&mut self, now: Instant, id: AcquireId, delay: Duration) {
+        let now = self.advance(now);
+        let (acquires, mut cx) = self.machines.acquires(now);
+        acquires.linger(id, now + delay, &mut cx);
+        self.machines.dispatch(now);
     }
 
     /// Returns the secret request ID of a ticket, or `None` if the ticket is a base ticket or has ended.

@@ -11,6 +11,7 @@ use crate::wire::extended::{Reason, Reply};
 impl Machines {
     pub(super) fn handle_extended_reply(&mut self, now: Instant, link: usize, reply: Reply<'_>) {
         self.links.probe(link).cancel();
+        self.links.probe(link).last_input = Some(now);
         match self.deliver(now, link, reply) {
             Ok(()) => self.links.accept(link),
             Err(failure) => self.end_session(now, link, failure),

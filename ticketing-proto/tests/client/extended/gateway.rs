@@ -101,3 +101,89 @@ fn calls_by_request_id_survive_a_reconnect() {
     assert_eq!(rig.broker.claim_ping(ping), Some(Ok(millis(40))));
     assert_eq!(rig.broker.claim_ping(ping), None);
 }
+
+fn bounded() -> LockOptions {
+    options(200).request_id(request()).leader_timeout(secs(8))
+}
+
+#[test]
+fn a_timeout_that_no_server_saw_is_not_definite() {
+    let (mut rig, _) = Rig::standalone();
+    let id = rig.broker.acquire_with(rig.now, &["k"], &shared()).expect("valid options");
+    rig.broker.handle_timeout(rig.now + secs(60));
+    assert_eq!(rig.broker.claim(rig.now, id), Some(Err(AcquireError::Indeterminate)));
+}
+
+#[test]
+fn the_servers_timeout_is_definite_after_a_lost_copy() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, _) = rig.lock_on(a, &bounded());
+    rig.reset(a);
+    rig.pass(secs(2));
+    let b = rig.offer(rig.newest(0));
+    let copy = rig.only(b, 'A');
+    rig.answer(b, Reply::TimedOut { id: copy.id });
+    assert_eq!(rig.error(id), TIMEOUT);
+}
+
+#[test]
+fn a_waiter_outlasts_its_leader_timeout_only_while_the_leader_answers() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &bounded());
+    rig.answer(a, queued(&copy, 5));
+    assert_eq!((rig.serve(a, secs(100), |_| None), rig.claim(id)), (vec![], None));
+    rig.pass(secs(5));
+    assert_eq!(rig.claim(id), None);
+    rig.pass(secs(3));
+    assert_eq!(rig.error(id), AcquireError::Indeterminate);
+}
+
+#[test]
+fn an_acquire_without_a_connection_fails_at_its_leader_timeout() {
+    let mut rig = Rig::extended(&["a:1"]);
+    let id = rig.lock(&bounded());
+    rig.pass(millis(7999));
+    assert_eq!(rig.claim(id), None);
+    rig.pass(millis(1));
+    assert_eq!(rig.error(id), AcquireError::Indeterminate);
+}
+
+#[test]
+fn a_paused_gateway_sends_no_further_copy() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &bounded());
+    rig.answer(a, queued(&copy, 5));
+    rig.pause(secs(100));
+    rig.answer(a, Reply::Stale { id: copy.id, stamp: 1 });
+    assert!(rig.serve(a, secs(1), |_| None).is_empty());
+    assert_eq!(rig.error(id), AcquireError::Indeterminate);
+}
+
+#[test]
+fn a_delayed_cancel_keeps_the_waiter_and_its_grant_until_the_delay_ends() {
+    for is_granted in [false, true] {
+        let (mut rig, a) = Rig::standalone();
+        let (id, copy) = rig.lock_on(a, &bounded());
+        rig.answer(a, queued(&copy, 5));
+        rig.broker.cancel_after(rig.now, id, secs(3));
+        if is_granted {
+            rig.answer(a, acquired(&copy, 7));
+        }
+        assert_eq!(rig.serve(a, millis(2999), |_| None), []);
+        rig.pass(millis(1));
+        let frame = rig.only(a, 'W');
+        assert_eq!((frame.token == 7, frame.acquire == copy.id), (is_granted, !is_granted));
+    }
+}
+
+#[test]
+fn a_delayed_cancel_stops_resending_and_a_new_acquire_presents_the_position() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &bounded());
+    rig.answer(a, queued(&copy, 5));
+    let position = rig.broker.position(id).expect("the copy is queued");
+    rig.broker.cancel_after(rig.now, id, secs(3));
+    rig.answer(a, Reply::Stale { id: copy.id, stamp: 1 });
+    assert_eq!((rig.frames(a), rig.broker.outstanding()), (vec![], 0));
+    assert_eq!(rig.lock_on(a, &bounded().position(position)).1.position, Some(position));
+}

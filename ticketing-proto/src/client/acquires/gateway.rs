@@ -1,0 +1,45 @@
+//! The rules for acquires that a gateway makes for its callers, who can repeat them through other gateways.
+
+use super::{Acquires, Context};
+use crate::client::acquire::{Caller, Stage};
+use crate::client::copies::Ending;
+use crate::client::error::AcquireError;
+use crate::client::event::AcquireId;
+use crate::id::{Owner, Position};
+use crate::time::Instant;
+
+impl Acquires {
+    pub(in crate::client) fn position(&self, id: AcquireId) -> Option<Position> {
+        self.requests.get(&id.0)?.copies.as_ref()?.position
+    }
+
+    pub(in crate::client) fn is_granted_from_queue(&self, id: AcquireId) -> bool {
+        let granted = self.requests.get(&id.0).filter(|acquire| acquire.stage == Stage::Granted);
+        granted.and_then(|acquire| acquire.copies.as_ref()).is_some_and(|copies| copies.is_granted_from_queue)
+    }
+
+    /// Abandons an acquire, but leaves its waiter or grant on the server until `until`.
+    ///
+    /// No further copy is sent, because it would replace the copy that the caller's retry has queued.
+    pub(in crate::client) fn linger(&mut self, id: AcquireId, until: Instant, cx: &mut Context<'_>) {
+        let has_capacity = self.stages.in_flight <= self.max_in_flight / 2;
+        let can_linger = self.requests.get(&id.0).is_some_and(|acquire| {
+            acquire.is_shared() && matches!(acquire.stage, Stage::CopySent(_) | Stage::Granted)
+        });
+        if !(has_capacity && can_linger) {
+            return self.cancel(id, cx);
+        }
+        self.drop_unsent(id.0, cx.links);
+        self.update(id.0, |it| (it.caller, it.stage) = (Caller::Gone, Stage::Lingering { until }));
+        self.settle(id.0, cx);
+    }
+
+    /// Gives up an acquire whose leader timeout has expired, or schedules the next check.
+    pub(super) fn check_leader(&mut self, owner: Owner, cx: &mut Context<'_>) {
+        self.update(owner, |acquire| acquire.check_leader(cx.now, cx.links));
+        if self.requests.get(&owner).is_some_and(|acquire| acquire.is_cut_off(cx.now)) {
+            self.report(owner, Caller::Failed(AcquireError::Indeterminate));
+            self.give_up(owner, Ending::Fail(AcquireError::Indeterminate), cx);
+        }
+    }
+}
