@@ -22,6 +22,7 @@ mod outgoing;
 mod reload;
 mod shared;
 mod ticket;
+mod transport;
 mod warnings;
 mod watch;
 
@@ -49,7 +50,18 @@ pub mod internal {
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
     pub use super::shared::Shared;
+    pub use super::transport::{Connecting, Connector, Transport};
     pub use super::{start, start_extended};
+    use crate::runtime::Runtime;
+
+    /// Returns the task that drives `shared` over the connections of `connector`, until the client is closed.
+    pub fn drive<R: Runtime, C: Connector>(
+        shared: Arc<Shared>,
+        addresses: Vec<Box<str>>,
+        connector: C,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        super::driver::Driver::<R, C>::new(shared, addresses, connector).run()
+    }
 
     /// Creates the first handle of the client whose driver uses `shared`.
     #[must_use]

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use super::transport::{Connecting, Connector, Tcp};
 use crate::names::{CONNECT_TIMEOUT, MAX_LOOKUPS, Turn, Turns};
 use crate::runtime::{Runtime, Stream as _, Threads, within};
 use crate::socket;
 
 /// The addresses of a name, under way.
 pub(super) type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
-/// A connection that is being made.
-pub(super) type Connecting<R> =
-    Pin<Box<dyn Future<Output = io::Result<(<R as Runtime>::Stream, Turn)>> + Send>>;
 /// Looks the addresses of a `host:port` up.
 pub(super) type Resolver = Arc<dyn Fn(&str) -> Lookup + Send + Sync>;
 
@@ -37,15 +36,26 @@ pub(super) fn blocking_resolver(
     })
 }
 
+/// Resolves addresses, and connects to them over TCP.
+pub(super) struct TcpConnector<R>(pub(super) Resolver, pub(super) PhantomData<fn() -> R>);
+
+impl<R: Runtime> Connector for TcpConnector<R> {
+    type Transport = Tcp<R::Stream>;
+
+    fn connect(&self, address: &str, turns: &Turns) -> Connecting<Self::Transport> {
+        Box::pin(connect::<R>(self.0(address), turns.clone()))
+    }
+}
+
 /// Connects to the first address that can be reached.
-pub(super) async fn connect<R: Runtime>(lookup: Lookup, turns: Turns) -> io::Result<(R::Stream, Turn)> {
+async fn connect<R: Runtime>(lookup: Lookup, turns: Turns) -> io::Result<(Tcp<R::Stream>, Option<Turn>)> {
     let mut addresses = lookup.await?;
     turns.put_in_turn(&mut addresses);
     let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no addresses");
     for address in addresses {
         let turn = turns.begin(address);
         match within::<R, _>(CONNECT_TIMEOUT, connect_to::<R>(address)).await {
-            Some(Ok(stream)) => return Ok((stream, turn.reached())),
+            Some(Ok(stream)) => return Ok((Tcp(stream), Some(turn.reached()))),
             Some(Err(refusal)) => error = refusal,
             None => error = io::ErrorKind::TimedOut.into(),
         }

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::mem;
-use std::net::Shutdown;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -12,24 +11,23 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
-use super::connect::{Connecting, Resolver, connect};
 use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
 use super::shared::Shared;
+use super::transport::{Connecting, Connector, Transport};
 use crate::clock;
 use crate::names::Turn;
-use crate::runtime::{Alarm, Runtime, Stream as _, yield_now};
-use crate::socket::{read_now, reset_at_close};
+use crate::runtime::{Alarm, Runtime, yield_now};
 
 const READ_BUFFER: usize = 4096;
 
 /// Carries bytes, events and the time between the sockets and the broker, until the client is closed.
 ///
 /// The time is the client's clock, whoever woke the task.
-pub(super) struct Driver<R: Runtime> {
+pub(super) struct Driver<R: Runtime, C: Connector> {
     shared: Arc<Shared>,
     addresses: Addresses,
-    resolver: Resolver,
-    peers: Vec<Peer<R>>,
+    connector: C,
+    peers: Vec<Peer<C::Transport>>,
     events: Vec<Event>,
     input: Box<[u8; READ_BUFFER]>,
     output: Vec<u8>,
@@ -40,34 +38,34 @@ pub(super) struct Driver<R: Runtime> {
 }
 
 /// One connection of the broker's.
-struct Peer<R: Runtime> {
+struct Peer<T> {
     id: ConnectionId,
     address: usize,
-    state: State<R>,
+    state: State<T>,
     /// Once it is made.
     turn: Option<Turn>,
 }
 
-enum State<R: Runtime> {
-    Connecting(Connecting<R>),
-    Open(Open<R>),
+enum State<T> {
+    Connecting(Connecting<T>),
+    Open(Open<T>),
     /// The broker knows that it is over, and will say so.
     Over,
 }
 
-struct Open<R: Runtime> {
-    stream: R::Stream,
+struct Open<T> {
+    stream: T,
     outgoing: Outgoing,
 }
 
-impl<R: Runtime> Driver<R> {
+impl<R: Runtime, C: Connector> Driver<R, C> {
     /// # Panics
     /// Where the runtime has no timers.
-    pub(super) fn new(shared: Arc<Shared>, addresses: Vec<Box<str>>, resolver: Resolver) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, addresses: Vec<Box<str>>, connector: C) -> Self {
         Self {
             shared,
             addresses: Addresses::new(addresses),
-            resolver,
+            connector,
             peers: Vec::new(),
             events: Vec::new(),
             input: Box::new([0; READ_BUFFER]),
@@ -122,15 +120,15 @@ impl<R: Runtime> Driver<R> {
         has_input
     }
 
-    fn connected(&mut self, at: usize, outcome: io::Result<(R::Stream, Turn)>) {
+    fn connected(&mut self, at: usize, outcome: io::Result<(C::Transport, Option<Turn>)>) {
         let Peer { id, address, .. } = self.peers[at];
         match outcome {
             Ok((stream, turn)) => {
-                if turn.greeting_deadline().is_none() {
+                if turn.as_ref().and_then(Turn::greeting_deadline).is_none() {
                     self.addresses.connected(address, &self.shared);
                 }
                 self.peers[at].state = State::Open(Open { stream, outgoing: Outgoing::default() });
-                self.peers[at].turn = Some(turn);
+                self.peers[at].turn = turn;
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
             Err(error) => {
@@ -156,9 +154,8 @@ impl<R: Runtime> Driver<R> {
         for at in 0..self.peers.len() {
             for _ in 0..READS_PER_TURN {
                 let State::Open(open) = &mut self.peers[at].state else { break };
-                let Some(outcome) = read_now(open.stream.socket(), &mut self.input[..]).transpose() else {
-                    break;
-                };
+                let cx = &mut Context::from_waker(&self.waker);
+                let Poll::Ready(outcome) = open.stream.read_now(cx, &mut self.input[..]) else { break };
                 self.has_read(at, &outcome);
             }
         }
@@ -228,7 +225,8 @@ impl<R: Runtime> Driver<R> {
                 }
                 return next_timeout.into_iter().chain(self.greeting_deadline()).min();
             }
-            open(&mut self.peers).for_each(|(_, stream)| stream.write(&self.output));
+            let cx = &mut Context::from_waker(&self.waker);
+            open(&mut self.peers).for_each(|(_, stream)| stream.write(cx, &self.output));
             round += 1;
         }
     }
@@ -250,15 +248,13 @@ impl<R: Runtime> Driver<R> {
         for event in events.drain(..) {
             match event {
                 Event::Connect { connection, address } => {
-                    let lookup = (self.resolver)(self.addresses.text(address));
-                    let connecting = connect::<R>(lookup, self.addresses.turns(address).clone());
-                    let state = State::Connecting(Box::pin(connecting));
+                    let (text, turns) = (self.addresses.text(address), self.addresses.turns(address));
+                    let state = State::Connecting(self.connector.connect(text, turns));
                     self.peers.push(Peer { id: connection, address, state, turn: None });
                 }
                 Event::ShutdownWrite { connection } => {
                     if let Some((_, open)) = open(&mut self.peers).find(|&(id, _)| id == connection) {
-                        // A connection that can't be shut down any more is over, and reading will show it.
-                        let _ = open.stream.socket().shutdown(Shutdown::Write);
+                        open.stream.shut_down(&mut Context::from_waker(&self.waker));
                     }
                 }
                 Event::Disconnect { connection, failure, was_useful, wants_reset } => {
@@ -267,15 +263,16 @@ impl<R: Runtime> Driver<R> {
                     if let State::Open(open) = &peer.state
                         && wants_reset
                     {
-                        // Where it can't be reset any more it is over.
-                        let _ = reset_at_close(open.stream.socket());
+                        open.stream.reset_at_close();
                     }
                     if let Some(turn) = peer.turn {
                         turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
-                    self.shared.log_disconnect(self.addresses.text(peer.address), failure);
+                    if C::LOGS_FAILURES {
+                        self.shared.log_disconnect(self.addresses.text(peer.address), failure);
+                    }
                 }
                 Event::SecretRefused => self.shared.reload_secret(),
                 Event::RenewalRefused { error, .. } => self.shared.log_refused_renewal(error),
@@ -287,7 +284,7 @@ impl<R: Runtime> Driver<R> {
     }
 }
 
-impl<R: Runtime> Drop for Driver<R> {
+impl<R: Runtime, C: Connector> Drop for Driver<R, C> {
     /// Also when the runtime ends, or after a panic: nobody is to wait for this task then.
     fn drop(&mut self) {
         if !self.is_over && self.shared.has_last_turn() {
@@ -298,22 +295,22 @@ impl<R: Runtime> Drop for Driver<R> {
     }
 }
 
-impl<R: Runtime> Open<R> {
-    fn write(&mut self, output: &[u8]) {
+impl<T: Transport> Open<T> {
+    fn write(&mut self, cx: &mut Context<'_>, output: &[u8]) {
         if let Some(offered) = self.outgoing.offered(output) {
-            self.outgoing.wrote(self.stream.try_write(offered));
+            self.outgoing.wrote(self.stream.try_write(cx, offered));
         }
     }
 }
 
-impl<R: Runtime> Connections for Vec<Peer<R>> {
+impl<T> Connections for Vec<Peer<T>> {
     fn visit(&mut self, mut visit: impl FnMut(ConnectionId, &mut Outgoing)) {
         open(self).for_each(|(id, open)| visit(id, &mut open.outgoing));
     }
 }
 
 /// The connections that are made.
-fn open<R: Runtime>(peers: &mut [Peer<R>]) -> impl Iterator<Item = (ConnectionId, &mut Open<R>)> {
+fn open<T>(peers: &mut [Peer<T>]) -> impl Iterator<Item = (ConnectionId, &mut Open<T>)> {
     peers.iter_mut().filter_map(|peer| match &mut peer.state {
         State::Connecting(_) | State::Over => None,
         State::Open(open) => Some((peer.id, open)),

@@ -20,7 +20,7 @@ use ticketing_proto::wire::auth::Secret;
 
 use super::addresses::split_addresses;
 use super::call::Call;
-use super::connect::{Resolver, blocking_resolver};
+use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
@@ -347,7 +347,8 @@ impl<R: Runtime> ClientBuilder<R> {
             shared.set_secret_loader(loader);
         }
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
-        R::spawn(Driver::<R>::new(Arc::clone(&shared), self.addresses, resolver).run());
+        let connector = TcpConnector::<R>(resolver, PhantomData);
+        R::spawn(Driver::<R, _>::new(Arc::clone(&shared), self.addresses, connector).run());
         Ok(Client::new(shared))
     }
 }

@@ -77,6 +77,16 @@ pub(super) enum Wait {
 
 impl Wait {
     const READY: RangeInclusive<Self> = Self::Ready(0)..=Self::Ready(u64::MAX);
+
+    /// Returns the wait that `event` ends, if the event announces the result of a request.
+    const fn ended_by(event: Event) -> Option<Self> {
+        match event {
+            Event::AcquireEnded(id) => Some(Self::Acquire(id)),
+            Event::ReleaseEnded(id) => Some(Self::Release(id)),
+            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => Some(Self::Call(id)),
+            _ => None,
+        }
+    }
 }
 
 impl Shared {
@@ -270,6 +280,32 @@ impl Shared {
         })
     }
 
+    /// Polls a request whose completion the broker announces with `event`. `claim` returns its result once there is
+    /// one.
+    ///
+    /// # Panics
+    /// Panics if `event` does not announce the result of a request.
+    pub fn poll_request<R>(
+        &self,
+        cx: &Context<'_>,
+        event: Event,
+        claim: impl FnOnce(&mut Broker, Instant) -> Option<R>,
+    ) -> Poll<R> {
+        self.poll(cx, Wait::ended_by(event).expect("the event completes a request"), |state, now| {
+            let outcome = claim(&mut state.broker, now);
+            let is_driver_wanted = outcome.is_some();
+            (outcome, is_driver_wanted)
+        })
+    }
+
+    /// Ends a [`poll_request`](Self::poll_request) that has no result. `abandon` must give the request up.
+    pub fn abandon_request(&self, event: Event, abandon: impl FnOnce(&mut Broker, Instant)) {
+        let _waker = self.section(|state, now| {
+            abandon(&mut state.broker, now);
+            (Wait::ended_by(event).and_then(|wait| state.waiting.remove(&wait)), true)
+        });
+    }
+
     /// Returns the loss of a ticket, or `None` if the ticket no longer exists.
     pub(super) fn poll_loss(&self, cx: &Context<'_>, ticket: TicketId, number: u64) -> Poll<Option<Loss>> {
         self.poll(cx, Wait::Loss(ticket, number), |state, now| {
@@ -410,12 +446,11 @@ impl State {
         }
         let mut is_anybody_ready = self.is_closed;
         while let Some(event) = self.broker.poll_event() {
+            if let Some(wait) = Wait::ended_by(event) {
+                woken.extend(self.waiting.remove(&wait));
+                continue;
+            }
             match event {
-                Event::AcquireEnded(id) => woken.extend(self.waiting.remove(&Wait::Acquire(id))),
-                Event::ReleaseEnded(id) => woken.extend(self.waiting.remove(&Wait::Release(id))),
-                Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => {
-                    woken.extend(self.waiting.remove(&Wait::Call(id)));
-                }
                 Event::Renewed { ticket, token, valid_until } => {
                     self.leases.extend(now, (token, ticket), valid_until);
                 }
