@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use ticketing_host::input::parse_duration;
-use ticketing_proto::id::{RequestId, Token};
+use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef, MAX_KEYS};
 use ticketing_proto::label::MAX_LABEL_LEN;
 use ticketing_proto::limits::Lease;
@@ -118,6 +118,21 @@ pub(crate) fn wait(value: &Value) -> Result<Duration, String> {
 pub(crate) fn lease(value: &Value) -> Result<Lease, String> {
     let lease = whole_seconds(value).and_then(|lease| Lease::new(lease).ok());
     Ok(lease.ok_or(r#"must be from 1 to 250 seconds, such as 30 or "30s""#)?)
+}
+
+pub(crate) fn poll(value: &Value) -> Result<Duration, String> {
+    Ok(wait(value)
+        .ok()
+        .filter(|poll| !poll.is_zero())
+        .ok_or("must be a number of seconds from 1 to 65535")?)
+}
+
+pub(crate) fn position(value: &Value) -> Result<Position, String> {
+    let digits = value.as_str().filter(|text| text.len() == 32 && !text.starts_with('+'));
+    let position = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
+    Ok(Position::from_bytes(
+        position.ok_or("must be the `position` of a `still_waiting` response")?.to_be_bytes(),
+    ))
 }
 
 pub(crate) fn label(value: &Value) -> Result<String, String> {

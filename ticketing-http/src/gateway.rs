@@ -86,7 +86,6 @@ impl Gateway {
         self.state.is_stopping.send_replace(true);
         let drained = async {
             self.state.connections.drained().await;
-            self.state.retained.drained().await;
             self.state.pool.close().await;
         };
         if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {

@@ -12,12 +12,14 @@
 mod access;
 mod backend;
 mod connection;
+mod exchange;
 mod fields;
 mod gateway;
 mod limits;
 mod locks;
 mod metrics;
 mod problem;
+mod request;
 mod routes;
 mod state;
 mod upstream;
@@ -27,3 +29,11 @@ pub use backend::{Backend, Connecting, Transport};
 pub use gateway::Gateway;
 pub use limits::BACKEND_CONNECTIONS;
 pub use ticketing_host::server::{RejectedBy, Rejection};
+
+/// The sans-IO request handling, for the cluster simulation. It is not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::exchange::Exchange;
+    pub use crate::problem::Problem;
+    pub use crate::request::{Operation, Request};
+}

@@ -13,6 +13,13 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long an interrupted acquire keeps its queue position or grant for a retry.
 pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(3);
+/// How soon after its arrival a polled acquire must be granted for the caller to count as present.
+pub(crate) const PROMPT_GRANT: Duration = Duration::from_secs(1);
+/// How long an acquire stays pending without an answer from a leader. It outlasts an election, and is far shorter
+/// than the cluster's memory of finished request ids (`XA-4`).
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long an acquire waits past its deadline for the leader's result (`CA-12`).
+pub(crate) const RESPONSE_GRACE: Duration = Duration::from_secs(3);
 /// The maximum duration of a graceful shutdown.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The maximum number of credentials with requests in flight.

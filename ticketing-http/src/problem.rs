@@ -6,10 +6,10 @@ use http_body_util::Full;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use ticketing_host::server::RejectedBy;
 use ticketing_proto::client::{AcquireError, CallError, ReleaseError};
-use ticketing_proto::id::RequestId;
+use ticketing_proto::id::{Position, RequestId};
 
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
 
@@ -63,6 +63,7 @@ codes! {
     RequestFinished = "request_finished", CONFLICT;
     RequestMismatch = "request_mismatch", CONFLICT;
     Superseded = "superseded", CONFLICT;
+    StillWaiting = "still_waiting", CONFLICT;
     BodyTooLarge = "body_too_large", PAYLOAD_TOO_LARGE;
     Busy = "busy", TOO_MANY_REQUESTS;
     Unsupported = "unsupported", NOT_IMPLEMENTED;
@@ -72,13 +73,14 @@ codes! {
 
 /// A failed request. `detail` never contains a request id or a bearer token.
 #[derive(Debug)]
-pub(crate) struct Problem {
+pub struct Problem {
     pub(crate) code: Code,
     /// Who denied access, if the code is `Unauthorized` or `Forbidden`.
     pub(crate) rejected_by: RejectedBy,
     detail: String,
     is_definite: bool,
-    field: Option<String>,
+    /// Further members of the body.
+    members: Map<String, Value>,
     /// The id under which to repeat or cancel an acquire whose outcome is unknown.
     request_id: Option<RequestId>,
 }
@@ -87,13 +89,33 @@ impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
         // `Unavailable` is never definite, even if nothing was forwarded: the caller's HTTP stack may have
         // sent an earlier copy of the request without reporting it.
-        let is_definite = !matches!(code, Code::Unavailable | Code::Superseded);
+        let is_definite = !matches!(code, Code::Unavailable | Code::Superseded | Code::StillWaiting);
         let rejected_by = RejectedBy::Leader;
-        Self { code, rejected_by, detail: detail.to_string(), is_definite, field: None, request_id: None }
+        Self {
+            code,
+            rejected_by,
+            detail: detail.to_string(),
+            is_definite,
+            members: Map::new(),
+            request_id: None,
+        }
     }
 
     pub(crate) fn of_field(code: Code, field: &str, reason: impl Display) -> Self {
-        Self { field: Some(field.to_owned()), ..Self::new(code, format_args!("`{field}`: {reason}")) }
+        Self::new(code, format_args!("`{field}`: {reason}")).with("field", field)
+    }
+
+    fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.members.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Ends a long poll, with `wait` seconds left.
+    pub(crate) fn still_waiting(wait: u64, position: Option<Position>) -> Self {
+        let detail = "the acquire is still pending; repeat it now with this `wait` and `position`";
+        let problem = Self::new(Code::StillWaiting, detail).with("wait", wait);
+        let Some(position) = position else { return problem };
+        problem.with("position", format!("{:032x}", u128::from_be_bytes(position.to_bytes())))
     }
 
     pub(crate) fn unavailable(cause: impl Display) -> Self {
@@ -140,7 +162,9 @@ impl Problem {
         Self { is_definite: false, ..self }
     }
 
-    pub(crate) fn into_response(self) -> Response {
+    /// Returns the response body.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
         let status = self.code.status();
         let mut body = json!({
             "title": status.canonical_reason(),
@@ -149,13 +173,18 @@ impl Problem {
             "detail": self.detail,
             "definite": self.is_definite,
         });
-        if let Some(field) = self.field {
-            body["field"] = field.into();
+        for (name, value) in &self.members {
+            body[name] = value.clone();
         }
         if let Some(request_id) = self.request_id {
             body["request_id"] = request_id.expose_uuid().into();
         }
-        let mut response = response("application/problem+json", format!("{body}\n"));
+        body
+    }
+
+    pub(crate) fn into_response(self) -> Response {
+        let status = self.code.status();
+        let mut response = response("application/problem+json", format!("{}\n", self.to_json()));
         *response.status_mut() = status;
         let headers = response.headers_mut();
         if self.code == Code::Unauthorized {
@@ -239,8 +268,6 @@ impl From<ReleaseError> for Problem {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     #[test]

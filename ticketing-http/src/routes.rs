@@ -17,6 +17,7 @@ use tracing::debug;
 use crate::limits::{BODY_LEN, READ_TIMEOUT};
 use crate::locks::Call;
 use crate::problem::{Code, Problem, Response, response};
+use crate::request::Operation;
 use crate::state::State;
 
 const JSON: &str = "application/json";
@@ -26,14 +27,6 @@ enum Route {
     Lock(Operation),
     OpenApi,
     Ready,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Operation {
-    Acquire,
-    Renew,
-    Release,
-    Cancel,
 }
 
 impl Route {
@@ -152,12 +145,7 @@ async fn execute(
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
     slot.set_busy();
-    let reply = match operation {
-        Operation::Acquire => call.acquire(body).await,
-        Operation::Renew => call.renew(&body).await,
-        Operation::Release => call.release(&body).await,
-        Operation::Cancel => call.cancel(&body).await,
-    }?;
+    let reply = call.execute(operation, body).await?;
     Ok(response(JSON, format!("{reply}\n")))
 }
 

@@ -18,22 +18,19 @@ pub(crate) struct State {
     pub(crate) connections: ConnectionSlots,
     /// Acquires with a wait. They cannot use every connection, or holders could neither renew nor release.
     pub(crate) waiting: Slots,
-    /// Interrupted acquires that are kept for a retry.
-    pub(crate) retained: Slots,
     pub(crate) metrics: Metrics,
 }
 
 impl State {
     pub(crate) fn new(backend: Arc<dyn Backend>, access: Access, max_connections: u32) -> Self {
         Self {
-            // The limit covers live acquires, retained ones, and those whose withdrawal is in flight.
-            pool: Pool::new(Arc::clone(&backend), (max_connections as usize).saturating_mul(3)),
+            // Interrupted acquires are kept for a repeat only below half of this limit.
+            pool: Pool::new(Arc::clone(&backend), (max_connections as usize).saturating_mul(4)),
             backend,
             access: watch::Sender::new(access),
             is_stopping: watch::Sender::new(false),
             connections: ConnectionSlots::new(max_connections as usize),
             waiting: Slots::new((max_connections - max_connections.div_ceil(10)).max(1)),
-            retained: Slots::new(max_connections),
             metrics: Metrics::default(),
         }
     }

@@ -1,8 +1,8 @@
 //! The clients through which the gateway reaches the leader: one for each credential in use.
 
 mod client;
-mod driver;
 mod pool;
+mod stream;
 
-pub(crate) use client::{Client, Pending};
+pub(crate) use client::Client;
 pub(crate) use pool::Pool;

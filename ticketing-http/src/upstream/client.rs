@@ -1,128 +1,109 @@
-//! Async calls on a broker.
+//! Runs exchanges on a broker that the host's client driver connects to the leader.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
 
+use serde_json::Value;
+use ticketing_host::client::internal::{Shared, drive, start_extended};
 use ticketing_host::clock;
-use ticketing_proto::client::{
-    AcquireError, Broker, BrokerConfig, CallError, Cancelled, Grant, LockOptions, ReleaseError, Released,
-};
-use ticketing_proto::id::{RequestId, Token};
-use ticketing_proto::key::Key;
-use ticketing_proto::limits::Lease;
+use ticketing_proto::client::{BrokerConfig, Event};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_tokio::runtime::Tokio;
+use tokio::time::sleep;
 
-use super::driver::{Driver, Id, Shared};
+use super::stream::BackendConnector;
 use crate::backend::Backend;
+use crate::exchange::Exchange;
+use crate::metrics::Counter;
+use crate::problem::Problem;
+use crate::request::Request;
 
 /// The broker's only address. It is never resolved: the backend picks the destination.
 const LEADER: &str = "leader.invalid:1";
-/// How long an acquire waits past its deadline for the leader's verdict (`CA-12`).
-const RESPONSE_GRACE: Duration = Duration::from_secs(3);
 
 /// A client with one credential. Dropping it closes its connections gracefully.
 pub(crate) struct Client(Arc<Shared>);
 
 impl Client {
+    /// Returns the client, and the task that drives it.
     pub(super) fn new(
         backend: Arc<dyn Backend>,
         secret: Secret,
         max_in_flight: usize,
-    ) -> io::Result<(Self, Driver)> {
-        let defaults = BrokerConfig::new([LEADER], getrandom::u64()?);
-        let config = BrokerConfig { secret, max_in_flight, response_grace: RESPONSE_GRACE, ..defaults };
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed)?;
-        let broker = Broker::with_extension(clock::now(), config, seed).map_err(io::Error::other)?;
-        let shared = Arc::new(Shared::new(broker));
-        Ok((Self(Arc::clone(&shared)), Driver::new(shared, backend)))
+    ) -> io::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
+        let config = BrokerConfig { secret, max_in_flight, ..BrokerConfig::new([LEADER], 0) };
+        let shared = start_extended(config).map_err(io::Error::other)?;
+        let driver = drive::<Tokio, _>(Arc::clone(&shared), vec![LEADER.into()], BackendConnector(backend));
+        Ok((Self(shared), driver))
     }
 
-    /// Starts an acquire, and returns its guard and a future for its result.
-    ///
-    /// A grant stays in the broker until the future returns it, so dropping the guard before then withdraws
-    /// the waiter or the grant (`XA-5`).
-    pub(crate) fn acquire(
-        self: Arc<Self>,
-        keys: &[Key],
-        options: &LockOptions,
-    ) -> Result<(Pending, impl Future<Output = Result<Grant, AcquireError>> + use<>), AcquireError> {
-        let keys: Vec<_> = keys.iter().map(Key::as_str).collect();
-        let id = self.0.call(|broker, now| broker.acquire_with(now, &keys, options))?;
-        let claim = move |broker: &mut Broker| {
-            let now = clock::now();
-            let result = broker.claim(now, id)?;
-            if let Ok(grant) = &result {
-                broker.detach(now, &grant.key, grant.token);
-            }
-            Some(result)
-        };
-        let pending = Pending { client: Arc::clone(&self), id: Id::Acquire(id) };
-        Ok((pending, async move { self.claimed(Id::Acquire(id), claim).await }))
-    }
-
-    pub(crate) async fn renew(
-        self: Arc<Self>,
-        key: &Key,
-        token: Token,
-        request_id: RequestId,
-        lease: Lease,
-    ) -> Result<Instant, CallError> {
-        let id = self.0.call(|broker, now| broker.renew_by_id(now, key, token, request_id, lease.duration()));
-        self.complete(Id::Call(id), |broker| broker.claim_renew(id)).await
-    }
-
-    pub(crate) async fn release(self: Arc<Self>, key: &Key, token: Token) -> Result<Released, ReleaseError> {
-        let id = self.0.call(|broker, now| broker.release(now, key, token));
-        self.complete(Id::Release(id), |broker| broker.claim_release(id)).await
-    }
-
-    pub(crate) async fn cancel(self: Arc<Self>, request_id: RequestId) -> Result<Cancelled, CallError> {
-        let id = self.0.call(|broker, now| broker.cancel_by_id(now, request_id));
-        self.complete(Id::Call(id), |broker| broker.claim_cancel(id)).await
-    }
-
-    async fn complete<T>(self: Arc<Self>, id: Id, claim: impl Fn(&mut Broker) -> Option<T>) -> T {
-        let pending = Pending { client: self, id };
-        pending.client.claimed(id, claim).await
-    }
-
-    async fn claimed<T>(&self, id: Id, claim: impl Fn(&mut Broker) -> Option<T>) -> T {
-        poll_fn(|cx| {
-            let mut inner = self.0.lock();
-            if let Some(result) = claim(&mut inner.broker) {
-                return Poll::Ready(result);
-            }
-            inner.callers.insert(id, cx.waker().clone());
-            Poll::Pending
-        })
-        .await
+    /// Starts a request. `interruptions` counts it if it is dropped before its response.
+    pub(crate) fn start<'a>(
+        &'a self,
+        request: &Request,
+        received: Instant,
+        interruptions: Option<&'a Counter>,
+    ) -> Result<Pending<'a>, Problem> {
+        let exchange = self.0.call(|broker, now| Exchange::start(now, broker, request, received))?;
+        Ok(Pending { shared: &self.0, exchange, is_complete: false, interruptions })
     }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.0.call(Broker::close);
+        self.0.close();
     }
 }
 
-/// Abandons a request when dropped, unless its result was claimed.
-pub(crate) struct Pending {
-    client: Arc<Client>,
-    id: Id,
+/// An exchange that is abandoned when dropped, unless it has completed.
+pub(crate) struct Pending<'a> {
+    shared: &'a Shared,
+    exchange: Exchange,
+    is_complete: bool,
+    interruptions: Option<&'a Counter>,
 }
 
-impl Drop for Pending {
+impl Pending<'_> {
+    pub(crate) async fn response(&mut self) -> Result<Value, Problem> {
+        let Self { shared, exchange, .. } = &*self;
+        let event = exchange.awaited_event();
+        let response = loop {
+            let poll_ends = async {
+                match exchange.poll_timeout() {
+                    Some(at) => sleep(at.saturating_since(clock::now())).await,
+                    None => pending().await,
+                }
+            };
+            let polled =
+                poll_fn(|cx| shared.poll_request(cx, event, |broker, now| exchange.poll(now, broker)));
+            tokio::select! {
+                biased;
+                response = polled => break response,
+                () = poll_ends => {}
+            }
+        };
+        self.is_complete = true;
+        response
+    }
+
+    /// Withdraws an acquire immediately, without time for a repeat.
+    pub(crate) fn withdraw(mut self) {
+        if let event @ Event::AcquireEnded(id) = self.exchange.awaited_event() {
+            self.shared.abandon_request(event, |broker, now| broker.cancel(now, id));
+            self.is_complete = true;
+        }
+    }
+}
+
+impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        self.client.0.lock().callers.remove(&self.id);
-        self.client.0.call(|broker, now| match self.id {
-            Id::Acquire(id) => broker.cancel(now, id),
-            Id::Release(id) => broker.forget_release(now, id),
-            Id::Call(id) => broker.forget_call(now, id),
-        });
+        if !self.is_complete {
+            self.interruptions.into_iter().for_each(Counter::increment);
+            let exchange = &self.exchange;
+            self.shared
+                .abandon_request(exchange.awaited_event(), |broker, now| exchange.abandon(now, broker));
+        }
     }
 }

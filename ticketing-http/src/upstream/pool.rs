@@ -45,7 +45,7 @@ impl Pool {
         let (client, driver) = Client::new(Arc::clone(&self.backend), secret.clone(), self.max_in_flight)
             .map_err(Problem::unavailable)?;
         while drivers.try_join_next().is_some() {}
-        drivers.spawn(driver.run());
+        drivers.spawn(driver);
         Ok(Arc::clone(by_secret.entry(secret.expose().into()).or_insert(Arc::new(client))))
     }
 

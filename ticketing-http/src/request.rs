@@ -1,0 +1,148 @@
+//! Parses the body of a lock operation.
+
+use std::slice;
+use std::time::Duration;
+
+use ticketing_proto::client::LockOptions;
+use ticketing_proto::id::{RequestId, Token};
+use ticketing_proto::key::Key;
+use ticketing_proto::limits::Lease;
+
+use crate::fields::{self, Fields};
+use crate::limits::{LEADER_TIMEOUT, RESPONSE_GRACE};
+use crate::problem::{Code, Problem};
+
+/// A lock operation of the API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Operation {
+    /// `POST /v1/acquire`
+    Acquire,
+    /// `POST /v1/renew`
+    Renew,
+    /// `POST /v1/release`
+    Release,
+    /// `POST /v1/cancel`
+    Cancel,
+}
+
+/// A validated request.
+#[derive(Debug)]
+pub struct Request(pub(crate) Kind);
+
+#[derive(Debug)]
+pub(crate) enum Kind {
+    Acquire { keys: Vec<Key>, options: Box<LockOptions>, terms: AcquireTerms },
+    Renew { key: Key, token: Token, request_id: RequestId, lease: Lease },
+    Release { key: Key, token: Token },
+    Cancel(RequestId),
+}
+
+/// The fields of an acquire that its response depends on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AcquireTerms {
+    pub(crate) request_id: RequestId,
+    /// Whether the caller chose the request id, and can therefore repeat the request.
+    pub(crate) may_repeat: bool,
+    pub(crate) wait: Duration,
+    pub(crate) poll: Option<Duration>,
+}
+
+impl Request {
+    /// Parses a JSON body. `random` supplies the request id of an acquire that has none.
+    ///
+    /// # Errors
+    /// Returns the response for an invalid body, or the error of `random`.
+    pub fn parse(
+        operation: Operation,
+        body: &[u8],
+        random: impl FnOnce() -> Result<[u8; 16], Problem>,
+    ) -> Result<Self, Problem> {
+        Ok(Self(match operation {
+            Operation::Acquire => parse_acquire(body, random)?,
+            Operation::Renew => {
+                let given = Fields::parse(body, &["key", "keys", "token", "request_id", "lease"])?;
+                Kind::Renew {
+                    key: given.key_set()?.swap_remove(0),
+                    token: given.required("token", fields::token)?,
+                    request_id: given.required("request_id", fields::request_id)?,
+                    lease: given.optional("lease", fields::lease)?.unwrap_or_default(),
+                }
+            }
+            Operation::Release => {
+                let given = Fields::parse(body, &["key", "keys", "token", "request_id"])?;
+                // The token identifies the hold. The id is accepted so that one body can serve renewal and release.
+                given.optional("request_id", fields::request_id)?;
+                Kind::Release {
+                    key: given.key_set()?.swap_remove(0),
+                    token: given.required("token", fields::token)?,
+                }
+            }
+            Operation::Cancel => Kind::Cancel(
+                Fields::parse(body, &["request_id"])?.required("request_id", fields::request_id)?,
+            ),
+        }))
+    }
+
+    /// Returns the keys to authorize. The leader checks the other keys of a hold, and those of a cancelled request.
+    pub(crate) fn keys(&self) -> &[Key] {
+        match &self.0 {
+            Kind::Acquire { keys, .. } => keys,
+            Kind::Renew { key, .. } | Kind::Release { key, .. } => slice::from_ref(key),
+            Kind::Cancel(_) => &[],
+        }
+    }
+
+    /// Returns whether the request can stay pending for more than a few seconds.
+    pub(crate) const fn may_wait(&self) -> bool {
+        matches!(&self.0, Kind::Acquire { terms, .. } if !terms.wait.is_zero())
+    }
+
+    /// Completes an error that ends the request before the leader has answered.
+    pub(crate) fn interrupted(&self, problem: Problem) -> Problem {
+        match &self.0 {
+            Kind::Acquire { terms, .. } => problem.with_request_id(terms.request_id),
+            _ => problem,
+        }
+    }
+}
+
+fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>) -> Result<Kind, Problem> {
+    let given =
+        Fields::parse(body, &["key", "keys", "wait", "lease", "label", "request_id", "poll", "position"])?;
+    let keys = given.key_set()?;
+    let chosen_id = given.optional("request_id", fields::request_id)?;
+    let terms = AcquireTerms {
+        request_id: chosen_id.map_or_else(|| random().map(uuid), Ok)?,
+        may_repeat: chosen_id.is_some(),
+        wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
+        poll: given.optional("poll", fields::poll)?,
+    };
+    if terms.poll.is_some() && !terms.may_repeat {
+        return Err(Problem::of_field(
+            Code::InvalidField,
+            "request_id",
+            "this field is required with `poll`",
+        ));
+    }
+    let mut options = LockOptions::new(Duration::ZERO)
+        .wait(terms.wait)
+        .lease(given.optional("lease", fields::lease)?.unwrap_or_default().duration())
+        .label(given.optional("label", fields::label)?.unwrap_or_default())
+        .request_id(terms.request_id)
+        .response_grace(RESPONSE_GRACE)
+        .leader_timeout(LEADER_TIMEOUT)
+        .long_wait()
+        .unless_full();
+    if let Some(position) = given.optional("position", fields::position)? {
+        options = options.position(position);
+    }
+    Ok(Kind::Acquire { keys, options: Box::new(options), terms })
+}
+
+/// Turns random bytes into a version 4 UUID.
+fn uuid(mut bytes: [u8; 16]) -> RequestId {
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    RequestId::from_bytes(bytes).expect("the version bits are not 0")
+}
