@@ -1,7 +1,8 @@
-//! What an entry costs on three nodes of one process, which speak over loopback: with the log in memory and on disk,
-//! with one entry under way and with two; and how long it takes until another node leads when the leader has stopped.
+//! Measures commit latency and throughput on three nodes in one process, connected over loopback. It covers
+//! logs in memory and on disk, with one and two entries in flight, and also measures the failover time.
 //!
-//! `cargo bench -p ticketing-cluster` prints medians. Entries have one command, or as many as a busy server's.
+//! `cargo bench -p ticketing-cluster` prints medians. Entries are either minimal or as large as a busy
+//! server's.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
@@ -73,7 +74,7 @@ async fn start_one(cluster: &ClusterConfig, id: u64, storage: Storage) -> Node {
     let first_token = Token::new(1).expect("not 0");
     let mut config = NodeConfig::new(cluster.clone(), id, storage, first_token);
     if config.storage == Storage::Memory {
-        // All nodes make their snapshots at once here, on the same cores.
+        // All nodes build their snapshots at the same time, on the same cores.
         config.cluster.election_timeout = Duration::from_secs(5);
     }
     Node::start(config).await.expect("it starts")
@@ -90,7 +91,7 @@ async fn leader(nodes: &[Node]) -> (usize, Leadership) {
     }
 }
 
-/// Half of an entry's commands grant, and the others release what they granted, so that nothing is left.
+/// Returns an entry of grants, each followed by its release, so that the state does not grow.
 fn entry(commands: usize, last_given: &mut u64) -> Vec<u8> {
     let mut written = Vec::new();
     for name in (0..commands.div_ceil(2)).map(|number| format!("some-key-{number}")) {
@@ -102,7 +103,7 @@ fn entry(commands: usize, last_given: &mut u64) -> Vec<u8> {
     written
 }
 
-/// Whether the node has led all the time.
+/// Runs one round. Returns `false` if the node lost leadership during it.
 async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usize, under_way: usize) -> bool {
     let mut last_given = node.inspect(|holds, _| holds.last_given());
     let (start, mut times, mut proposals) = (Instant::now(), Vec::new(), VecDeque::new());
@@ -127,7 +128,7 @@ async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usiz
     true
 }
 
-/// What entries cost beside a million holds: without a snapshot, and while one of them is made.
+/// Measures commit latency with a million holds, both normally and while a snapshot is being built.
 async fn beside_a_snapshot(nodes: &[Node]) {
     let (leader, leadership) = leader(nodes).await;
     let node = &nodes[leader];
@@ -139,7 +140,7 @@ async fn beside_a_snapshot(nodes: &[Node]) {
     for is_due in [false, true] {
         let latest = node.status().snapshot;
         if is_due {
-            // The key is held, so these do nothing but fill the log.
+            // The key is held, so these grants only fill the log.
             let filling: Vec<u8> = (0..200_000).flat_map(|_| grant("held-0")).collect();
             for _ in 0..25 {
                 propose(filling.clone()).await;
@@ -160,7 +161,7 @@ async fn beside_a_snapshot(nodes: &[Node]) {
     }
 }
 
-/// A grant of one key.
+/// Encodes a grant of one key.
 fn grant(name: &str) -> Vec<u8> {
     let keys = Keys::one(KeyRef::new(name.as_bytes()).expect("a key"));
     let mut written = Vec::new();

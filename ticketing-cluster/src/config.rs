@@ -1,4 +1,4 @@
-//! What a node is told at its start: the cluster's file, and what is of this node alone.
+//! Node configuration: the shared cluster file and each node's own settings.
 
 mod seconds;
 
@@ -27,9 +27,9 @@ use crate::peer::{PeerTls, PeerTlsError};
 
 /// Each extra secret can cost one more connection attempt.
 const MAX_EXTRA_SECRETS: usize = 3;
-/// The greatest length of a cluster's name in bytes.
+/// The maximum length of a cluster name in bytes.
 const MAX_NAME: usize = 64;
-/// In seconds.
+/// The valid election timeouts, in seconds.
 const ELECTION_TIMEOUT: RangeInclusive<f64> = 0.5..=60.0;
 
 /// The cluster configuration, usually read from a file that is the same on all nodes.
@@ -69,8 +69,8 @@ pub struct ClusterConfig {
     pub unencrypted_network: bool,
     /// The files that `security` was loaded from, so that the caller can check them.
     pub security_files: SecurityFiles,
-    /// Up to three more valid peer secrets, for [rotation](crate::NodeHandle::reload_secrets). A node accepts all of
-    /// them, and tries them in order if a peer rejects the secret in `security`.
+    /// Up to three more valid peer secrets, for [rotation](crate::NodeHandle::reload_secrets). A node accepts
+    /// all of them, and tries them in order if a peer rejects the secret in `security`.
     pub extra_secrets: Vec<Secret>,
     /// The files that `extra_secrets` were loaded from.
     pub extra_secret_files: Vec<PathBuf>,
@@ -155,7 +155,7 @@ struct File {
     secret_file: Option<PathBuf>,
     #[serde(default)]
     extra_secret_files: Vec<PathBuf>,
-    /// Without TLS, peers beyond this host are refused unless this says that their network is safe.
+    /// Allows non-loopback peers without TLS.
     #[serde(default)]
     unencrypted_network: bool,
     tls: Option<TlsFiles>,
@@ -207,7 +207,7 @@ impl ClusterConfig {
     /// Fails if a file is unreadable or malformed, or a setting is invalid.
     pub fn parse(text: &str, directory: &Path) -> Result<Self, ClusterConfigError> {
         let file: File = toml::from_str(text).map_err(|error| {
-            // Without the line itself: it may have a secret that is there by mistake.
+            // Do not quote the line: it may contain a misplaced secret.
             let line = error.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
             let why = with_lookalike_hint(error.message(), text.lines().nth(line - 1).unwrap_or_default());
             ClusterConfigError::Syntax(format!("line {line}: {why}"))
@@ -368,7 +368,7 @@ pub struct NodeConfig {
     pub store: Option<Arc<dyn Store>>,
 }
 
-/// Where a node keeps its log and its snapshots.
+/// The storage for a node's log and snapshots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Storage {
@@ -389,7 +389,8 @@ impl NodeConfig {
     ) -> Self {
         Self {
             proposal_timeout: cluster.election_timeout.saturating_mul(2).max(Duration::from_secs(2)),
-            // Where the file names no other node, it is found by those alone who miss their leader.
+            // If the file lists no other node, an existing cluster may not contact this one until an election
+            // starts.
             founding_delay: match cluster.nodes.len() {
                 0 | 1 => cluster.election_timeout.saturating_mul(2).max(Duration::from_secs(2)),
                 _ => Duration::from_secs(2),

@@ -1,4 +1,4 @@
-//! A node and the server in front of it.
+//! Connects a Raft node to its client-facing server.
 
 mod linger;
 mod window;
@@ -18,15 +18,15 @@ use crate::frontend::Frontend;
 use crate::node::{Handover, Handovers, Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role};
 use crate::order::MembersError;
 
-/// So many entries a leader has committed at most before it hands over.
+/// The maximum number of entries that a leader proposes after it has begun a leadership transfer.
 const LAST_ENTRIES: u32 = 8;
 
-/// So many bytes of commands are proposed at once. A node carries them out in one go, in which it says nothing to others:
-/// when very many leases end together that would take too long.
+/// The maximum size of one proposal in bytes. A node applies a proposal without yielding, so a larger one, as
+/// when many leases expire together, would delay its messages to peers.
 const PART_LEN: usize = 64 << 10;
 const _: () = assert!(PART_LEN <= MAX_ENTRY);
 
-/// What becomes of a part of an entry, and whether it is the entry's last one.
+/// Resolves to the outcome of one part of an entry, and whether that part is the last.
 type Part = Pin<Box<dyn Future<Output = (Proposal, bool)> + Send>>;
 
 /// Keeps the server's role in sync with the Raft node.
@@ -68,7 +68,7 @@ async fn follow_role(
     leaves: impl Future<Output = ()>,
 ) -> Result<(), String> {
     let mut leaves = std::pin::pin!(leaves);
-    // Where nobody else drives, a leader hands over also if it is to leave at once.
+    // The bias makes a leader transfer leadership even if `leaves` has already resolved.
     let mut handovers = tokio::select! {
         biased;
         handovers = node.handovers() => handovers,
@@ -79,10 +79,11 @@ async fn follow_role(
         let now = role.borrow_and_update().clone();
         match now {
             Role::Leading { leadership } => {
-                // With a million holds that takes its time, in which nobody may wait who keeps the lead.
+                // Copying a million holds is slow, and must not block the tasks that maintain leadership.
                 let heir = server.clone();
                 let inheritance = node.study(move |holds, ages| {
-                    // One moment for all of them, before the server looks at its clock: no lease may end early (`CL-8`).
+                    // Measure all ages at one instant, before the server reads its clock, so that no lease
+                    // ends early (`CL-8`).
                     let seen = Instant::now();
                     heir.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
                 });
@@ -96,7 +97,7 @@ async fn follow_role(
                 let mut driven = Driven { node, server, leadership, is_over: false };
                 let end = lead(node, server, leadership, &mut handovers, leaves.as_mut()).await;
                 driven.is_over = true;
-                // Until the node says what it is now.
+                // Reject clients until the node reports its next role.
                 server.follow(server::Role::NoLeader);
                 match end {
                     End::Left => return Ok(()),
@@ -121,8 +122,8 @@ async fn follow_role(
     }
 }
 
-/// A leadership that is driven. Who stops in the middle leaves entries behind of which the holds know nothing yet: nobody may go on
-/// in it.
+/// Ends the leader epoch if [`drive`] is cancelled. The epoch cannot continue, because entries may be in
+/// flight that the applied holds do not reflect yet.
 struct Driven<'a, F: Frontend> {
     node: &'a Node,
     server: &'a F,
@@ -132,7 +133,7 @@ struct Driven<'a, F: Frontend> {
 
 impl<F: Frontend> Drop for Driven<'_, F> {
     fn drop(&mut self) {
-        // What has panicked serves nobody any more.
+        // After a panic, the server is no longer usable.
         if !self.is_over && !std::thread::panicking() {
             self.server.follow(server::Role::NoLeader);
             self.node.give_up(self.leadership);
@@ -140,17 +141,17 @@ impl<F: Frontend> Drop for Driven<'_, F> {
     }
 }
 
-/// How a leadership ended.
+/// The reason why a leader epoch ended.
 enum End {
-    /// It was lost, or handed over as an operator wanted.
+    /// Leadership was lost, or transferred at an operator's request.
     Lost,
-    /// An operator wanted it handed over, and it was not.
+    /// An operator requested a transfer, but it was refused.
     Kept,
-    /// The node is about to end, and whoever is there has taken over.
+    /// The node is shutting down.
     Left,
 }
 
-/// Proposes what the server does, and lets its answers go, until the leadership is over.
+/// Proposes the server's entries and releases its replies on commit, until the leader epoch ends.
 async fn lead(
     node: &Node,
     server: &impl Frontend,
@@ -210,7 +211,7 @@ async fn lead(
                     server.handle_committed();
                 }
                 Proposal::Committed => {}
-                // None behind it has an effect that anybody could rely on.
+                // Later entries build on this one, so none of them can be relied on.
                 Proposal::NotProposed { .. } | Proposal::Unknown => return lost(leaving),
             },
             changed = role.changed() => {
@@ -225,22 +226,22 @@ async fn lead(
     }
 }
 
-/// What has become of the first part, which is then taken away. Only that one is waited for: the time for each begins when the one
-/// before it is committed.
+/// Waits for the oldest part's outcome and removes the part. Only the oldest is polled, so each part's
+/// timeout starts when its predecessor commits.
 async fn first_of(parts: &mut VecDeque<Part>) -> Option<(Proposal, bool)> {
     let outcome = parts.front_mut()?.await;
     parts.pop_front();
     Some(outcome)
 }
 
-/// The lead is about to be handed over.
+/// A leadership transfer that waits for the entries in flight.
 struct Leaving {
-    /// To whom, if there is anybody.
+    /// The next leader, if there is another voter.
     successor: Option<MemberStatus>,
-    /// Nothing more is executed. But what is committed for a client that has gone is taken back, which only this node can
-    /// see to, and leases end, which others can: so there may be some more entries, and not for ever.
+    /// The number of entries that may still be proposed. The server executes no new requests, but it still
+    /// expires leases and revokes undelivered grants, which only this node can do.
     entries_left: u32,
-    /// Who wanted it. `None`: the node is about to end.
+    /// Receives the result of an operator's transfer. `None` if the node is shutting down.
     done: Option<oneshot::Sender<Result<(), MembersError>>>,
 }
 
@@ -271,19 +272,19 @@ impl Leaving {
             (Some(_), _) => End::Lost,
         };
         if let Some(done) = done {
-            // Who wanted it may have gone.
+            // The requester may have stopped waiting.
             drop(done.send(handed_over));
         }
         end
     }
 }
 
-/// The lead is lost before it could be handed over.
+/// Returns the outcome of an epoch that ended before any transfer.
 fn lost(leaving: Option<Leaving>) -> End {
     if leaving.is_some_and(|leaving| leaving.done.is_none()) { End::Left } else { End::Lost }
 }
 
-/// How much of an entry goes into one proposal: whole commands, as many as fit.
+/// Returns the length of the longest run of whole commands that fits into one proposal.
 fn part_len(entry: &[u8]) -> usize {
     if entry.len() <= PART_LEN {
         return entry.len();

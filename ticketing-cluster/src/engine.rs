@@ -1,4 +1,5 @@
-//! The consensus engine's types, filled in, and what they are in the [written form](crate::record).
+//! The type configuration for openraft, and conversions between its types and the [stored
+//! ones](crate::record).
 
 use openraft::entry::RaftEntry as _;
 use openraft::impls::leader_id_std;
@@ -8,7 +9,7 @@ use openraft::{EntryPayload, Membership, Vote};
 use crate::record::{Ballot, Change, Content, Member, Members, Place, Record};
 
 openraft::declare_raft_types!(
-    /// What the engine works with.
+    /// The types that openraft is instantiated with.
     pub(crate) Types:
         D = Change,
         R = bool,
@@ -62,7 +63,7 @@ impl From<EngineEntry> for Record {
     }
 }
 
-/// An entry as the engine has it.
+/// Converts a stored entry to an openraft entry.
 pub(crate) fn entry_of(Record { place, content }: Record) -> Result<EngineEntry, InvalidMembers> {
     let payload = match content {
         Content::Blank => EntryPayload::Blank,
@@ -72,18 +73,18 @@ pub(crate) fn entry_of(Record { place, content }: Record) -> Result<EngineEntry,
     Ok(EngineEntry::new(place.into(), payload))
 }
 
-/// A set of voters that is empty, or a voter without an address. No log of ours has it.
+/// A membership with an empty voter set, or with a voter that has no address. No node writes one.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("invalid cluster membership: {0}")]
 pub(crate) struct InvalidMembers(String);
 
-/// The members in their written form.
+/// Converts an openraft membership to the stored type.
 pub(crate) fn members_of(membership: &Membership<u64, Member>) -> Members {
     let nodes = membership.nodes().map(|(&id, member)| (id, member.clone())).collect();
     Members { voters: membership.get_joint_config().clone(), nodes }
 }
 
-/// The members as the engine has them.
+/// Converts a stored membership to the openraft type.
 pub(crate) fn membership_of(members: Members) -> Result<Membership<u64, Member>, InvalidMembers> {
     Membership::new(members.voters, members.nodes).map_err(|error| InvalidMembers(error.to_string()))
 }

@@ -22,7 +22,8 @@ pub struct Environment {
     /// Bytes of applied log that trigger a snapshot. The node waits for twice the size of the latest snapshot
     /// if that is larger, so the log stays proportional to the state and dominates the write volume.
     pub snapshot_after: usize,
-    /// Entries to retain after a snapshot covers them, so that a restarted follower can catch up from the log.
+    /// Entries to retain after a snapshot covers them, so that a restarted follower can catch up from the
+    /// log.
     pub log_entries_kept: u64,
 }
 

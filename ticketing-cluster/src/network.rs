@@ -53,7 +53,7 @@ impl Listener for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Stream, String)>> {
         Box::pin(async move {
             let (stream, from) = Self::accept(self).await?;
-            // A connection of which no end is heard would keep its leader from being missed.
+            // Without keepalive, a half-open connection would hide that the leader is gone.
             configure(&stream)?;
             Ok((Box::new(stream) as Stream, from.to_string()))
         })

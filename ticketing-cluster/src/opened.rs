@@ -30,7 +30,8 @@ impl Opened {
         Self::load(journal, None, archive, instance)
     }
 
-    /// Like [`new`](Self::new), and also checks that the log reaches `synced`, the position stored in `watermark`.
+    /// Like [`new`](Self::new), and also checks that the log reaches `synced`, the position stored in
+    /// `watermark`.
     pub fn with_watermark(
         journal: impl Journal,
         watermark: impl Watermark,

@@ -1,4 +1,5 @@
-//! What operators ask of a cluster, and what nodes tell of themselves for it: plain values, which travel between nodes.
+//! What operators ask of a cluster, and what nodes tell of themselves for it: plain values, which travel
+//! between nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -74,12 +75,12 @@ pub struct Report {
     pub applied: u64,
     /// The size of the Raft log in bytes.
     pub log_len: u64,
-    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
-    /// names the cause and the relevant setting.
+    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line
+    /// message that names the cause and the relevant setting.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The feature level that the node has applied. The level determines which formats the cluster may use, and rises
-    /// once all members support a higher one.
+    /// The feature level that the node has applied. The level determines which formats the cluster may use,
+    /// and rises once all members support a higher one.
     #[serde(default = "base_level")]
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.

@@ -1,4 +1,4 @@
-//! What is in the log, and how it is named: plain values with one written form, for the disk and for peers.
+//! The types in the Raft log. They have the same encoding on disk and in peer messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
@@ -42,7 +42,7 @@ pub(crate) fn check_level(level: u16) -> io::Result<()> {
     if level > MAX_LEVEL { Err(unsupported("feature level", level)) } else { Ok(()) }
 }
 
-/// A place in the log: the term of the leader that appended the entry, and the entry's number.
+/// A Raft log ID: the term in which an entry was appended, and its index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Place {
     /// The Raft term.
@@ -51,7 +51,7 @@ pub struct Place {
     pub index: u64,
 }
 
-/// Whom a node has voted for, and whether a majority has.
+/// A Raft vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ballot {
     /// The Raft term.
@@ -62,7 +62,7 @@ pub struct Ballot {
     pub is_won: bool,
 }
 
-/// An entry of the log.
+/// A log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
     /// The log ID.
@@ -71,12 +71,12 @@ pub struct Record {
     pub content: Content,
 }
 
-/// What an entry says.
+/// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Content {
-    /// Nothing. A leader appends it to learn what is committed.
+    /// A no-op, which a leader appends to advance the commit index.
     Blank,
-    /// Who belongs to the cluster from here on.
+    /// A new membership.
     Members(Members),
     /// A change of the replicated state.
     Change(Change),
@@ -85,20 +85,20 @@ pub enum Content {
 /// A change of the replicated state.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A node begins to lead. What was proposed under an earlier leadership has no effect behind this entry.
+    /// Starts a leader epoch. Batches of earlier epochs that follow this entry have no effect.
     Lead {
-        /// The first token, if this is the first leadership of the cluster.
+        /// The cluster's first token. It is used only in the first epoch.
         first_token: u64,
-        /// No token below this one is given from here on.
+        /// A lower bound for all later tokens.
         least_token: u64,
     },
-    /// Commands, as the leader has carried them out already.
+    /// Commands that the leader has already executed.
     Batch {
-        /// The index of the [`Lead`](Self::Lead) under which this was proposed.
+        /// The index of the [`Lead`](Self::Lead) entry that started the batch's epoch.
         leadership: u64,
-        /// How many batches of that leadership come before. One that does not follow its predecessor has no effect.
+        /// The batch's sequence number in its epoch. A batch that is out of sequence has no effect.
         number: u64,
-        /// Written commands, one behind the other.
+        /// The encoded commands, concatenated.
         commands: Bytes,
     },
     /// Raises the cluster's feature level. The leader proposes it once every member supports the level.
@@ -108,25 +108,25 @@ pub enum Change {
     },
 }
 
-/// Who belongs to the cluster.
+/// The cluster membership.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Members {
-    /// The voters: one set, or the old and the new one while they change.
+    /// The voters: one set, or the old and the new set during joint consensus.
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// All members by their ids, voters and others.
+    /// All voters and learners, by id.
     pub(crate) nodes: BTreeMap<u64, Member>,
 }
 
 /// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// Which state it brought along when it joined. A node whose disk was wiped has another one.
+    /// The instance ID of the log with which the node joined. It changes if the disk is wiped.
     pub(crate) instance: u128,
     /// The address that other nodes connect to.
     pub peer_address: String,
     /// The address that clients connect to.
     pub client_address: String,
-    /// The least token with which it would begin, if it founds the cluster; 0 if it knows none.
+    /// The first token that the node proposes for a new cluster, or 0 if it has none.
     pub(crate) first_token: u64,
 }
 
@@ -150,7 +150,7 @@ impl fmt::Display for Change {
 }
 
 impl Content {
-    /// About how many bytes it has in memory and when it is written.
+    /// Returns the approximate size in bytes, both in memory and encoded.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Change(Change::Batch { commands, .. }) => 32 + commands.len(),

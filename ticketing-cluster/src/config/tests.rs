@@ -13,7 +13,7 @@ const NODES: &str = r#"
     client = "locks.example:5226"
 "#;
 
-/// A file with these lines before its nodes, beside a secret and a secret that is too short.
+/// Parses `head` followed by `nodes`, in a directory with one valid secret file and one that is too short.
 fn parse(head: &str, nodes: &str) -> Result<ClusterConfig, String> {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("peers.secret"), "correct horse battery staple\n").unwrap();
@@ -45,7 +45,7 @@ fn proposals_have_twice_the_time_of_an_election_and_so_has_a_cluster_to_find_its
     assert_eq!(config.proposal_timeout, Duration::from_secs(5));
 }
 
-/// Clients are configured with it: it is the same for ever, and what they don't have is not in it.
+/// Clients are configured with the fingerprint, so it must be stable and cover only what they know.
 #[test]
 fn the_fingerprint_is_that_of_the_documented_text() {
     let head = "cluster = 'shop'\nsecret-file = 'peers.secret'";

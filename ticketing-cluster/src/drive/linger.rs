@@ -1,8 +1,8 @@
 //! Adaptive group commit.
 //!
-//! Clients that send a request as soon as they get a reply drift into groups, each of which waits for the other
-//! groups' fsyncs. If the leader waits briefly for the clients that it has just answered, all share one entry. Any
-//! other load gains nothing from the wait, so failed attempts back off exponentially.
+//! Clients that send a request as soon as they get a reply drift into groups, each of which waits for the
+//! other groups' fsyncs. If the leader waits briefly for the clients that it has just answered, all share one
+//! entry. Any other load gains nothing from the wait, so failed attempts back off exponentially.
 
 use std::time::Duration;
 
@@ -54,7 +54,8 @@ impl Linger {
         !matches!(self.state, State::Off(_))
     }
 
-    /// Records a commit. `replies` counts the replies withheld just before it, and `in_flight` the remaining entries.
+    /// Records a commit. `replies` counts the replies withheld just before it, and `in_flight` the remaining
+    /// entries.
     pub(super) fn committed(&mut self, latency: Duration, replies: usize, in_flight: usize) {
         match self.state {
             State::Off(0) if in_flight <= 1 && replies > 1 => self.state = State::Armed,
@@ -92,8 +93,8 @@ impl Linger {
         }
     }
 
-    /// Backs off. One failure outweighs about ten successes, because independent requests can succeed several times
-    /// in a row by chance.
+    /// Backs off. One failure outweighs about ten successes, because independent requests can succeed several
+    /// times in a row by chance.
     fn fail(&mut self) {
         self.state = State::Off(self.backoff);
         self.backoff = (4 * self.backoff + 8).min(MAX_BACKOFF);

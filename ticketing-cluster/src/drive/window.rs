@@ -1,7 +1,8 @@
 //! Decides when the leader proposes its next entry.
 //!
-//! When commits are fast, two entries in flight are enough, and more would only make the batches smaller. When commits
-//! are slow, a request must not wait for one to finish, so further entries are spread evenly over the commit latency.
+//! When commits are fast, two entries in flight are enough, and more would only make the batches smaller.
+//! When commits are slow, a request must not wait for one to finish, so further entries are spread evenly
+//! over the commit latency.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use super::journal::{Durable, Journal};
 use crate::files::at;
 use crate::record::{Ballot, Change, Content, Place, Record, check_level};
 
-/// The size of a file of the log, in bytes. What is in the one that is written to is in memory, too.
+/// The size of a log segment in bytes. The open segment is also cached in memory.
 const FILE_LEN: usize = 16 << 20;
 
 /// A log in segment files with checksummed records. See [`recovery`](super::recovery) for crash handling.
@@ -63,7 +63,7 @@ impl Disk {
         let mut config = Config::new(name);
         config.wal.read_buffer_size = Some(1 << 20);
         config.wal.chunk_max_size = Some(FILE_LEN);
-        // One sync is for all that was written meanwhile: waiting for more would only add to each request's time.
+        // Each fsync already covers a batch of writes. Waiting for more would only add latency.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
         config.log_cache_capacity = Some(FILE_LEN);
         Ok(config)

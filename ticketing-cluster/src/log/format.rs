@@ -8,17 +8,18 @@ use raft_log::codeq;
 use super::journal::Durable;
 use crate::record::{BASE_LEVEL, Content};
 
-/// The greatest length of an entry, in bytes. More is surely damage.
+/// The maximum length of an entry in bytes. A greater length indicates corruption.
 const MAX_ENTRY_LEN: u32 = 64 << 20;
 
-/// The length of a log's owner, and where in it its cluster's name begins.
+/// The length of the log header, and the offset of the cluster name in it.
 const OWNER_LEN: usize = 128;
 const OWNER_NAME_AT: usize = 25;
 
-/// The offset of the version (u16), stored relative to [`BASE_LEVEL`]: unversioned logs have zero padding here.
+/// The offset of the version (u16), stored relative to [`BASE_LEVEL`]: unversioned logs have zero padding
+/// here.
 const OWNER_VERSION_AT: usize = 126;
 
-/// How it is written.
+/// The type configuration for `raft_log`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Form;
 
@@ -26,7 +27,8 @@ impl raft_log::Types for Form {
     /// Term and index.
     type LogId = (u64, u64);
     type LogPayload = Content;
-    /// Term, whether it is won, and the node: a later vote is a greater one.
+    /// The term, whether a quorum granted the vote, and the candidate. In this order, later votes compare
+    /// greater.
     type Vote = (u64, (bool, u64));
     type Callback = OnDurable;
     type UserData = Owner;
@@ -74,8 +76,8 @@ impl Owner {
     }
 }
 
-/// The length (u32), its own checksum (u32), and the entry. Without the second one, a length that is damaged would
-/// look like an entry that was never finished, and everything behind it would be cut off.
+/// Encodes the length (u32), a checksum of the length (u32) and the entry. Without that checksum, a corrupt
+/// length could look like a torn write, and recovery would truncate all later entries.
 impl codeq::Encode for Content {
     fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
         let written = postcard::to_stdvec(self).map_err(io::Error::other)?;
@@ -107,11 +109,12 @@ impl codeq::Decode for Content {
     }
 }
 
-/// Always [`OWNER_LEN`] bytes: the instance, the id, the length of the cluster's name (u8), the padded name, and the version.
+/// Encodes exactly [`OWNER_LEN`] bytes: the instance, the id, the length of the cluster name (u8), the padded
+/// name, and the version.
 ///
-/// A file whose first record, in which this is, ends too soon is taken for one that was never finished, and removed. If
-/// the length were in there, damage to it would look like that. So nothing in that record has a length, and what a single
-/// damaged byte can add to it is less than any record behind it.
+/// The header is part of a segment's first record, and a segment whose first record is incomplete is deleted
+/// as a torn write. A corrupt length field could look the same, so that record has a fixed size. One corrupt
+/// byte can extend it only by less than the size of any following record.
 impl codeq::Encode for Owner {
     fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
         let name = self.cluster.as_bytes();

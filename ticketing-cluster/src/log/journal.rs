@@ -1,31 +1,34 @@
-//! What a log is kept in.
+//! The storage interface for the Raft log.
 
 use std::io;
 use std::ops::Range;
 
 use crate::record::{Ballot, Place, Record};
 
-/// Called once, with the outcome, when what was written is durable or has failed.
+/// A callback that receives the result of a sync.
 pub type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Keeps the log and the vote of one node. What is written is read back as soon as the call has returned, and durable after
-/// a [`sync`](Self::sync), in its order. After a failed write nothing is written any more.
+/// Stores one node's log and vote.
+///
+/// A write is visible to reads as soon as it returns. Writes become durable in order, after a
+/// [`sync`](Self::sync). Nothing more is written after a failed write.
 pub trait Journal: Send + 'static {
-    /// The last vote.
+    /// Returns the last saved vote.
     fn ballot(&self) -> Option<Ballot>;
 
-    /// The end of what was dropped at the front, and the last entry, or the former where nothing is behind it.
+    /// Returns the last purged entry and the last entry. The two are equal if no entry follows the purged
+    /// ones.
     fn ends(&self) -> (Option<Place>, Option<Place>);
 
-    /// The entries of a range that are there, in their order, until they have some `at_most` bytes together, and one
-    /// at least.
+    /// Returns the stored entries in `range`, in order. Stops after about `at_most` bytes, but returns at
+    /// least one entry if there is any.
     fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<Record>>;
 
-    /// How many bytes the entries have, about.
+    /// Returns the approximate size of the entries in bytes.
     fn size(&self) -> u64;
 
-    /// Returns how much has been written since the log was created. Every write increases it, including a truncation.
-    /// The default suits a log without a [`Watermark`](super::Watermark).
+    /// Returns how much has been written since the log was created. Every write increases it, including a
+    /// truncation. The default suits a log without a [`Watermark`](super::Watermark).
     fn position(&self) -> u64 {
         0
     }
@@ -33,15 +36,16 @@ pub trait Journal: Send + 'static {
     /// Replaces the vote.
     fn save_ballot(&mut self, ballot: Ballot) -> io::Result<()>;
 
-    /// Adds entries behind the last one.
+    /// Appends entries to the log.
     fn append(&mut self, records: Vec<Record>) -> io::Result<()>;
 
-    /// Removes what is behind an entry, which is there. `None`: everything.
+    /// Removes all entries after `last`, which must exist. `None` removes every entry.
     fn cut_behind(&mut self, last: Option<Place>) -> io::Result<()>;
 
-    /// Drops what comes before a place, and the entry there.
+    /// Purges all entries up to and including `place`.
     fn drop_until(&mut self, place: Place) -> io::Result<()>;
 
-    /// Makes all durable that was written. The call waits for no disk; the next one comes when this one has its outcome.
+    /// Starts to make all earlier writes durable, without blocking. It is not called again until `durable`
+    /// has run.
     fn sync(&mut self, durable: Durable) -> io::Result<()>;
 }

@@ -1,4 +1,4 @@
-//! A log in memory, for tests and for those who can do without a disk (`CL-15`).
+//! An in-memory log, for tests and for nodes without a disk (`CL-15`).
 
 use std::collections::VecDeque;
 use std::io;
@@ -7,17 +7,17 @@ use std::ops::Range;
 use super::journal::{Durable, Journal};
 use crate::record::{Ballot, Place, Record};
 
-/// A log that ends with its process.
+/// A log that is lost when the process exits.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     ballot: Option<Ballot>,
     dropped: Option<Place>,
-    /// Without a gap.
+    /// The entries, with consecutive indexes.
     records: VecDeque<Record>,
 }
 
 impl Memory {
-    /// How many entries come before the one with that index.
+    /// Returns the number of stored entries before `index`.
     fn before(&self, index: u64) -> usize {
         let first = self.records.front().map_or(0, |record| record.place.index);
         usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX).min(self.records.len())

@@ -1,4 +1,4 @@
-//! The log of a node, as the consensus engine asks for it.
+//! Implements openraft's log storage on top of a [`Journal`].
 
 mod disk;
 mod format;
@@ -36,24 +36,24 @@ pub(crate) use self::watermark::{LOST, Mark, WatermarkFile};
 use crate::engine::{EngineEntry, EngineLogId, EngineVote, Types, entry_of};
 use crate::record::{Place, Record};
 
-/// How much is read at once for a peer, in bytes: it is one message.
+/// The approximate number of bytes read at a time for replication.
 const MAX_READ: usize = 1 << 20;
 
-/// A journal that several tasks work with. Its calls are short, as long as the disk does not hang.
+/// A shared handle to a journal. Its calls are short unless the disk hangs.
 #[derive(Clone)]
 pub(crate) struct Log {
     journal: Arc<Mutex<dyn Journal>>,
     syncs: Arc<Mutex<Syncs>>,
     watermark: Option<Arc<dyn Watermark>>,
-    /// How many bytes it had when that was last asked.
+    /// The journal's size in bytes when it was last read.
     len: Arc<AtomicU64>,
-    /// From when entries are given to the journal until they are durable.
+    /// The latency from appending entries until they are durable.
     writes: Arc<Mutex<Histogram>>,
-    /// Dropped behind the journal.
+    /// Declared last, so that [`Closed`] resolves only after the journal is dropped.
     _open: mpsc::Sender<Infallible>,
 }
 
-/// Tells when a log is closed: when all who have it have dropped it.
+/// Signals that every handle to a log has been dropped.
 pub(crate) struct Closed(mpsc::Receiver<Infallible>);
 
 impl Closed {
@@ -70,9 +70,9 @@ impl Log {
         (Self { journal, syncs, watermark, len, writes, _open: open }, Closed(closed))
     }
 
-    /// How many bytes it has, and how long it took until entries were durable.
+    /// Returns the log's size in bytes and its write latencies.
     pub(crate) fn usage(&self) -> (u64, Histogram) {
-        // Whoever looks at a node whose disk hangs is to see something.
+        // Do not wait for the lock: status queries must work while the disk hangs.
         if let Ok(journal) = self.journal.try_lock() {
             self.len.store(journal.size(), Ordering::Relaxed);
         }
@@ -95,8 +95,8 @@ impl Log {
     }
 }
 
-/// Does what may have to wait for a disk that hangs. The others on this thread go on elsewhere, so that they learn that the node does
-/// not lead any more; where a runtime has one thread alone, they wait too.
+/// Runs work that may block on a hung disk. The thread's other tasks move to another thread, so they can
+/// still notice a loss of leadership. On a single-threaded runtime they block too.
 fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
@@ -163,7 +163,8 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<EngineLogId>) -> io::Result<()> {
-        // The engine takes it for done. After a crash, the old end behind a new snapshot would look like damage.
+        // openraft assumes that the truncation is durable. If a crash undid it, the old entries after a new
+        // snapshot would look like corruption.
         self.write_through(|journal| journal.cut_behind(last.map(Place::from))).await
     }
 

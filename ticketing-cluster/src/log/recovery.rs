@@ -7,9 +7,10 @@
 //! - runs into zeros that extend to the end of the file from the record's start or from a sector boundary.
 //!   This happens when the file size reaches the disk before the data.
 //!
-//! A disk that loses synced data can leave the same picture, so the caller must first compare the end of the intact
-//! records with the [watermark](super::watermark). Any other damage is an error. That includes a zeroed page *followed by
-//! data*: out-of-order writeback can cause it, but the later data may also have been acknowledged.
+//! A disk that loses synced data can leave the same picture, so the caller must first compare the end of the
+//! intact records with the [watermark](super::watermark). Any other damage is an error. That includes a
+//! zeroed page *followed by data*: out-of-order writeback can cause it, but the later data may also have been
+//! acknowledged.
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};

@@ -1,4 +1,4 @@
-//! How what is written becomes durable (`CL-14`).
+//! Groups log writes into fsyncs (`CL-14`).
 
 use std::io;
 use std::mem::take;
@@ -13,8 +13,8 @@ use super::{Durable, Journal, LOST, Log, aside};
 use crate::environment::Environment;
 use crate::files::copy_error;
 
-/// Behind a sync that takes longer others may have to wait for the disk too: a write that begins a new file, a read of an
-/// old one.
+/// Once an fsync has been pending for this long, other operations may block too, such as starting a new
+/// segment or reading an old one.
 const PROMPT: Duration = Duration::from_millis(50);
 
 /// An fsync that takes this long is logged when it completes, at most once per [`WARNING_INTERVAL`].
@@ -24,13 +24,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// An fsync that is still pending after this long is logged, because a hung disk reports no error.
 const STALLED_SYNC: Duration = Duration::from_secs(5);
 
-/// Each sync is for all that was written before it, and the next one begins when it has its outcome. So however slow
-/// a disk is, it owes two at most, and whoever writes does not wait for it but where a new file begins.
+/// The state of group commit.
+///
+/// Each fsync covers all earlier writes, and the next starts when it completes. A write therefore waits for
+/// at most two fsyncs, however slow the disk is. The writer itself blocks only when it starts a new segment.
 #[derive(Default)]
 pub(super) struct Syncs {
-    /// Since when there is one.
+    /// When the pending fsync started.
     under_way: Option<Instant>,
-    /// Who is told of the next one.
+    /// The callbacks of the writes that the next fsync will cover.
     waiting: Vec<Durable>,
     /// The duration of the last completed fsync.
     last: Duration,
@@ -82,13 +84,13 @@ impl Log {
         self.syncs.lock().expect("nothing panics that has it")
     }
 
-    /// Does what may have to wait for the disk, if that hangs.
+    /// Runs a journal operation, and treats it as blocking if the disk is currently slow.
     pub(super) fn patiently<T>(&self, work: impl FnOnce() -> T) -> T {
         let is_slow = self.syncs().under_way.is_some_and(|since| since.elapsed() > PROMPT);
         if is_slow { aside(work) } else { work() }
     }
 
-    /// Writes, and says when that is durable.
+    /// Runs a write, and calls `durable` once it has been synced.
     pub(super) fn write(
         &self,
         write: impl FnOnce(&mut dyn Journal) -> io::Result<()>,
@@ -109,7 +111,7 @@ impl Log {
         Ok(())
     }
 
-    /// The same, and waits until it is durable.
+    /// Runs a write and waits until it is durable.
     pub(super) async fn write_through(
         &self,
         write: impl FnOnce(&mut dyn Journal) -> io::Result<()>,
@@ -124,7 +126,8 @@ impl Log {
         self.write_through(|_| Ok(())).await
     }
 
-    /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the node.
+    /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the
+    /// node.
     pub(crate) async fn keep_watermark_durable(self, environment: Environment) {
         while let Some(watermark) = self.watermark.clone() {
             sleep(SYNC_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! When what is written becomes durable.
+//! Tests of group commit and durability.
 
 use futures_util::FutureExt as _;
 use tokio::task::yield_now;
@@ -7,7 +7,7 @@ pub(crate) use super::format::Form;
 use super::*;
 use crate::record::{Ballot, Content};
 
-/// A log in memory whose disk is a test's.
+/// An in-memory log whose syncs the test completes.
 pub(crate) struct Scripted<S> {
     log: Memory,
     sync: S,
@@ -58,7 +58,7 @@ impl<S: FnMut(Durable) + Send + 'static> Journal for Scripted<S> {
     }
 }
 
-/// A log, and the syncs that it has begun.
+/// Returns a log and a channel with the syncs that it starts.
 fn log() -> (Log, mpsc::UnboundedReceiver<Durable>) {
     let (begun, syncs) = mpsc::unbounded_channel();
     (Log::new(Scripted::new(move |durable| drop(begun.send(durable))), None).0, syncs)
@@ -69,7 +69,7 @@ fn append(log: &Log, index: u64, durable: impl FnOnce(io::Result<()>) + Send + '
     log.write(|journal| journal.append(vec![record]), Box::new(durable))
 }
 
-/// A slow disk would fall behind for good, and its node would miss votes.
+/// With one fsync per write, a slow disk would never catch up, and its node would miss votes.
 #[tokio::test]
 async fn what_is_written_during_a_sync_is_durable_with_the_next_one() {
     let (log, mut syncs) = log();
@@ -92,7 +92,8 @@ async fn what_is_written_during_a_sync_is_durable_with_the_next_one() {
     assert!(syncs.try_recv().is_err(), "nothing is left");
 }
 
-/// The engine goes on as if it were done: what it does next may be durable first.
+/// openraft assumes that the truncation is durable, and its next step, such as saving a snapshot, could reach
+/// the disk first.
 #[tokio::test]
 async fn the_log_is_cut_when_that_is_durable() {
     let (mut log, mut syncs) = log();

@@ -1,10 +1,11 @@
 //! Records how much of the log has been synced, outside the log (`CL-14`).
 //!
-//! The segments alone cannot distinguish a torn write from synced data that the disk later lost. The watermark can:
-//! it is raised after each fsync and before the writes are acknowledged, so a log that ends below it has lost data.
+//! The segments alone cannot distinguish a torn write from synced data that the disk later lost. The
+//! watermark can: it is raised after each fsync and before the writes are acknowledged, so a log that ends
+//! below it has lost data.
 //!
-//! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is therefore
-//! exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
+//! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is
+//! therefore exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -24,14 +25,16 @@ pub(crate) const LOST: u64 = u64::MAX;
 
 const VERSION: u8 = 1;
 
-/// The file has two copies of the mark, in separate pages. Every raise overwrites the first, possibly while the kernel
-/// is writing it back. The second changes only in a sync, so a power loss tears at most one of them.
+/// The file has two copies of the mark, in separate pages. Every raise overwrites the first, possibly while
+/// the kernel is writing it back. The second changes only in a sync, so a power loss tears at most one of
+/// them.
 const LATEST_AT: usize = 0;
 const STABLE_AT: usize = 4096;
 
 /// Stores the highest [position](super::Journal::position) that has been synced.
 pub trait Watermark: Send + Sync + 'static {
-    /// Records `position` so that it survives a process crash, without waiting for the disk. Lower values are ignored.
+    /// Records `position` so that it survives a process crash, without waiting for the disk. Lower values are
+    /// ignored.
     fn raise(&self, position: u64) -> io::Result<()>;
 
     /// Makes the recorded position durable. May block. After an error, `raise` fails too.

@@ -1,4 +1,5 @@
-//! Keeps errors of this node's clock out of its hold ages, where they would shorten leases once it becomes the leader.
+//! Keeps errors of this node's clock out of its hold ages, where they would shorten leases once it becomes
+//! the leader.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Steward {
         if let Some(warning) = drift.warning(id).filter(|_| !had_warning) {
             tracing::warn!(peer = id, "{warning}");
         }
-        // With two peers against it, this node's clock is the likely culprit.
+        // If this clock is faster than those of two peers, it is probably the faulty one.
         if drifts.iter().filter(|(peer, drift)| drift.warning(**peer).is_some()).count() >= 2 {
             self.outside.resignation.defer();
         }

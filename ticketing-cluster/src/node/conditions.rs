@@ -136,7 +136,8 @@ impl Cluster {
         find().unwrap()
     }
 
-    /// Checks that one leader commits a steady load, before and after an idle period. Returns the median latency.
+    /// Checks that one leader commits a steady load, before and after an idle period. Returns the median
+    /// latency.
     async fn serves(&self) -> Duration {
         let (leader, leadership) = self.leader().await;
         let mut proposals = JoinSet::new();

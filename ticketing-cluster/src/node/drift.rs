@@ -11,14 +11,14 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// A smaller gain within a window is not reported.
 const REPORTED_GAIN: Duration = Duration::from_millis(50);
 
-/// How this node's clock compares with each peer's.
+/// The drift relative to each peer, by id.
 #[derive(Default)]
 pub(super) struct Drifts(Mutex<BTreeMap<u64, Drift>>);
 
 /// Measures a lower bound on the time that this node's clock gains on one peer's.
 ///
-/// The local interval runs from the first response to the latest request, so it lies within the peer's interval
-/// whatever the network does.
+/// The local interval runs from the first response to the latest request, so it lies within the peer's
+/// interval whatever the network does.
 pub(super) struct Drift {
     /// When the window's first response arrived, and the peer's clock in it.
     start: (Instant, Duration),
@@ -77,7 +77,8 @@ mod tests {
 
     use super::*;
 
-    /// Probes a peer whose clock advances by `peer_millis` per second, and returns the total gain in milliseconds.
+    /// Probes a peer whose clock advances by `peer_millis` per second, and returns the total gain in
+    /// milliseconds.
     async fn probe(drift: &mut Drift, seconds: u32, peer_millis: u64) -> u128 {
         let mut gain = Duration::ZERO;
         for second in 0..seconds {

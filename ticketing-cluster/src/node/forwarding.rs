@@ -12,15 +12,15 @@ use super::{NodeHandle, Role};
 use crate::network::Stream;
 use crate::peer::{CHUNK, Purpose};
 
-/// The shortest time that a forwarded client waits for its tunnel before it has to try another node. This covers an
-/// ordinary election.
+/// The shortest time that a forwarded client waits for its tunnel before it has to try another node. This
+/// covers an ordinary election.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl NodeHandle {
     /// Sets the target of [`connect_to_leader`](Self::connect_to_leader) on this node.
     ///
-    /// `connect` must not block. It typically opens an in-process connection to the lock server. A node accepts up
-    /// to 512 tunnels from its peers, and closes them when it stops.
+    /// `connect` must not block. It typically opens an in-process connection to the lock server. A node
+    /// accepts up to 512 tunnels from its peers, and closes them when it stops.
     pub fn accept_tunnels(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
         if let Some(steward) = self.steward.upgrade() {
             steward.outside.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
@@ -29,17 +29,19 @@ impl NodeHandle {
 
     /// Sets the target of [`forward_client`](Self::forward_client) on this node.
     ///
-    /// `connect` must not block. The node does not limit these connections, so the target must close excess ones.
+    /// `connect` must not block. The node does not limit these connections, so the target must close excess
+    /// ones.
     pub fn accept_forwarded(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
         if let Some(steward) = self.steward.upgrade() {
             steward.outside.tunnels.set_target(Purpose::Client, Arc::new(connect));
         }
     }
 
-    /// Copies bytes between `client` and the leader's [target](Self::accept_forwarded), which must send first.
+    /// Copies bytes between `client` and the leader's [target](Self::accept_forwarded), which must send
+    /// first.
     ///
-    /// Returns when both have closed, when this node learns of a different leader, or if no leader is reachable within 3 s
-    /// (longer with a raised election timeout).
+    /// Returns when both have closed, when this node learns of a different leader, or if no leader is
+    /// reachable within 3 s (longer with a raised election timeout).
     pub async fn forward_client(&self, mut client: Stream) {
         let opened = tokio::select! {
             biased;
@@ -54,8 +56,8 @@ impl NodeHandle {
 
     /// Waits until a leader is known, and connects to its [tunnel target](Self::accept_tunnels).
     ///
-    /// A stream to another node runs over an authenticated peer connection, and closes when this node learns of a
-    /// different leader.
+    /// A stream to another node runs over an authenticated peer connection, and closes when this node learns
+    /// of a different leader.
     ///
     /// # Errors
     /// Fails if this node has stopped, or the leader is unreachable or rejects the tunnel. The error kind is

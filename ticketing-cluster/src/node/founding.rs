@@ -1,4 +1,4 @@
-//! A node without state: it founds its cluster with others, once, or waits until it is added to one.
+//! Bootstraps a cluster from nodes without state, or waits for the node to be added to an existing cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,17 +13,20 @@ use crate::peer::{Answer, Candidate, HandshakeError, Outside, Request};
 use crate::record::Member;
 use crate::state::Machine;
 
-/// Between two looks at who is there.
+/// The interval between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// So many looks show that a cluster does not wait for this node.
+/// After this many attempts that find an existing cluster, the node logs that it needs to be added.
 const PATIENCE: u32 = 8;
-/// For how long another node is waited for.
+/// The timeout for a peer's response.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Has this node founded its cluster, if it is to: the one with the lowest id does it, when all others are there, have no
-/// state, and know the same nodes. So it takes place once; and whoever has no state later on has lost it, and is not
-/// believed that it never had any: then this says what is to be done, and the node can't go on. A file may be older than the
-/// cluster, and lack the very nodes that would say so: hence each waits a moment whether one of them looks for it.
+/// Runs until this node belongs to a cluster. Returns an error message if the node turns out to have lost its
+/// state.
+///
+/// The node with the lowest id bootstraps the cluster, once all listed nodes are reachable, have no state and
+/// list the same nodes. A cluster is therefore bootstrapped only once: a member that later starts without
+/// state is recognized by its peers. An outdated cluster file may omit those peers, so each node first waits
+/// briefly for an existing cluster to contact it.
 pub(super) async fn found(
     raft: Raft<Types, Machine>,
     outside: Arc<Outside>,
@@ -32,7 +35,7 @@ pub(super) async fn found(
     let me = outside.acquaintance.me.id;
     let is_founder = candidate.founders.first().is_some_and(|&(first, ..)| first == me);
     let mut told = String::new();
-    // Whoever is just being founded hears of it a little later than others.
+    // During a bootstrap, other nodes may become members just before this one does.
     let mut uninvited = 0;
     while let Ok(false) = raft.is_initialized().await {
         let missing = match gather(&outside, &candidate, is_founder).await {
@@ -67,17 +70,17 @@ pub(super) async fn found(
     None
 }
 
-/// What keeps a node from founding a cluster.
+/// The reason why a node cannot bootstrap a cluster.
 enum Missing {
-    /// Another node, or something that it lacks.
+    /// A node is unreachable or not ready.
     Another(String),
-    /// The state with which this node once joined.
+    /// This node has lost the state with which it joined.
     State,
-    /// There is a cluster, which has to add this node.
+    /// The cluster already exists and must add this node.
     Invitation,
 }
 
-/// What is to be done with a node that has another state than it should.
+/// Returns the recovery instructions for a node that has lost its state.
 pub(super) fn without_state(outside: &Outside) -> String {
     let (me, cluster) = (outside.acquaintance.me.id, &outside.acquaintance.cluster);
     format!(
@@ -87,7 +90,7 @@ pub(super) fn without_state(outside: &Outside) -> String {
     )
 }
 
-/// All nodes as members, if all are ready.
+/// Returns the initial members, if all are ready and this node is the one that bootstraps.
 async fn gather(
     outside: &Outside,
     candidate: &Candidate,
@@ -126,7 +129,7 @@ async fn gather(
     }
 }
 
-/// The nodes as they are compared, in the order of their ids.
+/// Returns each node's id, peer address and client address, sorted so that peers can compare their lists.
 pub(super) fn founders(nodes: &[NodeAddresses]) -> Vec<(u64, String, String)> {
     let mut founders: Vec<_> =
         nodes.iter().map(|node| (node.id, node.peer.clone(), node.client.clone())).collect();

@@ -1,4 +1,4 @@
-//! Who leads, as this node sees it; and what this node does when it is the one.
+//! Tracks this node's role, and starts a leader epoch when the node is elected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,25 +47,25 @@ pub enum Role {
     },
 }
 
-/// A leader without proposals appends an empty entry so often: that it can is what being ready means (`CL-13`).
+/// An idle leader appends an empty entry at this interval. Readiness depends on these commits (`CL-13`).
 pub(super) const BEAT: Duration = Duration::from_secs(2);
 
-/// Keeps the role up to date, until the engine stops.
+/// Keeps the role up to date until Raft stops.
 pub(super) struct Observer {
     pub(super) raft: Raft<Types, Machine>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) acquaintance: Arc<Acquaintance>,
-    /// No token below this one is given while this node leads.
+    /// The lowest token that this node issues as the leader.
     pub(super) least_token: Option<Token>,
     pub(super) leaders_seen: Arc<AtomicU64>,
-    /// The term of the last of them.
+    /// The term of the last leader counted in `leaders_seen`.
     pub(super) last_term: u64,
-    /// Why this node can't go on, if it is known with another state.
+    /// Receives the error message if the node turns out to have lost its state.
     pub(super) hindrance: oneshot::Receiver<String>,
-    /// After so long without word from the leader this node knows of none.
+    /// A leader that has been silent for this long is no longer reported.
     pub(super) election_timeout: Duration,
     pub(super) heard: Arc<Heard>,
-    /// Whether it has been said that this node may be no member any more.
+    /// Whether the warning that this node may have been removed has been logged.
     pub(super) is_removed: bool,
     pub(super) role: watch::Sender<Role>,
     /// Signals that the role is final.
@@ -93,7 +93,7 @@ impl Observer {
                     tracing::warn!("a proposal was rejected or timed out; ending the leader epoch");
                     self.tell(Role::NoLeader);
                 }
-                // The first word of a majority, or what comes with it.
+                // A new leader waits for the first acknowledgement from a quorum.
                 _ = data.changed(), if is_elected => {}
                 () = state.features_changed() => {}
                 _ = look.tick() => {}
@@ -119,7 +119,7 @@ impl Observer {
         });
     }
 
-    /// Whether this node is elected and does not lead yet.
+    /// Updates the role. Returns `true` if this node is elected but not yet acknowledged by a quorum.
     async fn look(&mut self, steward: &Steward) -> bool {
         let server = self.raft.server_metrics().borrow_watched().clone();
         let term = server.vote.leader_id.term;
@@ -163,7 +163,8 @@ impl Observer {
         is_elected
     }
 
-    /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the next leader promptly.
+    /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the
+    /// next leader promptly.
     async fn begin_epoch(&self, steward: &Steward, term: u64, change: Change) -> Option<Leadership> {
         let mut server = self.raft.server_metrics();
         let begin = async {
@@ -188,7 +189,7 @@ impl Observer {
                     Role::Leading { .. } => tracing::info!("this node is the leader"),
                     Role::Following { leader } => tracing::info!(%leader, "following the leader"),
                     Role::NoLeader => tracing::info!("no leader is known"),
-                    // Whoever drives the node says so, and why.
+                    // The caller of `drive` reports the reason.
                     Role::Stopped { .. } | Role::WithoutState { .. } => {}
                 }
                 *told = role;
@@ -212,8 +213,8 @@ impl Steward {
     }
 }
 
-/// Whether a node's vote was taken from it. It has got the entry with both earlier and later voters, and not the one behind
-/// that, by which it is no member any more.
+/// Returns whether a node is among the old voters of a joint configuration but not among the new ones. A
+/// removed node may never receive the final configuration.
 fn is_removed(members: &Membership<u64, Member>, id: u64) -> bool {
     let voters = members.get_joint_config();
     voters.first().is_some_and(|earlier| earlier.contains(&id))

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that is changed while it runs (`CL-16`).
+//! Membership changes and their safety checks (`CL-16`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,17 +21,17 @@ use crate::record::Member;
 /// delay commits.
 pub const MAX_LAG: u64 = 1000;
 
-/// For how long a node is waited for that is to join.
+/// The timeout for the response of a node that is being added.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For how long a change of the members may take: it is one entry or two.
+/// The timeout for a membership change, which commits one or two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two tries to complete a change.
+/// The interval between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Steward {
-    /// Adds a node that has just been started and has no state.
+    /// Adds a running node without state as a learner.
     pub(super) async fn add(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some() {
@@ -69,7 +69,7 @@ impl Steward {
         settled(self.raft.add_learner(id, member, false)).await
     }
 
-    /// Gives a vote to a node that was added and has caught up.
+    /// Promotes a learner that has caught up.
     pub(super) async fn promote(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some_and(|member| member.is_voter) {
@@ -79,7 +79,7 @@ impl Steward {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await
     }
 
-    /// Removes a node. Its id is not used again.
+    /// Removes a node. Its id must not be reused.
     pub(super) async fn remove(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let Some(MemberStatus { is_voter, .. }) = self.member(id) else { return Err(unknown(id)) };
@@ -91,8 +91,8 @@ impl Steward {
             .await
     }
 
-    /// Gives the vote of one node to another one that was added and has caught up, and removes the former. At no time
-    /// are there fewer voters.
+    /// Promotes the learner `new` and removes the voter `old` in one change, so the number of voters never
+    /// drops.
     pub(super) async fn replace(&self, old: u64, new: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let refused = |why: String| Err(MembersError::Refused(why));
@@ -107,12 +107,12 @@ impl Steward {
         self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    /// Hands leadership over to another voter, and waits until this node follows. What is proposed meanwhile is refused,
-    /// so what is under way is best finished before. If it is to lead itself, that is so already.
+    /// Transfers leadership to a voter and waits until this node follows it. Raft rejects proposals
+    /// meanwhile, so drain them first. A transfer to this node succeeds immediately.
     pub(super) async fn transfer(&self, to: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if to == self.status().id {
-            // The engine would end this lead, and wait for ever for the next one where there is no other node.
+            // openraft would step down, and in a single-node cluster never elect a leader again.
             return Ok(());
         }
         let member = self.member(to).filter(|member| member.is_voter);
@@ -127,13 +127,15 @@ impl Steward {
         }
     }
 
-    /// Completes changes of the voters, as long as the node runs. The second step of one is up to who took the first, and
-    /// that one may have lost the lead, or may wait no longer. Until then a majority of the earlier voters is needed, too.
+    /// Completes interrupted changes of voters until Raft stops.
+    ///
+    /// openraft leaves the second step of joint consensus to the caller of the first, which may have timed
+    /// out or lost leadership. Until that step, commits also need a quorum of the old voters.
     pub(super) async fn complete_changes(&self) {
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {
             while self.is_half_changed() {
-                // Who is at it completes it.
+                // If the change is still running, let it complete by itself.
                 let turn = self.turn.lock().await;
                 if self.is_half_changed()
                     && let Err(error) = self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
@@ -146,7 +148,7 @@ impl Steward {
         }
     }
 
-    /// Whether this node leads, and both earlier and later voters count.
+    /// Returns whether this node is the leader and the membership is a joint configuration.
     fn is_half_changed(&self) -> bool {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -172,7 +174,8 @@ impl Steward {
         }
     }
 
-    /// Refuses a node that does not answer or lacks much: entries would wait for it if it votes, and clients if it leads.
+    /// Fails if a node is unresponsive or lags too far. It would delay commits as a voter, and clients as the
+    /// leader.
     pub(super) async fn check_able(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let until = Instant::now() + self.query_timeout();
@@ -181,7 +184,7 @@ impl Steward {
         answer.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
         loop {
             match self.check_lag(id) {
-                // Who has just begun to lead does not know yet what the others have.
+                // A new leader does not know its followers' progress yet.
                 Err(MembersError::Refused(_)) if Instant::now() < until => sleep(PAUSE).await,
                 outcome => return outcome,
             }
@@ -202,7 +205,8 @@ impl Steward {
         }
     }
 
-    /// Refuses voters of whom not more than half could confirm entries now, and a new one that could not (`CL-16`).
+    /// Fails unless a majority of `voters`, and the `new` voter if any, could acknowledge entries right now
+    /// (`CL-16`).
     async fn check_voters(&self, voters: &BTreeSet<u64>, new: Option<u64>) -> Result<(), MembersError> {
         if voters.is_empty() {
             let why = "cannot remove the last voter; add and promote another node first";
@@ -233,7 +237,7 @@ impl Steward {
         let last = || *self.raft.server_metrics().borrow_watched().membership_config.log_id();
         let before = last();
         match settled(self.raft.change_membership(change, false)).await {
-            // It was refused the second step of two.
+            // The first step of joint consensus was appended, and only the second was rejected.
             Err(MembersError::NotLeading { .. }) if last() != before => Err(MembersError::Unknown(
                 "this node lost leadership during the change; the next leader will complete it".to_owned(),
             )),
@@ -246,7 +250,7 @@ fn unknown(id: u64) -> MembersError {
     MembersError::Refused(format!("no such member: {id}; see `ticketing cluster status`"))
 }
 
-/// Waits for a change, but not for ever: without a majority it does not come.
+/// Waits for a membership change, with a timeout because it never completes without a quorum.
 async fn settled<T>(
     change: impl Future<Output = Result<T, RaftError<Types, ClientWriteError<Types>>>>,
 ) -> Result<(), MembersError> {

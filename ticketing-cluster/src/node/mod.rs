@@ -1,4 +1,4 @@
-//! One node of a cluster, from its start to its end.
+//! A cluster node: startup, background tasks and shutdown.
 
 mod clock;
 #[cfg(test)]
@@ -56,10 +56,10 @@ use crate::store;
 /// A running cluster node. It stops when [`stop`](Self::stop) is called or it is dropped.
 pub struct Node {
     steward: Arc<Steward>,
-    /// Held by whoever drives the node.
+    /// Locked by the running `drive` call.
     handovers: tokio::sync::Mutex<Handovers>,
     closed: Closed,
-    /// They end with the node.
+    /// Background tasks, which are aborted when the node is dropped.
     tasks: JoinSet<()>,
 }
 
@@ -149,7 +149,8 @@ impl Node {
         let raft = Raft::new(id, Arc::new(engine), remotes, log.clone(), machine);
         let raft = runtime::scope(&config.environment, raft).await;
         let raft = raft.map_err(|error| StartError::Engine(error.to_string()))?;
-        // Before anybody can ask for another instance of this node: only one that knows itself as a member does not end then.
+        // Load the members before accepting peers. A node that does not know its own membership would stop if
+        // a peer expected another instance of it.
         let members =
             raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
         let members = members.map_err(|error| StartError::Engine(error.to_string()))?;
@@ -277,7 +278,7 @@ impl Node {
         self.steward.transfer(to).await
     }
 
-    /// Waits until nobody else drives this node. Who gets this does, until it is dropped.
+    /// Waits until no other `drive` call is running. The guard keeps later calls waiting.
     pub(crate) async fn handovers(&self) -> MutexGuard<'_, Handovers> {
         self.handovers.lock().await
     }
@@ -299,7 +300,7 @@ impl Node {
         Arc::clone(&self.steward.proposals).propose(leadership, entry)
     }
 
-    /// Ends a leadership of which the outcome of some proposals will not be known.
+    /// Ends a leader epoch in which the outcome of some proposals will never be known.
     pub(crate) fn give_up(&self, leadership: Leadership) {
         self.steward.proposals.give_up(leadership);
     }
@@ -309,7 +310,7 @@ impl Node {
         self.steward.state.inspect(look)
     }
 
-    /// The same for a look that takes its time: on a thread of its own, and whoever applies something waits without one.
+    /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
     pub(crate) async fn study<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
@@ -334,24 +335,27 @@ fn engine_config(cluster_name: String, timing: Timing, environment: &Environment
     let lease = u64::try_from(timing.lease().as_millis()).expect("the election timeout is bounded");
     Config {
         cluster_name,
-        // `timers` triggers heartbeats and elections, so these three are only the heartbeat timeout, the vote timeout and
-        // the leader lease. openraft requires them to increase.
+        // `timers` triggers heartbeats and elections, so these three are only the heartbeat timeout, the vote
+        // timeout and the leader lease. openraft requires them to increase.
         heartbeat_interval: lease - 2,
         election_timeout_min: lease - 1,
         election_timeout_max: lease,
         enable_heartbeat: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // With five nodes, a leader that reaches one other one would keep that from electing a better one.
+        // In a cluster of five, a leader that reaches only one follower would keep it from voting for
+        // another.
         quorum_loss_probe_interval: Some(2 * lease),
-        // It would lead with what it had applied, and not know what it had committed.
+        // A restored leader would start from its applied state, without knowing which later entries had
+        // committed.
         enable_leader_restore: Some(false),
-        // The node asks for snapshots itself: by bytes, not by entries, whose lengths differ by thousands.
+        // The node triggers snapshots by log size. Entry counts are a poor measure, as entries vary widely in
+        // size.
         snapshot_policy: SnapshotPolicy::Never,
-        // A node that was restarted catches up by the log, without a snapshot.
+        // Lets a restarted follower catch up from the log instead of a snapshot.
         max_in_snapshot_log_to_keep: environment.log_entries_kept,
         max_payload_entries: 256,
-        // While the disk hangs, what others send waits with them and not here.
+        // While the disk hangs, apply back-pressure to peers instead of buffering their messages.
         api_channel_size: Some(256),
         backoff: "20ms 40ms 80ms ...500ms".to_owned(),
         ..Config::default()

@@ -13,7 +13,8 @@ use crate::peer::{Answer, Link, Request};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a restarted leader stays disconnected, so that its followers notice the exit and replace it promptly.
+/// How long a restarted leader stays disconnected, so that its followers notice the exit and replace it
+/// promptly.
 const SUCCESSION_DELAY: Duration = Duration::from_millis(500);
 
 impl Steward {
@@ -54,8 +55,8 @@ impl Steward {
     async fn probe(&self, id: u64, Probe { link, warned }: &mut Probe) {
         let (mut learned_at, mut is_leader) = (None, false);
         loop {
-            // Ages are requested again after a snapshot, which has holds but not their ages, after a discount, and when
-            // the peer starts to serve as the leader.
+            // Ages are requested again after a snapshot, which has holds but not their ages, after a
+            // discount, and when the peer starts to serve as the leader.
             let snapshot = self.raft.data_metrics().borrow_watched().snapshot;
             let occasion = Some((snapshot, self.state.ages().discounts, is_leader));
             let mut is_fresh = false;

@@ -1,4 +1,4 @@
-//! The way of a batch into the log, and what can be said about it afterwards.
+//! Submits batches to Raft in order, and reports their outcomes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -40,24 +40,24 @@ pub enum Proposal {
     Unknown,
 }
 
-/// Takes proposals in the order of the calls and numbers them, so that none has an effect without those before it.
+/// Numbers proposals in call order, so that none takes effect unless all earlier ones do.
 pub(super) struct Proposals {
-    /// `None` unless this node leads.
+    /// The current epoch, or `None` if this node is not the leader.
     current: Mutex<Option<Current>>,
     raft: Raft<Types, Machine>,
     /// Writes that Raft could not take immediately, and their number.
     queue: mpsc::UnboundedSender<Submission>,
     queued: Arc<AtomicU64>,
     limit: Duration,
-    /// Told when a leadership has ended by a proposal that was not committed.
+    /// Notified when an epoch ends because a proposal did not commit.
     pub(super) given_up: Notify,
-    /// How many have no outcome yet.
+    /// The number of proposals in flight.
     under_way: AtomicU64,
     /// Set whenever a batch commits in time.
     pub(super) has_served: AtomicBool,
 }
 
-/// One more, for as long as it lives: who waits for an outcome may give up.
+/// Counts a proposal as in flight until dropped, which also covers a cancelled future.
 struct Counted(Arc<Proposals>);
 
 impl Counted {
@@ -100,8 +100,8 @@ impl Proposals {
         })
     }
 
-    /// Begins a leadership: a first entry that makes void whatever was proposed before. `None`: this node does not lead
-    /// in that term, or no majority has answered in time.
+    /// Starts a leader epoch by committing an entry that invalidates all earlier proposals still in flight.
+    /// Returns `None` if this node is not the leader in `term`, or the entry does not commit in time.
     pub(super) async fn lead(&self, term: u64, lead: Change) -> Option<Leadership> {
         let leadership = Leadership(self.commit(term, lead).await?);
         *self.current() = Some(Current { leadership, term, next: 0 });
@@ -114,17 +114,17 @@ impl Proposals {
         Some(written.log_id.index)
     }
 
-    /// How many proposals have no outcome yet.
+    /// Returns the number of proposals in flight.
     pub(super) fn under_way(&self) -> u64 {
         self.under_way.load(Ordering::Relaxed)
     }
 
-    /// Ends the leadership: from here on nothing is proposed in it.
+    /// Ends the current epoch. Later proposals in it are rejected.
     pub(super) fn end(&self) {
         *self.current() = None;
     }
 
-    /// Proposes a batch. Its place in the order is that of the call.
+    /// Proposes a batch. The order is fixed by this call, not by the first poll of the future.
     pub(super) fn propose(
         self: Arc<Self>,
         leadership: Leadership,
@@ -159,7 +159,8 @@ impl Proposals {
                 Ok(Ok(Err(ClientWriteError::ForwardToLeader(to)))) => {
                     Proposal::NotProposed { leader: to.leader_node.map(|leader| leader.client_address) }
                 }
-                // It was appended and discarded, or the engine has stopped, or it takes too long: another node may have it.
+                // The entry was truncated, Raft has stopped, or the wait timed out. Another node may still
+                // have the entry.
                 Ok(Ok(Err(_)) | Err(_)) | Err(_) => Proposal::Unknown,
             };
             self.give_up(leadership);
@@ -167,7 +168,8 @@ impl Proposals {
         }
     }
 
-    /// Whoever leads has carried out what was proposed, and what it has carried out since stands on that.
+    /// Ends the epoch after a failed proposal. The server has already executed that proposal and built on it,
+    /// so its state is no longer valid.
     pub(super) fn give_up(&self, leadership: Leadership) {
         let mut current = self.current();
         if current.is_some_and(|current| current.leadership == leadership) {
@@ -185,7 +187,8 @@ impl Proposals {
                 tracing::debug!(%error, "Raft has stopped accepting proposals");
             }
         });
-        // Bypass the queue's task, unless that would overtake an earlier write or the caller is outside a runtime.
+        // Bypass the queue's task, unless that would overtake an earlier write or the caller is outside a
+        // runtime.
         if self.queued.load(Ordering::Acquire) > 0
             || (Handle::try_current().ok()).and_then(|_| (&mut write).now_or_never()).is_none()
         {
@@ -201,7 +204,7 @@ impl Proposals {
     }
 }
 
-/// Hands proposals to the engine, one after the other.
+/// Submits queued writes to Raft in order.
 async fn drain(mut submitted: mpsc::UnboundedReceiver<Submission>, queued: Arc<AtomicU64>) {
     while let Some(write) = submitted.recv().await {
         write.await;

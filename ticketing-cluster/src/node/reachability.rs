@@ -1,7 +1,7 @@
 //! Checks that a follower can open connections to the leader.
 //!
-//! The leader connects to its followers, so a follower that cannot resolve names still replicates. It cannot forward
-//! clients or take over, however, and a load balancer must learn that from its readiness.
+//! The leader connects to its followers, so a follower that cannot resolve names still replicates. It cannot
+//! forward clients or take over, however, and a load balancer must learn that from its readiness.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::steward::Steward;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How many attempts in a row must fail. Fewer are normal when the leader has just exited.
+/// The number of consecutive failures that is reported. Fewer are normal when the leader has just exited.
 const ATTEMPTS: u32 = 3;
 
 impl Steward {
-    /// Returns why this node cannot connect to the leader, if that is so.
+    /// Returns the warning if this node cannot connect to the leader.
     pub(super) fn connect_failure(&self) -> Option<String> {
         self.connect_failure.lock().expect("not poisoned").clone()
     }

@@ -1,7 +1,8 @@
 //! Bounds the log that a leader retains for lagging followers.
 //!
-//! openraft postpones a purge while any pipeline still needs the entries, so one follower that stays slower than the
-//! write rate would fill the leader's disk. Failing its pipeline lets the purge proceed, and it gets a snapshot.
+//! openraft postpones a purge while any pipeline still needs the entries, so one follower that stays slower
+//! than the write rate would fill the leader's disk. Failing its pipeline lets the purge proceed, and it gets
+//! a snapshot.
 
 use std::time::Duration;
 

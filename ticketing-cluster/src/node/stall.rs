@@ -1,9 +1,9 @@
 //! Replaces a leader whose heartbeats arrive but whose entries do not.
 //!
-//! Heartbeats use their own long-lived connections, so they can keep a leader in place that is unable to open a
-//! connection or to send a large message. Such a leader resigns by falling silent for a few election timeouts. If no
-//! other node can win, the term does not change and replication continues afterwards, so a needless resignation costs
-//! little.
+//! Heartbeats use their own long-lived connections, so they can keep a leader in place that is unable to open
+//! a connection or to send a large message. Such a leader resigns by falling silent for a few election
+//! timeouts. If no other node can win, the term does not change and replication continues afterwards, so a
+//! needless resignation costs little.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -50,7 +50,8 @@ impl Steward {
             if leadership.is_none() || leadership != epoch.0 {
                 epoch = (leadership, Instant::now());
             }
-            // The small entry that starts an epoch proves nothing if the batches after it time out and end the epoch.
+            // The small entry that starts an epoch proves nothing if the batches after it time out and end
+            // the epoch.
             let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.limit;
             if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
                 self.outside.resignation.clear();
@@ -81,8 +82,8 @@ impl Steward {
         is_replaceable.then_some(server.vote.leader_id.term)
     }
 
-    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader would start
-    /// those transfers again.
+    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader
+    /// would start those transfers again.
     fn waits_for_snapshot(&self) -> bool {
         let (status, links) = (self.status(), self.links());
         let is_receiving = |id| links.get(&id).is_some_and(|link| link.is_receiving_snapshot());

@@ -1,4 +1,4 @@
-//! What an operator wants to know of a node (`CL-13`).
+//! A node's status, for operators (`CL-13`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use super::Role;
 use super::steward::Steward;
 use crate::record::{MAX_LEVEL, Member};
 
-/// A node that has applied nothing of its leader for so long is not ready.
+/// A node is not ready if it has applied no entry of the current term for this long.
 const READY: Duration = Duration::from_secs(5);
 
 /// The cluster as one node sees it.
@@ -24,8 +24,8 @@ pub struct Status {
     /// This node's role.
     pub role: Role,
     /// Whether the node knows a leader and has applied an entry of that leader's term in the last 5 seconds
-    /// (`CL-13`). An idle leader periodically appends an empty entry. A follower must also be able to connect to
-    /// the leader.
+    /// (`CL-13`). An idle leader periodically appends an empty entry. A follower must also be able to connect
+    /// to the leader.
     pub is_ready: bool,
     /// The Raft term.
     pub term: u64,
@@ -50,15 +50,16 @@ pub struct Status {
     pub leaders_seen: u64,
     /// The latency from appending entries to their fsync, since the node started.
     pub writes: Histogram,
-    /// Whether a change of voters is in progress (joint consensus), so that both the old and the new voters need a quorum.
+    /// Whether a change of voters is in progress (joint consensus), so that both the old and the new voters
+    /// need a quorum.
     pub is_joint: bool,
     /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line message that
-    /// names the cause and the relevant setting.
+    /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line
+    /// message that names the cause and the relevant setting.
     pub warnings: Vec<String>,
-    /// The feature level that the node has applied. The level determines which formats the cluster may use, and rises
-    /// once all members support a higher one.
+    /// The feature level that the node has applied. The level determines which formats the cluster may use,
+    /// and rises once all members support a higher one.
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.
     pub max_feature_level: u32,
@@ -81,7 +82,7 @@ pub struct MemberStatus {
 }
 
 impl Status {
-    /// Who is to lead next: of the other voters the one that lacks least.
+    /// Returns the best next leader: the other voter with the least lag.
     pub(crate) fn successor(&self) -> Option<&MemberStatus> {
         let others = self.members.iter().filter(|member| member.is_voter && member.id != self.id);
         others.min_by_key(|member| member.lag.unwrap_or(u64::MAX))
@@ -97,7 +98,7 @@ impl Steward {
         faults.chain(self.connect_failure()).chain(slow).collect()
     }
 
-    /// What this node knows of the cluster.
+    /// Returns this node's view of the cluster.
     pub(super) fn status(&self) -> Status {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last_entry = metrics.last_log_index.unwrap_or(0);
@@ -127,7 +128,7 @@ impl Steward {
             role,
             is_ready: is_led && is_current && self.connect_failure().is_none(),
             term: metrics.current_term,
-            // The engine goes on naming one of whom nobody has heard for long.
+            // openraft keeps reporting a leader that has long been silent.
             leader: metrics.current_leader.filter(|_| is_led),
             last_entry,
             applied: metrics.last_applied.map_or(0, |at| at.index),

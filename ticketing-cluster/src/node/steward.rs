@@ -1,4 +1,4 @@
-//! What operators ask of a node, and other nodes on their behalf.
+//! Handles operators' status queries and membership commands, including those forwarded by peers.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -22,25 +22,25 @@ use crate::order::{MembersError, Order, Report, Survey, Surveyed};
 use crate::peer::{Answer, CONNECT_ROUND_TRIPS, Desk, HandshakeError, Outside, Request, late};
 use crate::state::{Machine, View};
 
-/// For how long a node is waited for that is asked how it is.
+/// The timeout for a node's status report, in addition to the network round trips.
 const LOOK: Duration = Duration::from_secs(1);
-/// For how long a leader is waited for that is asked how all are, in addition to its own queries.
+/// The timeout for a survey by another node, in addition to the timeout of that node's own queries.
 const SURVEY: Duration = Duration::from_secs(3);
-/// For how long a leader is waited for that carries something out.
+/// The timeout for an order that is forwarded to the leader.
 const ORDER: Duration = Duration::from_secs(12);
-/// For how long an order waits until there is a leader.
+/// How long an order waits for a leader to be elected.
 const ELECTION: Duration = Duration::from_secs(5);
-/// Between two looks at who leads.
+/// The interval between attempts while there is no leader.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What it takes to look at a node and its cluster, and to change who belongs to it.
+/// The state shared by a node's background tasks and handles.
 pub(super) struct Steward {
     pub(super) raft: Raft<Types, Machine>,
     pub(super) state: View,
     /// Whether the node started without a log.
     pub(super) started_empty: bool,
     pub(super) outside: Arc<Outside>,
-    /// Where the other nodes are that the cluster's file has.
+    /// The peer addresses of the other nodes in the cluster file.
     pub(super) peers: Vec<String>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) role: watch::Receiver<Role>,
@@ -53,23 +53,23 @@ pub(super) struct Steward {
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,
-    /// For whoever drives the node.
+    /// Sends leadership transfers to `drive`.
     pub(super) handovers: mpsc::Sender<Handover>,
-    /// Held while something is carried out: one change at a time.
+    /// Serializes orders and changes of the feature level.
     pub(super) turn: tokio::sync::Mutex<()>,
 }
 
-/// Somebody wants another node to lead.
+/// A request to transfer leadership.
 pub(crate) struct Handover {
     pub(crate) to: MemberStatus,
     pub(crate) done: oneshot::Sender<Result<(), MembersError>>,
 }
 
-/// Where they arrive.
+/// The receiver of transfer requests.
 pub(crate) struct Handovers(pub(super) mpsc::Receiver<Handover>);
 
 impl Handovers {
-    /// Waits for one that is still wanted: another one came while no node led.
+    /// Waits for the next request, skipping those whose sender has stopped waiting.
     pub(crate) async fn next(&mut self) -> Handover {
         while let Some(handover) = self.0.recv().await {
             if !handover.done.is_closed() {
@@ -123,7 +123,8 @@ impl NodeHandle {
 
     /// Replaces this node's peer secrets with those of `cluster`, and ignores its other settings.
     ///
-    /// The node closes incoming connections whose secret was removed. The call does nothing if the node has stopped.
+    /// The node closes incoming connections whose secret was removed. The call does nothing if the node has
+    /// stopped.
     ///
     /// # Errors
     /// Fails without changing anything if a secret is invalid, or if the node or `cluster` uses TLS.
@@ -139,7 +140,7 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Who works on something when the node stops does not keep it from that.
+    /// Runs `work`, and cancels it if the node stops.
     pub(super) async fn unless_stopped<T>(&self, work: impl AsyncFnOnce(&Steward) -> T) -> Result<T, String> {
         if let Some(steward) = self.steward.upgrade() {
             tokio::select! {
@@ -219,7 +220,7 @@ impl Desk for Steward {
             match order {
                 Order::Add { id, peer } => self.add(id, &peer).await,
                 Order::Promote { id } => self.promote(id).await,
-                // Whoever leads then does it.
+                // A leader does not remove itself. The order is retried on the next leader.
                 Order::Remove { id: old } | Order::Replace { old, .. } if old == me && self.has_others() => {
                     self.hand_over(None).await?;
                     Err(MembersError::NotLeading { leader: None })
@@ -245,7 +246,7 @@ impl Steward {
         self.limit.saturating_add(4 * self.log.sync_latency().min(self.timing.lease()))
     }
 
-    /// Where the node is that leads, if it is another one.
+    /// Returns the leader's id and peer address, unless the leader is unknown or is this node.
     async fn leader(&self) -> Option<(u64, String)> {
         let Status { id, leader, members, role, .. } = self.status();
         if members.is_empty() {
@@ -256,7 +257,7 @@ impl Steward {
         Some((leader.id, leader.member.peer_address))
     }
 
-    /// As the nodes know it that the cluster's file has: for one that belongs to no cluster yet.
+    /// Asks the nodes in the cluster file for the leader. This serves a node that is not a member yet.
     async fn leader_of_others(&self) -> Option<(u64, String)> {
         for address in &self.peers {
             if let Ok((_, Answer::Survey(survey))) =
@@ -291,7 +292,7 @@ impl Steward {
         }
     }
 
-    /// Carries an order out, or has the leader do it.
+    /// Executes an order locally or forwards it to the leader. Retries during an election.
     async fn pass_on(&self, order: Order) -> Result<(), MembersError> {
         let until = Instant::now() + ELECTION;
         loop {
@@ -307,7 +308,7 @@ impl Steward {
                         Err(HandshakeError::Unanswered(error)) => Err(MembersError::Unknown(format!(
                             "the leader (node {id}) did not respond: {error}"
                         ))),
-                        // Perhaps another one leads soon.
+                        // Retry, because another leader may be elected soon.
                         Err(error) => {
                             out_of_reach = Some(format!(
                                 "the leader (node {id}) is unreachable from this node: {error}"
@@ -335,7 +336,7 @@ impl Steward {
         self.status().members.iter().filter(|member| member.is_voter).count() > 1
     }
 
-    /// Has whoever drives this node finish what is under way, and then hand the lead over.
+    /// Asks `drive` to drain the proposals in flight and then transfer leadership.
     async fn hand_over(&self, to: Option<u64>) -> Result<(), MembersError> {
         self.check_leading()?;
         let status = self.status();

@@ -1,4 +1,4 @@
-//! Nodes whose disks fail or stand still.
+//! Tests of startup, membership changes, and failing or hung disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,7 +24,7 @@ use crate::state::Archive;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Each node is on an address of its own, so that its port is free.
+/// Gives each node its own loopback address, so that the fixed port is free.
 fn config(id: u64, storage: Storage) -> NodeConfig {
     static NODES: AtomicU8 = AtomicU8::new(100);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -38,14 +38,14 @@ fn config(id: u64, storage: Storage) -> NodeConfig {
     config
 }
 
-/// A node in whose place a busy machine has nobody else elected.
+/// Returns a configuration whose timeouts are too long for a busy machine to cause an election.
 fn patient(id: u64) -> NodeConfig {
     let mut config = config(id, Storage::Memory);
     (config.cluster.election_timeout, config.proposal_timeout) = (PATIENCE, PATIENCE);
     config
 }
 
-/// One that joins the node of another file, and where others reach it.
+/// Returns the configuration and peer address of a node that will join the cluster of `founder`.
 fn joining(id: u64, founder: &NodeAddresses) -> (NodeConfig, String) {
     let mut config = patient(id);
     config.cluster.nodes[0].id = id;
@@ -54,11 +54,11 @@ fn joining(id: u64, founder: &NodeAddresses) -> (NodeConfig, String) {
     (config, peer)
 }
 
-/// Has a leader carry something out.
+/// Executes an order on the leader.
 async fn order(leader: &Node, order: Order) -> Result<(), MembersError> {
     for _ in 0..20 {
         match leader.handle().order(order.clone()).await {
-            // A busy machine has kept it from saying within a second how it is. Nothing was changed.
+            // A status query timed out on a busy machine. Nothing has changed, so retry.
             Err(MembersError::Refused(why)) if why.contains("no answer from") => {}
             outcome => return outcome,
         }
@@ -66,7 +66,7 @@ async fn order(leader: &Node, order: Order) -> Result<(), MembersError> {
     panic!("a node never says how it is");
 }
 
-/// TCP, until it is cut: then nobody is connected to any more.
+/// TCP, with a switch that makes new outgoing connections fail.
 #[derive(Default)]
 struct Cut(AtomicBool);
 
@@ -83,7 +83,7 @@ impl Network for Cut {
     }
 }
 
-/// Waits until a node leads.
+/// Waits until the node is the leader.
 async fn leads(node: &Node) -> Leadership {
     let mut role = node.role();
     let leads = role.wait_for(|role| matches!(role, Role::Leading { .. }));
@@ -116,7 +116,7 @@ async fn a_node_whose_log_is_not_durable_says_nothing_is_committed_and_stops() {
     assert_eq!(node.propose(leadership, Vec::new()).await, Proposal::NotProposed { leader: None });
 }
 
-/// It is checked as a file is: whoever reaches a node without a secret could take part.
+/// A configuration built in code is validated like a file. With an empty secret, anyone could join.
 #[tokio::test]
 async fn no_node_starts_with_a_secret_or_nodes_that_no_file_may_have() {
     let refusal = async |config| match Node::start(config).await {
@@ -138,7 +138,7 @@ async fn the_longest_delay_of_a_founding_overflows_nothing() {
     Node::start(patient).await.unwrap().stop().await;
 }
 
-/// Nothing could be committed until it has caught up.
+/// Nothing could commit until the lagging voter had caught up.
 #[tokio::test]
 async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
     let first = patient(1);
@@ -170,7 +170,7 @@ async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
     assert!(why.starts_with("the change would leave 2 voters") && why.contains("node 2 is 1"), "{why}");
 }
 
-/// That nobody leads would have an operator look for a majority that is there.
+/// Reporting "no leader" would mislead the operator, because a quorum exists.
 #[tokio::test]
 async fn a_node_that_does_not_reach_its_leader_says_so_to_who_wants_a_change() {
     let first = patient(1);
@@ -190,7 +190,7 @@ async fn a_node_that_does_not_reach_its_leader_says_so_to_who_wants_a_change() {
     assert!(why.starts_with("the leader (node 1) is unreachable from this node: "), "{why}");
 }
 
-/// Whoever took the first step is gone.
+/// The caller that started the change is gone.
 #[tokio::test]
 async fn a_leader_completes_a_change_of_the_voters() {
     let node = Node::start(config(1, Storage::Memory)).await.unwrap();

@@ -1,8 +1,9 @@
 //! The heartbeat and election timers.
 //!
-//! openraft uses its heartbeat interval as the timeout of a heartbeat, and its minimum election timeout as the timeout of
-//! a vote. Values short enough for a prompt failover leave no time for a long round trip or an fsync. The node therefore
-//! configures openraft with long timeouts, and triggers heartbeats and elections itself. Safety depends on none of them.
+//! openraft uses its heartbeat interval as the timeout of a heartbeat, and its minimum election timeout as
+//! the timeout of a vote. Values short enough for a prompt failover leave no time for a long round trip or an
+//! fsync. The node therefore configures openraft with long timeouts, and triggers heartbeats and elections
+//! itself. Safety depends on none of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ impl Timing {
         self.0 / 8
     }
 
-    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat interval.
+    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
+    /// interval.
     pub(super) fn link_warning(self, peer: u64, round_trip: Duration) -> Option<String> {
         let limit = self.0 / 3;
         (round_trip > limit).then(|| {
@@ -118,10 +120,12 @@ pub(super) async fn run(
             } else if vote.committed {
                 period + turn
             } else {
-                // An election is in progress, in which the candidate and the voters fsync one after the other.
+                // An election is in progress, in which the candidate and the voters fsync one after the
+                // other.
                 period + 2 * log.sync_latency().min(period) + 3 * turn
             };
-            // A node that could not replicate as the leader would often win again, because it has the longest log.
+            // A node that could not replicate as the leader would often win again, because it has the longest
+            // log.
             let deference =
                 if outside.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
             let retry =

@@ -1,7 +1,8 @@
 //! Raises the replicated feature level once all members support a higher one.
 //!
-//! Until then the cluster writes only the formats of its current level, so any node can be rolled back. To change a log
-//! or snapshot format, increase [`MAX_LEVEL`] and propose the new entries only once that level is applied.
+//! Until then the cluster writes only the formats of its current level, so any node can be rolled back. To
+//! change a log or snapshot format, increase [`MAX_LEVEL`] and propose the new entries only once that level
+//! is applied.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -21,8 +22,9 @@ const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 impl Node {
     /// Returns whether this node's server may offer the extended protocol (`XN-4`).
     ///
-    /// That requires feature level 3. A new node also offers it until it learns the cluster's level or meets an older
-    /// peer, so that clients can wait for a bootstrap. [`drive`](crate::drive) keeps the server up to date.
+    /// That requires feature level 3. A new node also offers it until it learns the cluster's level or meets
+    /// an older peer, so that clients can wait for a bootstrap. [`drive`](crate::drive) keeps the server up
+    /// to date.
     #[must_use]
     pub fn offers_extension(&self) -> bool {
         let is_expected =
@@ -35,8 +37,8 @@ impl Node {
         lock_format(self.steward.state.level())
     }
 
-    /// Calls `update` now, and whenever the feature level or [`offers_extension`](Self::offers_extension) may have
-    /// changed.
+    /// Calls `update` now, and whenever the feature level or [`offers_extension`](Self::offers_extension)
+    /// may have changed.
     pub(crate) async fn watch_features(&self, update: impl Fn()) -> Infallible {
         loop {
             let changed = self.steward.state.features_changed();
@@ -81,7 +83,8 @@ impl Steward {
     pub(super) async fn raise_level(&self) {
         while self.state.level() < MAX_LEVEL {
             sleep(CHECK_INTERVAL).await;
-            // The first check runs without the lock, so that an unreachable member does not delay its own removal.
+            // The first check runs without the lock, so that an unreachable member does not delay its own
+            // removal.
             if self.next_level().await.is_none() {
                 continue;
             }
@@ -97,7 +100,8 @@ impl Steward {
         }
     }
 
-    /// Proposes `level` until it is applied or the epoch in `status` ends, and returns whether it was applied.
+    /// Proposes `level` until it is applied or the epoch in `status` ends, and returns whether it was
+    /// applied.
     ///
     /// A proposal that timed out can still commit, so no node may be added in that epoch until one succeeds.
     async fn commit_level(&self, status: &Status, level: u16) -> bool {
@@ -110,7 +114,8 @@ impl Steward {
         false
     }
 
-    /// Returns the level that all members support right now, if this node is the leader and that level is an increase.
+    /// Returns the level that all members support right now, if this node is the leader and that level is an
+    /// increase.
     async fn next_level(&self) -> Option<u16> {
         self.check_leading().ok()?;
         self.supported_level().await.filter(|&level| level > self.state.level())

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many returns to an older connection prove that two processes are running.
+/// The number of returns to an older connection that proves that two processes are running.
 const PROOF: u32 = 3;
 /// Returns that are closer together count as one, because a healed partition delivers old probes in a burst.
 const MIN_GAP: Duration = Duration::from_millis(500);
@@ -56,7 +56,8 @@ impl Returns {
 }
 
 impl Clones {
-    /// Records a probe from node `id`. Skip each connection's first probe, which may be a one-off status query.
+    /// Records a probe from node `id`. Skip each connection's first probe, which may be a one-off status
+    /// query.
     pub(super) fn probed(&self, id: u64, source: &Source) {
         let mut peers = self.peers();
         let probes = peers.entry(id).or_insert_with(|| Probes { last: source.clone(), returns: None });

@@ -17,7 +17,8 @@ impl Confirmed {
         }
     }
 
-    /// Returns whether the log up to `place` was acknowledged under `ballot`. This always holds for the empty log.
+    /// Returns whether the log up to `place` was acknowledged under `ballot`. This always holds for the empty
+    /// log.
     pub(super) fn covers(&self, ballot: Ballot, place: Option<Place>) -> bool {
         let confirmed = *self.0.lock().expect("no holder of the lock panics");
         place.is_none_or(|place| confirmed.is_some_and(|(by, last)| by == ballot && place.index <= last))

@@ -1,9 +1,9 @@
 //! An outgoing peer connection with many requests in flight.
 //!
-//! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily long. The
-//! connection fails if responses are outstanding and nothing arrives. From protocol 2 on, a peer that is still
-//! receiving or processing a request sends [`Answer::Busy`]. So does a peer whose disk hangs, which
-//! [`Connection::busy_timeout`] detects.
+//! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily
+//! long. The connection fails if responses are outstanding and nothing arrives. From protocol 2 on, a peer
+//! that is still receiving or processing a request sends [`Answer::Busy`]. So does a peer whose disk hangs,
+//! which [`Connection::busy_timeout`] detects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

@@ -1,16 +1,16 @@
-//! How two nodes find out that they belong together, before anything else is said (`CL-17`).
+//! The handshake in which two nodes authenticate each other as peers of one cluster (`CL-17`).
 //!
 //! ```text
-//! dialler   "ticketing peer" lowest protocol, Hello: cluster, who I am, whom I expect, nonce; Versions
-//! acceptor  Welcome: who I am, nonce; Versions            or Refused: why
+//! dialler   "ticketing peer" lowest protocol, Hello: cluster, identity, expected peer, nonce; Versions
+//! acceptor  Welcome: identity, nonce; Versions                          or Refused: reason
 //! dialler   proof: HMAC-SHA256(secret, "dialler", both messages)
-//! acceptor  proof: HMAC-SHA256(secret, "acceptor", both messages)     or Refused: why
-//!           or WithoutState: the same with "without state", to a member with another state than it joined with
+//! acceptor  proof: HMAC-SHA256(secret, "acceptor", both messages)       or Refused: reason
+//!           or WithoutState: the proof for "without state", if the dialler is a member that lost its state
 //! ```
 //!
-//! Inside TLS there is no secret, and the proofs say nothing. The acceptor proves nothing before the dialler has: a
-//! stranger gets nothing from it that depends on the secret. Nor does a node believe one that it has lost its state, which
-//! would end it: so states are compared behind the proofs.
+//! Over TLS the secret is empty, and the proofs add nothing. The dialler proves itself first, so an
+//! unauthenticated peer receives nothing that depends on the secret. A node stops when it is told that it has
+//! lost its state, so instances are compared only after the proofs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +35,7 @@ use crate::network::Stream;
 use crate::record::BASE_LEVEL;
 
 const MAGIC: &[u8; 14] = b"ticketing peer";
-/// The greatest length in bytes of a message of the handshake: a stranger can't have a node keep more.
+/// The maximum size of a handshake message in bytes, which bounds the memory used by an unauthenticated peer.
 const MAX_GREETING: usize = 1024;
 /// The timeout for each round trip while connecting.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,22 +58,23 @@ pub(super) struct Authenticated {
     pub(super) secret: PeerSecret,
 }
 
-/// A node as its peers know it.
+/// A node's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// Its id in the cluster.
+    /// The node's id.
     pub(crate) id: u64,
-    /// Drawn when its state began. A node whose disk was wiped has another one, and is another node (`CL-15`).
+    /// A random ID assigned when the log was created. It changes if the disk is wiped, which makes this a
+    /// different node (`CL-15`).
     pub(crate) instance: u128,
 }
 
-/// What a node knows of itself and of others before it speaks to one.
+/// The local state that handshakes depend on.
 pub(crate) struct Acquaintance {
     pub(crate) cluster: String,
     pub(crate) me: Identity,
-    /// What peers prove that they know, unless TLS proves who they are.
+    /// The secrets that authenticate peers when TLS is not used.
     pub(crate) secrets: Secrets,
-    /// The instances of the members.
+    /// The instance of each member, by id.
     known: Mutex<BTreeMap<u64, u128>>,
     /// The applied feature level.
     level: AtomicU16,
@@ -89,11 +90,11 @@ struct Hello {
     nonce: [u8; 32],
 }
 
-/// Whom the dialler expects to find.
+/// The node that the dialler expects to reach.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Expected {
     pub(crate) id: u64,
-    /// `None`: whichever it is.
+    /// `None` accepts any instance.
     pub(crate) instance: Option<u128>,
 }
 
@@ -104,27 +105,27 @@ enum Reply {
         nonce: [u8; 32],
     },
     Proof([u8; 32]),
-    /// The dialler is a member, and has not the state with which that one joined. A proof, too.
+    /// The dialler has a member's id but not its instance. Contains the acceptor's proof.
     WithoutState([u8; 32]),
     Refused(String),
 }
 
-/// Why two nodes do not speak to each other.
+/// The error of a handshake, or of a one-off request after it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    /// This node does not want to.
+    /// This node rejected the peer.
     #[error("{0}")]
     Unwanted(String),
-    /// The other one does not want to.
+    /// The peer rejected this node.
     #[error("rejected by the peer: {0}")]
     Refused(String),
-    /// The other one has proved who it is, and knows this node as a member with another state.
+    /// An authenticated peer knows this node's id with a different instance.
     #[error("{0}")]
     WithoutState(String),
-    /// The connection ended or broke.
+    /// The connection closed or failed.
     #[error("{0}")]
     Broken(io::Error),
-    /// It was asked something, and whether it has done it nobody knows.
+    /// A request was sent but got no response, so it may have been executed.
     #[error("{0}")]
     Unanswered(io::Error),
 }
@@ -135,7 +136,7 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// An error of a connection, as it is told: of an end inside TLS without a farewell, rustls says where one may read about it.
+/// Simplifies the message for an unexpected EOF, where rustls would link to its manual.
 pub(super) fn in_words(error: io::Error) -> io::Error {
     match error.kind() {
         ErrorKind::UnexpectedEof => io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"),
@@ -164,7 +165,7 @@ impl Acquaintance {
         Versions::at_level(self.level.load(Ordering::Relaxed))
     }
 
-    /// Remembers who the members are.
+    /// Replaces the known members with these ids and instances.
     pub(crate) fn know(&self, members: impl Iterator<Item = (u64, u128)>) {
         *self.known() = members.collect();
     }
@@ -173,12 +174,13 @@ impl Acquaintance {
         self.known.lock().expect("nothing panics that has it")
     }
 
-    /// Whether that is the member with this id. `None`: it is not known, and may have joined lately.
+    /// Returns whether `peer` has the instance recorded for its id. Returns `None` for an unknown id, which
+    /// may have joined recently.
     fn is_member(&self, peer: Identity) -> Option<bool> {
         self.known().get(&peer.id).map(|&instance| instance == peer.instance)
     }
 
-    /// Whether this node belongs to a cluster with others, as the instance that it is.
+    /// Returns whether this instance is a member of a cluster with more than one node.
     fn has_joined(&self) -> bool {
         self.is_member(self.me) == Some(true) && self.known().len() > 1
     }
@@ -190,7 +192,7 @@ impl Acquaintance {
         )
     }
 
-    /// Greets the node at the other end of a connection that this node has opened.
+    /// Runs the handshake on an outgoing connection.
     pub(super) async fn greet(
         &self,
         stream: Stream,
@@ -239,7 +241,7 @@ impl Acquaintance {
         Ok(self.complete(Authenticated { frames, peer, protocol, secret }))
     }
 
-    /// Receives whoever has opened a connection to this node.
+    /// Runs the handshake on an incoming connection.
     pub(super) async fn receive(&self, stream: Stream) -> Result<Authenticated, HandshakeError> {
         let mut frames = frames(stream);
         let hello = next(&mut frames).await?;
@@ -259,9 +261,9 @@ impl Acquaintance {
         if expected.is_some_and(|instance| instance != self.me.instance) {
             let why = self.lost(self.me.id);
             return match self.is_member(peer) {
-                // It has missed that its cluster has this node now.
+                // The peer is a member whose record of this node is outdated.
                 Some(true) => refuse(frames, why).await,
-                // One of the two is left of an earlier cluster, and must not end a node of the later one.
+                // The peer is left over from an earlier cluster, and must not stop a node of the current one.
                 _ if self.has_joined() => {
                     let why = format!(
                         "nodes {} and {} belong to different clusters {:?}, probably because the cluster \
@@ -295,7 +297,8 @@ impl Acquaintance {
         connection
     }
 
-    /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the protocol version.
+    /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the
+    /// protocol version.
     fn judge(&self, hello: &BytesMut) -> Result<(Identity, Option<u128>, u16), String> {
         let rest = hello.strip_prefix(MAGIC).ok_or(NOT_A_PEER)?;
         let (version, rest) = rest.split_first_chunk().ok_or(NOT_A_PEER)?;

@@ -1,7 +1,7 @@
 //! Control connections, which carry heartbeats, votes and probes.
 //!
-//! A node keeps one open to every member, so that an election does not wait for handshakes. Entries and snapshots use
-//! [separate connections](super::replication) and never queue in front of a heartbeat.
+//! A node keeps one open to every member, so that an election does not wait for handshakes. Entries and
+//! snapshots use [separate connections](super::replication) and never queue in front of a heartbeat.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ use super::tunnel::{self, Purpose, Tunnels};
 use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 
-/// How long a peer that owes responses may be silent before the connection is replaced.
+/// How long a peer may be silent with responses outstanding, before the connection is replaced.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The first and the longest pause between connection attempts.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
@@ -36,7 +36,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The round trips needed to connect: one each for TCP and TLS, and two for the handshake.
 pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
-/// What a node needs to connect to its peers.
+/// Opens peer connections, and holds the state that they share.
 pub(crate) struct Outside {
     pub(crate) acquaintance: Arc<Acquaintance>,
     network: Arc<dyn Network>,
@@ -44,9 +44,9 @@ pub(crate) struct Outside {
     pub(crate) tunnels: Tunnels,
     pub(crate) resignation: Resignation,
     pub(crate) clones: Clones,
-    /// How many pre-votes this node has granted to nodes with a lower id.
+    /// The number of pre-votes that this node has granted to nodes with a lower id.
     pub(super) pre_votes_ceded: AtomicU64,
-    /// By id, instance and address.
+    /// The links, keyed by the peer's id, instance and address.
     links: Mutex<BTreeMap<(u64, u128, String), Weak<Link>>>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Outside {
 pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
     pub(super) route: Arc<Route>,
-    /// What the peer has acknowledged to this node, on any connection.
+    /// The entries that the peer has acknowledged to this node, on any connection.
     pub(super) confirmed: Confirmed,
     /// Fails the pipeline of entries, if one is waiting for the peer.
     pub(crate) abort_replication: Notify,
@@ -66,7 +66,7 @@ pub(crate) struct Link {
     failure_logged: Mutex<Option<Instant>>,
 }
 
-/// How to reach one peer.
+/// The address, identity and latency of one peer.
 pub(super) struct Route {
     pub(super) outside: Arc<Outside>,
     pub(super) address: String,
@@ -141,7 +141,8 @@ impl Outside {
         self.round_trips().into_iter().map(|(_, time)| time).max().unwrap_or_default()
     }
 
-    /// Opens a connection and authenticates the peer. A handshake proves one secret, so each is tried in turn.
+    /// Opens a connection and authenticates the peer. A handshake proves one secret, so each is tried in
+    /// turn.
     pub(super) async fn connect(
         &self,
         address: &str,
@@ -201,7 +202,8 @@ impl Outside {
         }
     }
 
-    /// Sends one request on a new connection to whichever node is at `address`. `within` starts once connected.
+    /// Sends one request on a new connection to whichever node is at `address`. `within` starts once
+    /// connected.
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -270,7 +272,8 @@ impl Link {
         answered.await.map_err(|_| "the connection was closed")?
     }
 
-    /// Returns the shortest recent round trip, so that one scheduling delay does not count. Zero while disconnected.
+    /// Returns the shortest recent round trip, so that one scheduling delay does not count. Zero while
+    /// disconnected.
     pub(crate) fn round_trip(&self) -> Duration {
         lock(&self.route.round_trips).iter().copied().min().unwrap_or_default()
     }
@@ -295,7 +298,8 @@ impl Route {
                     *lock(&self.round_trips) = [start.elapsed() / CONNECT_ROUND_TRIPS; 3];
                     let error = self.serve(connection, urgent.take(), &mut calls).await;
                     *lock(&self.round_trips) = Default::default();
-                    // A peer that keeps closing new connections gets the same backoff as one that refuses them.
+                    // A peer that keeps closing new connections gets the same backoff as one that refuses
+                    // them.
                     if connected.elapsed() >= PAUSES[0] {
                         pause = Duration::ZERO;
                     }
@@ -319,7 +323,8 @@ impl Route {
             pause = (2 * pause).clamp(PAUSES[0], PAUSES[1]);
             while urgent.is_none() && Instant::now() < until {
                 match timeout_at(until, calls.recv()).await {
-                    // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the pause.
+                    // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the
+                    // pause.
                     Ok(Some(Call { request: Request::Append { .. } | Request::Report, answer })) => {
                         drop(answer.send(Err(why.clone())));
                     }

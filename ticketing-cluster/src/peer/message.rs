@@ -1,7 +1,8 @@
 //! The messages that peers exchange after the handshake.
 //!
-//! The encoding is positional, and includes the types that the messages contain. Never change or reorder a released
-//! variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`] does.
+//! The encoding is positional, and includes the types that the messages contain. Never change or reorder a
+//! released variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`]
+//! does.
 
 use std::time::Duration;
 
@@ -14,41 +15,42 @@ use crate::order::{MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member, Place, Record};
 use crate::state::AgeReport;
 
-/// The greatest length of a message in bytes. One entry fits into it, whatever its length, with what belongs to it.
+/// The maximum size of a message in bytes. It has room for the largest entry and its metadata.
 pub(super) const MAX_MESSAGE: usize = 8 << 20;
 
-/// A request or an answer, with the number by which they belong together.
+/// A request or response, with the number that correlates the two.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Numbered<T> {
     pub(super) number: u64,
     pub(super) body: T,
 }
 
-/// What a node asks of another one.
+/// A request to a peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Append this behind `previous`. Without records it says that its sender leads.
+    /// Appends entries after `previous`. Without entries, it is a heartbeat.
     Append { ballot: Ballot, previous: Option<Place>, records: Vec<Record>, committed: Option<Place> },
-    /// Vote for the sender, or, as a trial, say whether you would.
+    /// Requests a vote, or a pre-vote if `is_trial` is set.
     Vote { ballot: Ballot, last: Option<Place>, is_transfer: bool, is_trial: bool },
-    /// Say whether the node `leader` has no connection to you any more, and you would vote for the sender, whose last entry
-    /// this is.
+    /// Asks whether the receiver has also lost its connections from `leader`, and would vote for a candidate
+    /// whose log ends at `last`.
     Miss { leader: u64, last: Option<Place> },
-    /// Leadership is handed over to the node `to`.
+    /// Announces a leadership transfer to the node `to`.
     Transfer { ballot: Ballot, to: u64, last: Option<Place> },
-    /// The next part of a snapshot. The first one is at 0, and the last one makes it count.
+    /// Carries the part of a snapshot at offset `at`. The last part installs the snapshot.
     Snapshot { ballot: Ballot, at: u64, part: Bytes, is_last: bool },
-    /// Found a cluster of these nodes with the sender: ids, addresses for peers, addresses for clients.
+    /// Asks whether the receiver is ready to bootstrap a cluster of these nodes, given as id, peer address
+    /// and client address.
     Found { nodes: Vec<(u64, String, String)> },
-    /// Join the cluster that the sender leads.
+    /// Asks whether the receiver is ready to join the sender's cluster.
     Join,
-    /// Say how you are.
+    /// Requests the receiver's status.
     Report,
-    /// Say how all are.
+    /// Requests the status of all members.
     Survey,
-    /// Carry this out, if you lead.
+    /// Executes an order, if the receiver is the leader.
     Order(Order),
-    /// You lack what you had confirmed to the sender, who leads.
+    /// Tells a follower that it has lost entries that it had acknowledged.
     Relapsed,
     /// Requests lower bounds on the ages of holds. Since protocol 2.
     Ages,
@@ -72,7 +74,7 @@ impl Request {
     }
 }
 
-/// What it gets for an answer.
+/// The response to a [`Request`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Append(Appended),
@@ -81,17 +83,17 @@ pub(crate) enum Answer {
         last: Option<Place>,
         is_granted: bool,
     },
-    /// Whether it is so.
+    /// Whether the receiver has lost the leader and would vote for the sender.
     Missed(bool),
-    /// `Some`: why not.
+    /// The reason if the transfer was rejected.
     Transfer(Option<NotTransferred>),
-    /// The vote of the node that has taken the part. `None`: more is expected.
+    /// The receiver's vote once the snapshot is installed, or `None` if it expects more parts.
     Snapshot(Option<Ballot>),
-    /// The node is ready for that, as this member.
+    /// The node is ready to bootstrap or join, as this member.
     Willing(Member),
-    /// The node belongs to a cluster already.
+    /// The node already belongs to a cluster.
     Member,
-    /// What was asked can't be done.
+    /// The request failed for this reason.
     Refused(String),
     ReportV1(v1::Report),
     SurveyV1(v1::Survey),
@@ -134,9 +136,9 @@ impl Answer {
 pub(crate) enum Appended {
     All,
     Until(Option<Place>),
-    /// `previous` is not there.
+    /// The receiver's log does not contain `previous`.
     Conflict,
-    /// The asked node knows of a later vote.
+    /// The receiver has seen a higher vote.
     Outvoted(Ballot),
 }
 
@@ -146,12 +148,12 @@ pub(crate) enum NotTransferred {
     Behind { expected: Option<Place>, found: Option<Place> },
 }
 
-/// The written form.
+/// Encodes a message.
 pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
     postcard::to_stdvec(message).expect("messages have a written form").into()
 }
 
-/// Reads a message. Bytes that are not one are the peer's fault.
+/// Decodes a message. An error is a protocol violation by the peer.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &BytesMut) -> Result<T, postcard::Error> {
     postcard::from_bytes(bytes)
 }

@@ -1,4 +1,4 @@
-//! How nodes speak to each other: who may, in which words, over which connections.
+//! The peer protocol: authentication, messages and connections.
 
 mod clones;
 mod confirmed;

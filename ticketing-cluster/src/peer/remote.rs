@@ -1,4 +1,4 @@
-//! Other nodes, as the consensus engine asks them.
+//! Implements openraft's network interface.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,12 +23,12 @@ use super::replication::{Outcome, heartbeat, pipeline, send_snapshot, unexpected
 use crate::engine::{EngineVote, Types};
 use crate::record::{Member, Place};
 
-/// All other nodes.
+/// Creates openraft's client for each peer.
 pub(crate) struct Remotes {
     outside: Arc<Outside>,
 }
 
-/// One other node. openraft enforces the timeouts of heartbeats, votes and transfers.
+/// The client for one peer. openraft enforces the timeouts of heartbeats, votes and transfers.
 pub(crate) struct Remote {
     link: Arc<Link>,
     is_for_heartbeats: bool,

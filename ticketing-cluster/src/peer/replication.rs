@@ -1,6 +1,7 @@
 //! Pipelined transfer of entries and snapshots.
 //!
-//! openraft's replication task drives the connection itself, so no other task lies between the log and the socket.
+//! openraft's replication task drives the connection itself, so no other task lies between the log and the
+//! socket.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,9 +25,9 @@ use crate::record::{Ballot, Place, Record};
 const CHUNK_LEN: usize = 64 << 10;
 /// The largest payload that is sent before the follower's log is known to match.
 const PROBE_LEN: usize = 4 << 10;
-/// How long a follower that owes responses may be silent.
+/// How long a follower may be silent with responses outstanding.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a protocol 1 follower, which is silent while it installs a snapshot.
+/// The stall timeout for a protocol 1 follower, which is silent while it installs a snapshot.
 const V1_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a follower may take to store one chunk.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 pub(super) type Outcome = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
-/// What is needed to interpret the response to an append.
+/// The context needed to interpret the response to an append.
 struct Append {
     ballot: Ballot,
     previous: Option<Place>,
@@ -86,7 +87,8 @@ pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>)
     append.outcome(link, link.ask(request).await.map_err(unreachable)?).await
 }
 
-/// Sends appends without waiting for responses, and yields their outcomes in order. Opens `connection` if necessary.
+/// Sends appends without waiting for responses, and yields their outcomes in order. Opens `connection` if
+/// necessary.
 pub(super) fn pipeline<'a>(
     link: &'a Link,
     connection: &'a mut Option<Connection>,
@@ -114,7 +116,8 @@ struct Pipeline<'a> {
 struct Chunk {
     number: u64,
     append: Append,
-    /// Whether success is yielded. The first request may be a probe, for which openraft expects a single outcome.
+    /// Whether success is yielded. The first request may be a probe, for which openraft expects a single
+    /// outcome.
     is_reported: bool,
     answer: Option<Answer>,
 }
@@ -165,7 +168,8 @@ impl Pipeline<'_> {
                 return Ok(self.sent.pop_front().zip(Some(answer)));
             }
             let request = match self.connection.as_mut() {
-                // openraft backs off inside the request stream, so connecting first would retry without a pause.
+                // openraft backs off inside the request stream, so connecting first would retry without a
+                // pause.
                 None => self.requests.next().await,
                 Some(connection) => tokio::select! {
                     biased;
@@ -288,7 +292,7 @@ pub(super) async fn send_snapshot(
     }
 }
 
-/// The engine pauses before it asks that node again.
+/// Returns the error that makes openraft back off before it retries the peer.
 pub(super) fn unreachable(why: impl fmt::Display) -> RPCError<Types> {
     Unreachable::from_string(why).into()
 }
@@ -309,7 +313,9 @@ fn broken(link: &Link, error: &io::Error) -> RPCError<Types> {
     unreachable(error)
 }
 
-/// The next request that has entries, or the latest one without, if there is none soon: each says what all before it say.
+/// Returns the next request with entries, or the latest empty one if no entries follow within
+/// [`COMMIT_DELAY`]. Empty requests can be skipped, because they only carry a commit index that later
+/// requests supersede.
 async fn next_worth_sending<S>(mut requests: S) -> Option<(AppendEntriesRequest<Types>, S)>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,

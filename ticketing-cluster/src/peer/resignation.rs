@@ -12,8 +12,8 @@ const DEFERENCE: Duration = Duration::from_secs(600);
 
 /// The term in which this node last resigned, and when it may send appends in that term again.
 ///
-/// Entries are held back as well as heartbeats, because any append restarts a follower's election timer, and a
-/// connection that fails on large messages is retried with small ones.
+/// Entries are held back as well as heartbeats, because any append restarts a follower's election timer, and
+/// a connection that fails on large messages is retried with small ones.
 #[derive(Debug, Default)]
 pub(crate) struct Resignation(Mutex<Option<(u64, Instant)>>);
 
@@ -29,7 +29,7 @@ impl Resignation {
         }
     }
 
-    /// Records that this node has served as the leader since.
+    /// Forgets the resignation, once this node has served as the leader again.
     pub(crate) fn clear(&self) {
         *self.state() = None;
     }

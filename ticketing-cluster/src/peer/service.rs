@@ -1,4 +1,4 @@
-//! What a node answers to others.
+//! Accepts peer connections and handles their requests.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -35,23 +35,23 @@ use crate::order::{MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member, Place};
 use crate::state::{Machine, View};
 
-/// For a handshake, TLS included.
+/// The timeout for an incoming handshake, including TLS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of unauthenticated connections. Another one replaces the oldest.
 const MAX_STRANGERS: usize = 32;
 /// The maximum number of requests in progress on one connection.
 const MAX_REQUESTS: usize = 256;
-/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose disk hangs falls silent after
-/// this many, which is four election timeouts.
+/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose disk hangs falls
+/// silent after this many, which is four election timeouts.
 const MAX_EARLY_ACKS: usize = 32;
 /// The interval of [`Answer::Busy`].
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a peer may take to reconnect with another secret before it counts as disconnected.
 const RECONNECT_GRACE: Duration = Duration::from_secs(1);
-/// The system has no descriptor or memory left for another connection: it may have soon.
+/// The pause after a failed accept, which usually means a temporary lack of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Which leader last contacted this node, and when.
+/// The last leader that contacted this node, and the time of the contact.
 #[derive(Debug, Default)]
 pub(crate) struct Heard(std::sync::Mutex<Option<(u64, Instant)>>);
 
@@ -67,7 +67,7 @@ impl Heard {
     }
 }
 
-/// What a node answers with.
+/// The server side of the peer protocol.
 pub(crate) struct Service {
     pub(crate) outside: Arc<Outside>,
     pub(crate) raft: Raft<Types, Machine>,
@@ -75,44 +75,45 @@ pub(crate) struct Service {
     pub(crate) log: Log,
     pub(crate) candidate: Arc<Candidate>,
     pub(crate) heard: Arc<Heard>,
-    /// What this node has acknowledged since it started.
+    /// The entries that this node has acknowledged since it started.
     pub(crate) confirmed: Confirmed,
     /// Whether the last append failed because this node lacks the entry before it.
     pub(crate) has_conflict: AtomicBool,
     pub(crate) desk: Arc<dyn Desk>,
-    /// Told when this node turns out to lack what it had confirmed.
+    /// Notified when this node turns out to have lost its state or acknowledged entries.
     pub(crate) relapsed: Arc<Notify>,
-    /// For what strangers cause.
+    /// Rate-limits the log messages about rejected connections.
     pub(crate) told: Limiter,
 }
 
-/// A node that may become a member.
+/// The settings with which this node bootstraps or joins a cluster.
 pub(crate) struct Candidate {
-    /// As which member.
+    /// This node's membership record.
     pub(crate) member: Member,
-    /// The nodes with which it would found a cluster: ids, addresses for peers, addresses for clients.
+    /// The initial members in the cluster file, as id, peer address and client address.
     pub(crate) founders: Vec<(u64, String, String)>,
     pub(crate) started: Instant,
-    /// It takes over the tokens of a server alone, whose locks may be in use for so long from then on.
+    /// When migrating from a standalone server, how long after `started` that server's leases may remain
+    /// valid.
     pub(crate) earlier_leases: Option<Duration>,
-    /// For so long a cluster that knows this node may not have looked for it yet.
+    /// How long after `started` the node waits for an existing cluster to contact it.
     pub(crate) founding_delay: Duration,
 }
 
-/// Answers what is about the cluster's members.
+/// Handles status queries and orders from peers.
 pub(crate) trait Desk: Send + Sync {
-    /// How this node is.
+    /// Returns this node's status.
     fn report(&self) -> Report;
 
-    /// How all nodes are.
+    /// Collects the status of all members.
     fn survey(&self) -> BoxFuture<'_, Survey>;
 
-    /// Carries something out, if this node leads.
+    /// Executes an order, if this node is the leader.
     fn carry_out(&self, order: Order) -> BoxFuture<'_, Result<(), MembersError>>;
 }
 
 impl Candidate {
-    /// Whether it can found a cluster now.
+    /// Fails with the reason if this node cannot bootstrap a cluster yet.
     pub(crate) fn check_founding(&self) -> Result<(), String> {
         if self.member.first_token == 0 {
             return Err(
@@ -148,7 +149,7 @@ impl Candidate {
 }
 
 impl Service {
-    /// Takes connections until it is dropped.
+    /// Accepts connections until the future is dropped.
     pub(crate) async fn serve(self, mut listener: Box<dyn Listener>) {
         let service = Arc::new(self);
         let callers = Arc::new(Callers::default());
@@ -227,8 +228,8 @@ impl Service {
 
     /// Starts requests in the order of their arrival, and responds to each as it completes.
     ///
-    /// Calls `probed` for each report request but the first. Returns the connection and the request number if the peer
-    /// requests a tunnel.
+    /// Calls `probed` for each report request but the first. Returns the connection and the request number if
+    /// the peer requests a tunnel.
     async fn answer(
         &self,
         mut frames: Frames,
@@ -295,13 +296,14 @@ impl Service {
         metrics.running_state.is_ok() && EngineVote::from(ballot) >= metrics.vote
     }
 
-    /// openraft responds to a heartbeat only when all earlier entries are durable, which costs the leader its lease on a
-    /// slow disk. Responding sooner is safe if it only repeats an earlier acknowledgement: nothing new can commit.
+    /// openraft responds to a heartbeat only when all earlier entries are durable, which costs the leader its
+    /// lease on a slow disk. Responding sooner is safe if it only repeats an earlier acknowledgement: nothing
+    /// new can commit.
     fn may_ack_early(&self, ballot: Ballot, previous: Option<Place>, early_acks: usize) -> bool {
         early_acks < MAX_EARLY_ACKS && self.confirmed.covers(ballot, previous)
     }
 
-    /// `snapshot`: what has come of one on this connection.
+    /// Handles one request. `snapshot` collects the snapshot parts received on this connection.
     async fn handle(&self, request: Request, snapshot: &Mutex<Vec<u8>>, callers: &Callers) -> Answer {
         let answer = match request {
             Request::Append { ballot, previous, records, committed } => {
@@ -338,7 +340,8 @@ impl Service {
                 })
             }
             Request::Miss { leader, last } => {
-                // Who has just started has not been found by its leader yet, and misses nobody.
+                // A node that has just started has not been contacted by the leader yet, so it cannot have
+                // lost it.
                 let is_missed = self.heard.within(Duration::MAX).is_some() && !callers.has(leader);
                 return Answer::Missed(is_missed && last >= last_entry(&self.raft));
             }
@@ -379,7 +382,8 @@ impl Service {
             Request::Clock => return Answer::Clock(self.candidate.started.elapsed()),
             Request::Ages => return Answer::Ages(self.state.ages().trusted().report()),
             Request::Tunnel | Request::Trunk => return refuse("a tunnel needs an idle connection"),
-            // The conflict came from a clone that answers at the same address. A real one recurs with each heartbeat.
+            // The conflict came from a clone that answers at the same address. A real one recurs with each
+            // heartbeat.
             Request::Relapsed if !self.has_conflict.load(Ordering::Relaxed) => {
                 return refuse("this process has not reported a conflict");
             }
@@ -401,7 +405,8 @@ impl Service {
             Err(error) => return refuse(error),
         };
         match self.raft.install_full_snapshot(EngineVote::from(ballot), snapshot).await {
-            // openraft skips a snapshot whose entries are already in the log, even if they are not durable yet.
+            // openraft skips a snapshot whose entries are already in the log, even if they are not durable
+            // yet.
             Ok(answer) => {
                 self.log.flush().await.map_or_else(refuse, |()| Answer::Snapshot(Some(answer.vote.into())))
             }
@@ -409,7 +414,7 @@ impl Service {
         }
     }
 
-    /// Whether this node is ready for a cluster: it has had none yet.
+    /// Responds to a request to bootstrap or join, which only a node without a cluster accepts.
     async fn join(&self, checked: Result<(), String>) -> Answer {
         match self.raft.is_initialized().await {
             Ok(false) => checked.map_or_else(refuse, |()| Answer::Willing(self.candidate.member.clone())),

@@ -1,4 +1,5 @@
-//! The end of a leader's process: its connections end with it, so nobody waits until it has been silent for long.
+//! Fast failover. When the leader's process exits, its connections close, so followers need not wait for the
+//! election timeout.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,14 +19,15 @@ use crate::engine::Types;
 use crate::record::Place;
 use crate::state::Machine;
 
-/// So long a leader may be without a connection before the first of the others looks for votes, and so much later does each
-/// further one: two who ask at the same time get none.
+/// How long the first follower waits after losing the leader's connections. Each further follower waits this
+/// much longer, because simultaneous candidates would split the vote.
 const TURN: Duration = Duration::from_millis(50);
-/// So often it asks whether the others have lost the leader, too, each time with more patience: some hear of it later than others,
-/// and a busy machine answers late. Between two questions are ten turns for the first node, twenty for the second, and so on.
+/// The number of times that a follower asks whether the others have also lost the leader. Some notice later
+/// than others, and busy ones respond late, so the timeout grows with each round. The rounds are ten turns
+/// apart for the first follower, twenty for the second, and so on.
 const ROUNDS: u32 = 4;
 
-/// How many connections other nodes have to this one. A leader has one to each.
+/// The number of incoming connections from each peer. A running leader is connected to every member.
 #[derive(Debug, Default)]
 pub(super) struct Callers(Mutex<BTreeMap<u64, usize>>);
 
@@ -49,14 +51,16 @@ impl Callers {
     }
 }
 
-/// The last entry in this node's log.
+/// Returns the last entry in this node's log.
 pub(super) fn last_entry(raft: &Raft<Types, Machine>) -> Option<Place> {
     raft.data_metrics().borrow_watched().last_log.map(Into::into)
 }
 
-/// A connection of the node `leader` has ended. If it led, and a majority has lost it, this node asks for its votes when it
-/// is its turn, unless another one has more: to ask in vain would use up the term, and keep that one from being elected. A
-/// leader that only some have lost goes on.
+/// Handles the close of a connection from `leader`. Starts an election if that node was the leader and a
+/// quorum has lost it.
+///
+/// Followers take turns, and one campaigns only if a quorum would vote for it: a failed campaign would waste
+/// the term and delay a better candidate. A leader that only a minority has lost stays in place.
 pub(super) async fn succeed(
     raft: &Raft<Types, Machine>,
     outside: &Arc<Outside>,
@@ -93,7 +97,7 @@ pub(super) async fn succeed(
         let most = members.voter_ids().count() / 2;
         if missing.take(most).count().await == most && is_missed() {
             tracing::info!(leader, "the leader disconnected from a quorum; starting an election");
-            // As if it had handed over: the others need not wait until its lease is over.
+            // Treat this as a leadership transfer, so that voters do not wait for the leader lease to expire.
             let request = TransferLeaderRequest::new(seen.vote, seen.id, None);
             if let Err(error) = raft.handle_transfer_leader(request).await {
                 tracing::debug!(%error, "cannot start an election because Raft has stopped");

@@ -1,4 +1,4 @@
-//! Who may speak to a node, and what a stranger gets of it.
+//! Tests of peer authentication and connections.
 
 mod released;
 
@@ -43,7 +43,7 @@ fn expected(id: u64, instance: u128) -> Option<Expected> {
     Some(Expected { id, instance: Some(instance) })
 }
 
-/// What each of the two says of the other: who it is, or what is wrong.
+/// Runs a handshake, and returns the peer id or the error seen by each side.
 async fn meet(
     dialler: &Acquaintance,
     expected: Option<Expected>,
@@ -95,7 +95,7 @@ async fn whoever_does_not_belong_there_is_refused_and_both_say_why() {
     assert_eq!(meet(&one, None, &two).await, refused(lost));
 }
 
-/// It ends a node for good.
+/// The message stops a node permanently.
 #[tokio::test]
 async fn that_its_state_is_lost_a_node_believes_who_knows_the_secret_alone() {
     for (secret, is_believed) in [(SECRET, true), (b"another secret that is long enough", false)] {
@@ -114,7 +114,7 @@ async fn that_its_state_is_lost_a_node_believes_who_knows_the_secret_alone() {
     }
 }
 
-/// All disks but one are lost, the cluster is begun anew, and then that node comes back.
+/// All disks but one are lost and the cluster is bootstrapped again. Then the remaining old node returns.
 #[tokio::test]
 async fn what_is_left_of_an_earlier_cluster_ends_no_node_of_the_later_one() {
     let (later, earlier) = (node("shop", 1, SECRET), node("shop", 3, SECRET));
@@ -136,7 +136,7 @@ async fn what_is_left_of_an_earlier_cluster_ends_no_node_of_the_later_one() {
     assert!(told.contains("nodes 3 and 1 belong to different clusters \"shop\""), "{told}");
 }
 
-/// What a node at the other end answers to these bytes, and what it says of their sender.
+/// Sends raw bytes to an accepting node, and returns its response and its error.
 async fn say(bytes: &[u8]) -> (Vec<u8>, HandshakeError) {
     let one = node("shop", 1, SECRET);
     let (mut here, there) = duplex(64 << 10);
@@ -163,7 +163,7 @@ async fn a_stranger_gets_a_reason_at_most_and_no_memory() {
     }
 }
 
-/// Connections arrive where a test takes them.
+/// A network that passes each new connection to the test.
 struct Wires(mpsc::UnboundedSender<Stream>);
 
 impl Network for Wires {
@@ -178,7 +178,7 @@ impl Network for Wires {
     }
 }
 
-/// What node 1 has to reach node 2, and where its connections arrive.
+/// Returns the connector of node 1, and a channel with the connections that it opens.
 fn outside() -> (Arc<Outside>, mpsc::UnboundedReceiver<Stream>) {
     let (wires, connected) = mpsc::unbounded_channel();
     let acquaintance = Arc::new(node("shop", 1, SECRET));
@@ -279,7 +279,7 @@ fn a_node_that_knows_no_first_token_founds_no_cluster() {
     assert!(check(0).unwrap_err().contains("its clock is wrong"));
 }
 
-/// A node's certificate, its key, and the authority's certificate.
+/// Returns a TLS configuration with a certificate for `host`, issued by `authority`.
 fn certified(authority: &CertifiedIssuer<'_, KeyPair>, host: &str) -> PeerTls {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, authority).unwrap();
@@ -298,7 +298,7 @@ fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Whether both ends are content with each other, and a byte gets through.
+/// Returns whether the TLS handshake succeeds and a byte is echoed.
 async fn secure(dialler: &PeerTls, address: &str, acceptor: &PeerTls) -> bool {
     let (here, there) = duplex(64 << 10);
     let ask = async {

@@ -1,7 +1,7 @@
 //! Multiplexes a follower's forwarded clients over one peer connection to the leader.
 //!
-//! All clients reconnect after a failover, and a peer handshake for each would take longer than their leases. Each
-//! stream has its own flow-control window, so a client that does not read delays no other.
+//! All clients reconnect after a failover, and a peer handshake for each would take longer than their leases.
+//! Each stream has its own flow-control window, so a client that does not read delays no other.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

@@ -1,7 +1,7 @@
 //! Byte tunnels, which let a gateway or a forwarded client on any node reach the leader's lock server.
 //!
-//! After [`Request::Tunnel`] and its response, the peer connection carries raw bytes in both directions. Forwarded
-//! clients share one [trunk](super::trunk) instead, if the leader supports that.
+//! After [`Request::Tunnel`] and its response, the peer connection carries raw bytes in both directions.
+//! Forwarded clients share one [trunk](super::trunk) instead, if the leader supports that.
 
 use std::io::{self, ErrorKind};
 use std::pin::pin;

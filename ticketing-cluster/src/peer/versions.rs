@@ -1,7 +1,7 @@
 //! Version negotiation between peers.
 //!
-//! The *protocol* is agreed per connection and determines which messages may be sent. The *feature level* is replicated
-//! and determines what the log and snapshots may contain.
+//! The *protocol* is agreed per connection and determines which messages may be sent. The *feature level* is
+//! replicated and determines what the log and snapshots may contain.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,8 @@ pub(super) const MAX_PROTOCOL: u16 = 4;
 /// The protocol of the first release that supports the extension.
 pub(super) const EXTENSION_PROTOCOL: u16 = 3;
 
-/// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it but include
-/// it in their proofs. Later versions can append fields in the same way.
+/// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it
+/// but include it in their proofs. Later versions can append fields in the same way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
     pub(super) min_protocol: u16,
@@ -31,7 +31,8 @@ impl Versions {
         Self { min_protocol: MIN_PROTOCOL, max_protocol: MAX_PROTOCOL, level, max_level: MAX_LEVEL }
     }
 
-    /// Returns the highest protocol shared by node `me` and node `peer`, whose versions are encoded in `trailer`.
+    /// Returns the highest protocol shared by node `me` and node `peer`, whose versions are encoded in
+    /// `trailer`.
     pub(super) fn negotiate(self, me: u64, peer: u64, trailer: &[u8]) -> Result<u16, String> {
         let theirs = match trailer {
             [] => Self::V1,

@@ -1,7 +1,7 @@
-//! Decides which of the peers' hold ages a node believes (`CL-7`).
+//! Decides which hold ages reported by peers a node accepts (`CL-7`).
 //!
-//! A clock that jumps or runs fast overstates ages, which would end leases early. A node therefore accepts an age only
-//! from the leader, whose clock times the leases anyway, or as far as two members agree on it.
+//! A clock that jumps or runs fast overstates ages, which would end leases early. A node therefore accepts an
+//! age only from the leader, whose clock times the leases anyway, or as far as two members agree on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) struct AgeExchange {
     trusted: Arc<Ages>,
     /// The latest report of each member.
     reports: BTreeMap<u64, Ages>,
-    /// How many possible jumps were discounted. The peers' reports can restore that time.
+    /// The number of possible clock jumps that were discounted. The peers' reports can restore that time.
     pub(crate) discounts: u64,
 }
 
@@ -34,8 +34,8 @@ impl AgeExchange {
         Arc::make_mut(&mut self.trusted).mark(last_given);
     }
 
-    /// Stores a member's report, and accepts what another member's report confirms. The report may cover grants that
-    /// this node has not applied yet.
+    /// Stores a member's report, and accepts what another member's report confirms. The report may cover
+    /// grants that this node has not applied yet.
     pub(crate) fn receive(&mut self, member: u64, report: &AgeReport) {
         let reported = Ages::from_report(report);
         self.reports.remove(&member);
@@ -52,7 +52,8 @@ impl AgeExchange {
         }
     }
 
-    /// Drops the reports of former members. A replacement node may run on the same machine, with the same clock.
+    /// Drops the reports of former members. A replacement node may run on the same machine, with the same
+    /// clock.
     pub(crate) fn retain_members(&mut self, is_member: impl Fn(u64) -> bool) {
         self.reports.retain(|&id, _| is_member(id));
     }

@@ -1,4 +1,4 @@
-//! When holds were granted, by this node's own clock.
+//! Tracks when holds were granted, on this node's clock.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// The longest lease.
 const LONGEST_LEASE: Duration = Duration::from_secs(u16::MAX as u64);
 
-/// How many marks there are at most: 1 MiB of them.
+/// The maximum number of marks.
 const MAX_MARKS: usize = 1 << 16;
 
 /// Merging marks understates an age by at most this, or by 1/128 of the age if that is more.
@@ -20,36 +20,37 @@ const RESOLUTION: Duration = Duration::from_millis(50);
 ///
 /// Each pair `(token, millis)` states that all grants up to `token` were committed at least `millis` ago.
 ///
-/// The receiver counts on from the moment of receipt. An age is therefore a sum of disjoint intervals after the
-/// commit, each measured by one node's clock, and cannot grow faster than the fastest clock. Clients already
-/// allow for that rate (`CD-3`). A further discount per transfer would compound under repeated restarts and keep
-/// long leases from ever expiring.
+/// The receiver counts on from the moment of receipt. An age is therefore a sum of disjoint intervals after
+/// the commit, each measured by one node's clock, and cannot grow faster than the fastest clock. Clients
+/// already allow for that rate (`CD-3`). A further discount per transfer would compound under repeated
+/// restarts and keep long leases from ever expiring.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AgeReport(pub(super) Vec<(u64, u32)>);
 
 /// A lower bound on the age of each hold, on the node's monotonic clock (`CL-7`).
 ///
-/// A node times a hold from when it applied the grant, or from an earlier time learned from its peers. Ages are not
-/// persisted: if all nodes are down at the same time, every lease starts again.
+/// A node times a hold from when it applied the grant, or from an earlier time learned from its peers. Ages
+/// are not persisted: if all nodes are down at the same time, every lease starts again.
 ///
 /// A renewal takes the next number from the token counter, so the same marks give its age (`XR-3`).
 ///
-/// Tokens increase, so the node stores only a series of marks, each a time and the last token granted by then.
-/// To bound memory, it drops marks older than the longest lease and merges old marks into later ones. Merging can
-/// extend a lease but never shortens one.
+/// Tokens increase, so the node stores only a series of marks, each a time and the last token granted by
+/// then. To bound memory, it drops marks older than the longest lease and merges old marks into later ones.
+/// Merging can extend a lease but never shortens one.
 #[derive(Clone, Debug, Default)]
 pub struct Ages {
-    /// Tokens and times rise.
+    /// Ordered by both token and time.
     marks: VecDeque<(u64, Instant)>,
 }
 
 impl Ages {
-    /// All tokens up to this one count as granted now, whenever they were: for a node that has just read them.
+    /// Treats all tokens up to `last_given` as granted now. This suits a node that has just loaded them and
+    /// does not know their ages.
     pub(crate) fn starting_with(last_given: u64) -> Self {
         Self { marks: VecDeque::from([(last_given, Instant::now())]) }
     }
 
-    /// The tokens behind the last mark, up to this one, were granted now.
+    /// Records that the tokens after the last mark, up to `last_given`, were granted now.
     pub(crate) fn mark(&mut self, last_given: u64) {
         let now = Instant::now();
         match self.marks.back_mut() {
@@ -57,7 +58,8 @@ impl Ages {
             Some((marked, at)) if *at == now => *marked = last_given,
             _ => self.marks.push_back((last_given, now)),
         }
-        // The last one of those stays: for all tokens before it, too, any lease is over.
+        // Keep the newest of the expired marks, which shows that the leases of all earlier tokens have
+        // expired too.
         while self.marks.get(1).is_some_and(|&(_, at)| now.duration_since(at) > LONGEST_LEASE) {
             self.marks.pop_front();
         }
@@ -132,8 +134,8 @@ impl Ages {
         let mut kept = VecDeque::<(u64, Instant)>::new();
         let mut marks = self.marks.iter().rev().peekable();
         while let Some(&mark) = marks.next() {
-            // A mark may already stand for every grant since its older neighbor. Bounding the gap that it would
-            // leave keeps the error from accumulating over repeated merges.
+            // A mark may already stand for every grant since its older neighbor. Bounding the gap that it
+            // would leave keeps the error from accumulating over repeated merges.
             let is_redundant = kept.front().zip(marks.peek()).is_some_and(|(newer, older)| {
                 newer.1 - older.1 <= RESOLUTION.max(now.saturating_duration_since(newer.1) / 128)
             });

@@ -1,4 +1,4 @@
-//! The latest snapshot, and how the next one is made of it.
+//! Stores and builds snapshots.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -13,15 +13,16 @@ use crate::record::{Content, Record};
 
 /// Stores the latest snapshot and builds the next one.
 ///
-/// A large state is rebuilt on another thread from the latest snapshot and the entries applied since, so that it
-/// never delays the state machine. A small state arrives already encoded, which saves applying each entry twice.
+/// A large state is rebuilt on another thread from the latest snapshot and the entries applied since, so that
+/// it never delays the state machine. A small state arrives already encoded, which saves applying each entry
+/// twice.
 pub struct Archive {
     latest: Box<dyn Snapshots>,
     pub(super) environment: Environment,
-    /// Held while a snapshot is made or replaced. Who reads the latest one does not wait for that: the engine does so between
-    /// entries, which would wait, too.
+    /// Held while a snapshot is built or replaced. Reads do not take it, because Raft reads the snapshot
+    /// between entries and would stall.
     turn: Mutex<()>,
-    /// In the order of the log, behind the latest snapshot.
+    /// The entries applied since the latest snapshot, in log order.
     behind: Mutex<Vec<Applied>>,
 }
 
@@ -45,17 +46,18 @@ impl Archive {
 
     /// Takes the entries applied since the last call, and optionally the resulting snapshot.
     ///
-    /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft thread.
+    /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft
+    /// thread.
     pub(crate) fn add(&self, records: Vec<Record>, encoded: Option<Bytes>) {
         self.behind().push(Applied { records, encoded });
     }
 
-    /// The latest snapshot. It blocks.
+    /// Returns the latest snapshot. Blocks.
     pub(crate) fn load(&self) -> io::Result<Option<Bytes>> {
         self.latest.load()
     }
 
-    /// Makes a snapshot of all that was [added](Self::add), and keeps it. It blocks.
+    /// Builds and stores a snapshot that includes all [added](Self::add) entries. Blocks.
     pub(crate) fn update(&self) -> io::Result<Bytes> {
         let _turn = self.turn();
         let behind = std::mem::take(&mut *self.behind());
@@ -89,7 +91,7 @@ impl Archive {
         Ok(made)
     }
 
-    /// Keeps a snapshot that came from elsewhere in place of everything else. It blocks.
+    /// Stores a snapshot from the leader, and discards the added entries. Blocks.
     pub(crate) fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
         let _turn = self.turn();
         self.behind().clear();

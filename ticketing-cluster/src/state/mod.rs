@@ -1,4 +1,4 @@
-//! What a node knows by having applied the log, as the consensus engine asks for it.
+//! Implements openraft's state machine.
 
 mod age_exchange;
 mod ages;
@@ -44,31 +44,31 @@ const FINISHED_IDS_PER_KEY: usize = 4;
 /// With frequent snapshots, the limit is one key per this many bytes of log between them.
 const LOG_BYTES_PER_KEY: usize = 700;
 
-/// What a node knows by having applied the log.
+/// The state that results from the applied entries.
 #[derive(Debug)]
 struct State {
     members: EngineMembership,
     replica: Replica,
 }
 
-/// How far a node has come with the log. Nobody has it for long.
+/// A summary of the applied entries. It has its own lock, which is only held briefly.
 #[derive(Debug)]
 struct Progress {
     applied: Option<Place>,
     applied_at: Instant,
-    /// The last token that was given, or the one before the first.
+    /// The last token issued, or the first token minus one.
     last_given: u64,
     level: u16,
     /// The feature level in the latest snapshot.
     snapshot_level: u16,
     /// Whether a leader epoch has begun.
     has_epoch: bool,
-    /// How many bytes of the log were applied since the latest snapshot, and how long that is.
+    /// The bytes of log applied since the latest snapshot, and the size of that snapshot.
     since_snapshot: usize,
     snapshot_len: usize,
 }
 
-/// To look at what a node has applied, from elsewhere.
+/// A shared handle for reading the applied state.
 #[derive(Clone)]
 pub(crate) struct View {
     environment: Environment,
@@ -76,16 +76,16 @@ pub(crate) struct View {
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
     features_changed: Arc<Notify>,
-    /// Held while entries are applied, and while somebody takes his time with the state: so neither has a thread wait for
-    /// the other.
+    /// Held while entries are applied and during slow inspections, so that neither blocks a thread on
+    /// `state`.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The engine's way to the state. It alone changes it.
+/// The state machine. It is the only writer of the state.
 pub(crate) struct Machine {
     view: View,
     archive: Arc<Archive>,
-    /// What was applied and the archive does not have.
+    /// The applied entries that have not been passed to the archive yet.
     recent: Vec<Record>,
 }
 
@@ -110,7 +110,8 @@ impl View {
         self.progress().has_epoch
     }
 
-    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this call.
+    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this
+    /// call.
     pub(crate) fn features_changed(&self) -> impl Future<Output = ()> {
         self.features_changed.notified()
     }
@@ -125,14 +126,14 @@ impl View {
         self.environment.unblock(validate).await
     }
 
-    /// Looks at the holds, and since when this node has known each of them. Nothing is applied meanwhile.
+    /// Calls `look` with the holds and their ages. No entry is applied during the call.
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
         let state = self.state();
         let ages = Arc::clone(self.ages().trusted());
         look(state.replica.holds(), &ages)
     }
 
-    /// The same on a thread of its own, for a look that takes its time.
+    /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
     pub(crate) async fn study<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
@@ -146,7 +147,7 @@ impl View {
         studied.await.expect("failed to inspect the holds")
     }
 
-    /// Whether the last entry that was applied is of this term, and was applied no longer ago than that.
+    /// Returns whether the last applied entry is from `term` and was applied at most `within` ago.
     pub(crate) fn is_current(&self, term: u64, within: Duration) -> bool {
         let progress = self.progress();
         progress.applied.is_some_and(|at| at.term == term) && progress.applied_at.elapsed() <= within
@@ -167,7 +168,7 @@ impl View {
             || progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
     }
 
-    /// The last token that was given, or the one before the first.
+    /// Returns the last token issued, or the first token minus one.
     pub(crate) fn last_given(&self) -> u64 {
         self.progress().last_given
     }
@@ -204,7 +205,7 @@ impl View {
         self.progress.lock().expect("nothing panics that has it")
     }
 
-    /// Whether the entry had an effect.
+    /// Applies an entry, and returns whether it had an effect.
     fn apply(&self, record: &Record) -> io::Result<bool> {
         let mut state = self.state();
         let is_effective = state.apply(record)?;
@@ -229,7 +230,7 @@ impl View {
 }
 
 impl State {
-    /// Whether the entry had an effect.
+    /// Applies an entry, and returns whether it had an effect.
     fn apply(&mut self, Record { place, content }: &Record) -> io::Result<bool> {
         let is_effective = match content {
             Content::Blank => true,
@@ -244,7 +245,7 @@ impl State {
     }
 }
 
-/// The state in a snapshot.
+/// Decodes the state in a snapshot.
 fn read(bytes: &[u8], environment: &Environment) -> io::Result<(State, Progress)> {
     let (header, replica) = snapshot::read(bytes, environment.hash_seed())?;
     let progress = Progress::new(header.applied, &replica, bytes.len());
@@ -268,7 +269,7 @@ impl Progress {
 }
 
 impl Machine {
-    /// The state as of the latest snapshot; the engine brings the log. It blocks.
+    /// Loads the latest snapshot. Raft replays the later entries. Blocks.
     pub(crate) fn open(archive: Archive) -> io::Result<Self> {
         let (state, progress) = match archive.load()? {
             Some(latest) => read(&latest, &archive.environment)?,
@@ -283,12 +284,12 @@ impl Machine {
         Ok(Self { view, archive: Arc::new(archive), recent: Vec::new() })
     }
 
-    /// To look at the state.
+    /// Returns a handle for reading the state.
     pub(crate) fn view(&self) -> View {
         self.view.clone()
     }
 
-    /// The last entry that is applied: at the start, that of the snapshot.
+    /// Returns the last applied entry. At startup, that is the last one in the snapshot.
     pub(crate) fn applied(&self) -> Option<Place> {
         self.view.progress().applied
     }
@@ -357,7 +358,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Makes the next snapshot.
+/// Builds the next snapshot.
 pub(crate) struct Builder {
     archive: Arc<Archive>,
     view: View,

@@ -1,4 +1,4 @@
-//! The replicated state: the holds, and under which leadership they change.
+//! The replicated state: the holds, and the leader epoch that may change them.
 
 use std::io;
 
@@ -7,14 +7,14 @@ use ticketing_proto::lock::{self, Holds, Malformed};
 
 use crate::record::{BASE_LEVEL, Change, check_level};
 
-/// What is the same on each node that has applied the same entries (`CL-2`).
+/// The state that is identical on all nodes that have applied the same entries (`CL-2`).
 #[derive(Debug)]
 pub(crate) struct Replica {
-    /// The index of the entry by which the present leadership began, or 0 before the first one.
+    /// The index of the entry that started the current leader epoch, or 0 before the first.
     leadership: u64,
-    /// How many batches were applied under it.
+    /// The number of batches applied in this epoch.
     batches: u64,
-    /// Empty before the first leadership.
+    /// Empty before the first epoch.
     holds: Holds,
     /// The cluster's feature level.
     level: u16,
@@ -23,7 +23,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// A cluster that has not had a leader yet.
+    /// Creates the state of a cluster that has not had a leader yet.
     pub(crate) fn new(hash_seed: [u64; 2]) -> Self {
         Self {
             leadership: 0,
@@ -34,7 +34,7 @@ impl Replica {
         }
     }
 
-    /// Reads holds in their written form.
+    /// Restores the state from a snapshot's header fields and encoded holds.
     pub(crate) fn read(
         leadership: u64,
         batches: u64,
@@ -46,14 +46,13 @@ impl Replica {
         Ok(Self { leadership, batches, holds, level, hash_seed })
     }
 
-    /// Carries out what an entry says. Whether it had an effect: a batch has none if it was proposed under an earlier
-    /// leadership, or if one that was proposed before it is missing.
+    /// Applies a change, and returns whether it had an effect.
     ///
-    /// The leader has carried out each batch before it proposed it, one upon the other. So either all of them come to
-    /// the same here, or none from the first on that does not come.
+    /// The leader executes each batch on top of the previous ones before proposing it. A batch therefore has
+    /// no effect if it is from an earlier epoch, or if an earlier batch of its epoch is missing.
     ///
     /// # Errors
-    /// The commands can't be read. No node of this version writes such.
+    /// Fails on a malformed command or an unsupported feature level.
     pub(crate) fn apply(&mut self, index: u64, change: &Change) -> io::Result<bool> {
         match change {
             Change::Level { level } => {

@@ -1,7 +1,7 @@
-//! The replicated state in one piece, as it is kept on disk and sent to a peer that lacks the log's beginning.
+//! The snapshot format, used on disk and for followers that need purged entries.
 //!
-//! Its version (u8), the header's length (u32) and checksum (u32), the header, and the holds in their own form, which
-//! ends with a checksum.
+//! A snapshot consists of the version (u8), the header's length (u32) and checksum (u32), the header, and the
+//! encoded holds, which end with their own checksum.
 //!
 //! Version 2 appends the feature level to the header. Version 1 is written until the level rises.
 
@@ -13,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use super::replica::Replica;
 use crate::record::{BASE_LEVEL, Members, Place, check_level, unsupported};
 
-/// Of version, length and checksum.
+/// The combined size of the version, length and checksum.
 const PREFIX_LEN: usize = 9;
 
-/// What a snapshot says besides the holds.
+/// The contents of a snapshot other than the holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// The last entry that it contains.
+    /// The last entry that the snapshot includes.
     pub(crate) applied: Option<Place>,
-    /// The entry that made the members what they are, and them.
+    /// The last membership entry, and the membership.
     pub(crate) members: (Option<Place>, Members),
     leadership: u64,
     batches: u64,
 }
 
-/// Writes a state. It looks at all holds.
+/// Encodes a snapshot. Takes time linear in the number of holds.
 pub(crate) fn write(applied: Option<Place>, members: (Option<Place>, Members), replica: &Replica) -> Bytes {
     let header = Header { applied, members, leadership: replica.leadership(), batches: replica.batches() };
     let (version, header) = match replica.level() {
@@ -44,12 +44,12 @@ pub(crate) fn write(applied: Option<Place>, members: (Option<Place>, Members), r
     out.into()
 }
 
-/// What a snapshot says about itself.
+/// Decodes only the header of a snapshot.
 pub(crate) fn header(bytes: &[u8]) -> io::Result<Header> {
     split(bytes).map(|(header, ..)| header)
 }
 
-/// Reads a state back.
+/// Decodes a snapshot.
 pub(crate) fn read(bytes: &[u8], hash_seed: [u64; 2]) -> io::Result<(Header, Replica)> {
     let (header, level, holds) = split(bytes)?;
     let replica = Replica::read(header.leadership, header.batches, level, holds, hash_seed)

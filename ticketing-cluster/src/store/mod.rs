@@ -26,8 +26,8 @@ const WATERMARK: &str = "synced";
 pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
     let owned = config.clone();
     let opened = config.environment.unblock(move || open_blocking(&owned)).await?;
-    // Raft acknowledges the entries and the vote that it finds without writing them again, but after a process
-    // crash they may exist only in the page cache.
+    // Raft acknowledges the entries and the vote that it finds without writing them again, but after a
+    // process crash they may exist only in the page cache.
     opened.log.flush().await?;
     Ok(opened)
 }
@@ -104,8 +104,8 @@ fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)
 }
 
 fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
-    // The order matters if the node is running. It writes the log before it raises the watermark, and saves a snapshot
-    // before it purges the entries that the snapshot covers.
+    // The order matters if the node is running. It writes the log before it raises the watermark, and saves a
+    // snapshot before it purges the entries that the snapshot covers.
     let mark = Mark::read(&directory.join(WATERMARK))?;
     let scan = Scan::of(&directory.join(LOG))?;
     if let Some(owner) = &scan.owner {

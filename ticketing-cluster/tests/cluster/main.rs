@@ -1,4 +1,4 @@
-//! Nodes in one process: they elect, commit, fail, restart and agree.
+//! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
 mod members;
 mod switchboard;
@@ -10,7 +10,7 @@ use ticketing_cluster::{Proposal, Role};
 use tokio::time::timeout;
 use world::{World, authority, client, grant, peer};
 
-/// Far less than the election timeout, and more than a busy machine takes.
+/// Far below the election timeout, but long enough for a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,9 +36,9 @@ async fn three_nodes_commit_what_the_leader_proposes_and_go_on_when_it_is_gone()
     assert_eq!(world.agreed(&[1, 2, 3]).await, 4);
 }
 
-/// Has the leader's process end, behind something else, and gives who leads soon afterwards, and all that are left.
+/// Runs `before` and then stops the leader. Returns the next leader and the remaining nodes.
 async fn successor(before: impl AsyncFn(&World, u64, &[u64])) -> (u64, Vec<u64>) {
-    // Where a busy machine has both ask for votes at once, neither is elected.
+    // Retry, because on a busy machine both followers may campaign at the same time and split the vote.
     for _ in 0..3 {
         let mut world = World::empty(3);
         world.election_timeout = Duration::from_secs(600);
@@ -60,7 +60,7 @@ async fn a_leader_whose_process_has_ended_is_replaced_long_before_the_election_t
     successor(async |_, _, _| ()).await;
 }
 
-/// Nor does the one that would ask for votes first, and lacks something, keep the other from being elected.
+/// The lagging follower has the first turn to campaign, and must not keep the other one from being elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_most_follows_a_leader_whose_process_has_ended() {
     let (next, rest) = successor(async |world, leader, rest| {
@@ -110,7 +110,7 @@ async fn a_leader_that_is_cut_off_commits_nothing_and_stops_leading() {
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
 }
 
-/// The others hear it, and it does not hear them: it must not keep them from electing a better one.
+/// The followers still receive its heartbeats, which must not keep them from electing another leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_hears_nobody_is_replaced() {
     let world = World::new(3).await;
@@ -125,11 +125,11 @@ async fn a_leader_that_hears_nobody_is_replaced() {
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
 }
 
-/// A member that was away and knows less does not disturb those who go on without it.
+/// A follower that returns with a shorter log must not disrupt the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_comes_back_changes_no_leader() {
     let mut world = World::empty(3);
-    // Nothing but that follower may have the others elect.
+    // With this timeout, only the returning follower could cause an election.
     world.election_timeout = Duration::from_secs(600);
     let mut world = world.started().await;
     let (leader, _) = world.leader(&[1, 2, 3]).await;
@@ -146,14 +146,14 @@ async fn a_follower_that_comes_back_changes_no_leader() {
     world.role(away, |role| *role == Role::NoLeader).await;
     assert_eq!(world.nodes[&away].status().leader, None);
     world.grant(&[leader], "a").await;
-    // Time for what it would like to do: to be elected.
+    // Give the isolated follower time to campaign.
     tokio::time::sleep(world.election_timeout).await;
     world.board.mend();
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
     assert_eq!(world.nodes[&leader].status().term, term, "nobody else was elected");
 }
 
-/// Readiness asks for new entries (`CL-13`).
+/// Readiness requires recent entries (`CL-13`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_clients_adds_entries_however_long_it_may_be_silent() {
     let mut world = World::empty(1);

@@ -1,4 +1,4 @@
-//! Nodes that come, go, lose their disks, and lead by turns.
+//! Tests of membership changes, lost disks and leadership transfers.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tokio::time::Duration;
 
 use crate::world::{World, client, grant, grants, peer};
 
-/// Adds a node, and waits until it can vote.
+/// Adds a node and promotes it once it has caught up.
 async fn join(world: &mut World, id: u64) {
     world.start(id).await;
     let (leader, _) = world.leader(&[1, 2, 3]).await;
@@ -36,7 +36,7 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
     assert_eq!(voters(&world, leader), left);
 
     world.start(5).await;
-    // It belongs to no cluster yet, and knows whom to ask.
+    // Node 5 is not a member yet, so it finds the leader through its cluster file.
     world.order(5, Order::Add { id: 5, peer: peer(5) }).await.unwrap();
     world.has_caught_up(leader, 5).await;
     let other = left.iter().copied().find(|&id| id != leader && id != 4).unwrap();
@@ -76,14 +76,14 @@ async fn leadership_is_handed_over() {
     assert!(later > leadership);
     assert_eq!(world.nodes[&new].propose(later, grant("b")).await, Proposal::Committed);
 
-    // What an operator asks of any node, the one that leads does, unless it would cost the majority.
+    // Any node forwards an order to the leader, which rejects it if it would cost the quorum.
     let third = [1, 2, 3].into_iter().find(|&id| id != old && id != new).unwrap();
     let mut survey = world.nodes[&old].handle().survey().await.unwrap();
     for _ in 0..20 {
         if survey.is_led && survey.members.iter().all(|member| member.report.is_ok()) {
             break;
         }
-        // A busy machine has kept a node from saying within a second how it is, or the leader from being reached.
+        // A query timed out on a busy machine.
         survey = world.nodes[&old].handle().survey().await.unwrap();
     }
     let answers: Vec<bool> = survey.members.iter().map(|member| member.report.is_ok()).collect();
@@ -106,7 +106,7 @@ async fn a_node_without_the_state_that_it_had_is_not_taken_for_itself() {
     std::fs::remove_dir_all(world.directory(wiped)).unwrap();
     world.start(wiped).await;
     world.grant(&[leader], "b").await;
-    // With its vote they would be a majority, and know nothing of what was committed.
+    // If the wiped node could vote, it would complete a quorum although it has lost committed entries.
     world.stop(other).await;
     world.role(leader, |role| *role == Role::NoLeader).await;
     let ended = world.role(wiped, |role| matches!(role, Role::WithoutState { .. })).await;
@@ -123,7 +123,7 @@ async fn a_node_without_the_state_that_it_had_is_not_taken_for_itself() {
     assert_eq!(world.agreed(&[leader, 4]).await, 3);
 }
 
-/// Its file is older than the cluster, and names nobody who could tell it.
+/// The node's cluster file predates the other members, so it has no peer to ask.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_without_its_state_founds_no_second_cluster() {
     let mut world = World::empty(1).started().await;
@@ -135,18 +135,18 @@ async fn a_founder_without_its_state_founds_no_second_cluster() {
     }
     world.stop(1).await;
     std::fs::remove_dir_all(world.directory(1)).unwrap();
-    // The others find it long before.
+    // The other nodes contact it long before this delay ends.
     world.founding_delay = Duration::from_secs(600);
     world.start(1).await;
     world.role(1, |role| matches!(role, Role::WithoutState { .. })).await;
     world.grant(&[2, 3], "a").await;
 }
 
-/// Its vote could lose what it had helped to commit.
+/// If the node could vote, entries that it had acknowledged might be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
     let mut world = World::empty(3);
-    // Only the leader to which it has confirmed something sees that it lacks that.
+    // Avoid elections: only the leader that received the acknowledgements can detect the loss.
     world.election_timeout = Duration::from_secs(30);
     let mut world = world.started().await;
     let leader = world.grant(&[1, 2, 3], "a").await;
@@ -158,7 +158,7 @@ async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
     world.start(restored).await;
     world.grant(&[leader], "b").await;
     world.agreed(&[1, 2, 3]).await;
-    // The others suffice to commit it: the leader need not have heard yet that this one has it.
+    // The entry can commit without this node, so the leader may not have its acknowledgement yet.
     world.has_caught_up(leader, restored).await;
 
     world.stop(restored).await;
@@ -187,7 +187,7 @@ async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
     let (state, before) = (world.directory(2), world.directory(2).with_extension("before"));
     copy(&state, &before);
 
-    // So many entries that the first ones are dropped, and then so much that a snapshot is due.
+    // Write enough entries for the first ones to be purged, and then enough bytes to trigger a snapshot.
     let (_, leadership) = world.leader(&[1]).await;
     let small = (0..6000).map(|number| grant(&format!("small-{number}")));
     let large = std::iter::repeat_n(grants("large", 8000), 24);
@@ -202,7 +202,7 @@ async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
     assert_eq!(world.agreed(&[1, 2]).await, given);
     assert!(world.nodes[&2].status().snapshot.is_some(), "the log's beginning is gone");
 
-    // As if node 2 had crashed when it had the snapshot, and its log was still as before.
+    // Simulate a crash of node 2 after it saved the snapshot but before it updated its log.
     for id in [1, 2] {
         world.stop(id).await;
     }

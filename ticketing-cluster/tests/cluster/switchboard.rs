@@ -1,4 +1,4 @@
-//! A network in memory whose links the tests cut, each way alone.
+//! An in-memory network in which tests can cut each direction of a link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -11,18 +11,18 @@ use ticketing_cluster::network::{Listener, Network, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::mpsc;
 
-/// All nodes' network.
+/// The network between all nodes.
 #[derive(Clone, Default)]
 pub(crate) struct Switchboard(Arc<Mutex<Wires>>);
 
 #[derive(Default)]
 struct Wires {
     listening: BTreeMap<String, mpsc::UnboundedSender<(Stream, String)>>,
-    /// From, to: what is sent there is lost.
+    /// The cut links, as (from, to).
     cut: BTreeSet<(String, String)>,
 }
 
-/// The network as the node at one address has it.
+/// One node's interface to the network.
 pub(crate) struct Port {
     board: Switchboard,
     address: String,
@@ -30,7 +30,7 @@ pub(crate) struct Port {
 
 struct Calls(mpsc::UnboundedReceiver<(Stream, String)>);
 
-/// One end of a connection. What is written is lost while the way is cut, as are all bytes behind it.
+/// One end of a connection. After a write on a cut link, it discards that write and all later ones.
 struct End {
     stream: DuplexStream,
     board: Switchboard,
@@ -39,17 +39,17 @@ struct End {
 }
 
 impl Switchboard {
-    /// The network for the node at an address.
+    /// Returns the interface of the node at `address`.
     pub(crate) fn port(&self, address: &str) -> Arc<Port> {
         Arc::new(Port { board: self.clone(), address: address.to_owned() })
     }
 
-    /// Loses what is sent from one address to the other from now on.
+    /// Discards all further traffic from one address to the other.
     pub(crate) fn cut(&self, from: &str, to: &str) {
         self.0.lock().unwrap().cut.insert((from.to_owned(), to.to_owned()));
     }
 
-    /// Mends everything. Connections that have lost something stay broken.
+    /// Heals all links. Connections that have lost data stay broken.
     pub(crate) fn mend(&self) {
         self.0.lock().unwrap().cut.clear();
     }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::switchboard::Switchboard;
 
-/// For what has to happen. Whoever waits in vain waits for ever.
+/// The timeout that detects a hung test.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct World {
@@ -27,13 +27,11 @@ pub(crate) struct World {
     directory: TempDir,
     founders: Vec<NodeAddresses>,
     pub(crate) nodes: BTreeMap<u64, Node>,
-    /// Whose certificates the nodes have, if they speak inside TLS.
+    /// The CA that issues the nodes' certificates, if they use TLS.
     pub(crate) authority: Option<Authority>,
-    /// For how long a leader may be silent. Two busy cores pause a node for longer than a network does.
+    /// The default is long, because a busy machine can pause a node for seconds.
     pub(crate) election_timeout: Duration,
-    /// For how long a node founds no cluster after its start.
     pub(crate) founding_delay: Duration,
-    /// For how long a proposal may take.
     pub(crate) proposal_timeout: Duration,
 }
 
@@ -45,7 +43,7 @@ pub(crate) fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A certificate for the host in a node's address.
+/// Returns a TLS configuration with a certificate for the host of node `id`.
 fn certified(authority: &Authority, id: u64) -> PeerTls {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new([format!("node-{id}")]).unwrap();
@@ -73,7 +71,7 @@ pub(crate) fn token(value: u64) -> Token {
     Token::new(value).unwrap()
 }
 
-/// A grant of one key in its written form.
+/// Encodes a grant of one key.
 pub(crate) fn grant(key: &str) -> Vec<u8> {
     let keys = Keys::one(KeyRef::new(key.as_bytes()).unwrap());
     let mut written = Vec::new();
@@ -81,18 +79,18 @@ pub(crate) fn grant(key: &str) -> Vec<u8> {
     written
 }
 
-/// Grants of that many keys, some 100 bytes each.
+/// Encodes `count` grants of about 100 bytes each.
 pub(crate) fn grants(name: &str, count: usize) -> Vec<u8> {
     (0..count).flat_map(|number| grant(&format!("{name}-{number:-<90}"))).collect()
 }
 
 impl World {
-    /// Nodes 1 to `count`, which found a cluster.
+    /// Starts a cluster of nodes 1 to `count`.
     pub(crate) async fn new(count: u64) -> Self {
         Self::empty(count).started().await
     }
 
-    /// The same with all founders started.
+    /// Starts all initial members.
     pub(crate) async fn started(mut self) -> Self {
         for id in 1..=self.founders.len() as u64 {
             self.start(id).await;
@@ -100,7 +98,7 @@ impl World {
         self
     }
 
-    /// None of the nodes runs yet.
+    /// Configures a cluster of `count` nodes without starting them.
     pub(crate) fn empty(count: u64) -> Self {
         Self {
             board: Switchboard::default(),
@@ -118,12 +116,12 @@ impl World {
         self.directory.path().join(id.to_string())
     }
 
-    /// Starts a node, for the first time or again.
+    /// Starts or restarts a node.
     pub(crate) async fn start(&mut self, id: u64) {
         self.nodes.insert(id, Node::start(self.config(id)).await.unwrap());
     }
 
-    /// Starts a node as soon as nothing has its log any more.
+    /// Starts a node as soon as its log is no longer locked.
     pub(crate) async fn start_when_free(&mut self, id: u64) {
         let starts = async {
             loop {
@@ -161,7 +159,7 @@ impl World {
         self.nodes.remove(&id).unwrap().stop().await;
     }
 
-    /// Waits until something is so.
+    /// Waits until a condition holds.
     pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) {
         let comes = async {
             while !is_so(self) {
@@ -171,12 +169,12 @@ impl World {
         timeout(PATIENCE, comes).await.expect("it comes");
     }
 
-    /// Has a node see to something.
+    /// Submits an order through node `id`.
     pub(crate) async fn order(&self, id: u64, order: Order) -> Result<(), MembersError> {
         let seen_to = async {
             loop {
                 match self.nodes[&id].handle().order(order.clone()).await {
-                    // A busy machine has kept a node from saying within a second how it is. Nothing was changed.
+                    // A status query timed out on a busy machine. Nothing has changed, so retry.
                     Err(MembersError::Refused(why)) if why.contains("no answer from") => {}
                     outcome => return outcome,
                 }
@@ -185,7 +183,7 @@ impl World {
         timeout(PATIENCE, seen_to).await.expect("all say how they are")
     }
 
-    /// Why a node refuses to see to something.
+    /// Submits an order that must be refused, and returns the reason.
     pub(crate) async fn refusal(&self, id: u64, order: Order) -> String {
         match self.order(id, order).await {
             Err(MembersError::Refused(why)) => why,
@@ -193,13 +191,13 @@ impl World {
         }
     }
 
-    /// Waits until a member lacks nothing that the leader has.
+    /// Waits until the leader reports no lag for a member.
     pub(crate) async fn has_caught_up(&self, leader: u64, id: u64) {
         let members = || self.nodes[&leader].status().members;
         self.until(|_| members().iter().any(|member| member.id == id && member.lag == Some(0))).await;
     }
 
-    /// Waits for one of these nodes to lead.
+    /// Waits until one of these nodes is the leader.
     pub(crate) async fn leader(&self, among: &[u64]) -> (u64, Leadership) {
         let leading = async {
             loop {
@@ -214,13 +212,13 @@ impl World {
         timeout(PATIENCE, leading).await.expect("one of them leads")
     }
 
-    /// Waits for a node's role.
+    /// Waits until a node's role matches a predicate.
     pub(crate) async fn role(&self, id: u64, is_it: impl FnMut(&Role) -> bool) -> Role {
         let mut role = self.nodes[&id].role();
         timeout(PATIENCE, role.wait_for(is_it)).await.expect("it comes").unwrap().clone()
     }
 
-    /// Has whichever of these nodes leads grant a key.
+    /// Commits a grant of `key` on whichever of these nodes is the leader, and returns that node.
     pub(crate) async fn grant(&self, among: &[u64], key: &str) -> u64 {
         loop {
             let (id, leadership) = self.leader(among).await;
@@ -231,13 +229,14 @@ impl World {
         }
     }
 
-    /// The token that a node knows to hold a key.
+    /// Returns the token that holds `key` in a node's applied state.
     pub(crate) fn token_of(&self, id: u64, key: &str) -> Option<u64> {
         let key = KeyRef::new(key.as_bytes()).unwrap();
         self.nodes[&id].inspect(|holds, _| holds.hold(key).map(|hold| hold.token.value()))
     }
 
-    /// Waits until these nodes have applied the same, compares their holds, and says how many there are.
+    /// Waits until these nodes have applied the same entries, checks that their holds are equal, and returns
+    /// the number of holds.
     pub(crate) async fn agreed(&self, among: &[u64]) -> usize {
         let written = |id: &u64| {
             self.nodes[id].inspect(|holds, _| {
@@ -255,7 +254,7 @@ impl World {
                 let before = applied();
                 if before.iter().all(|&(applied, last)| applied == last && applied == before[0].0) {
                     let states: Vec<_> = among.iter().map(written).collect();
-                    // Nobody has applied anything meanwhile.
+                    // Compare only if no node has applied an entry meanwhile.
                     if applied() == before {
                         assert!(
                             states.iter().all(|state| *state == states[0]),
