@@ -31,15 +31,13 @@ async fn main() {
         let (cluster, mut nodes) = start(&storage).await;
         let name = if is_durable { "disk" } else { "memory" };
         for commands in [1, 256] {
-            for under_way in [1, 2] {
+            for in_flight in [1, 2] {
                 loop {
                     let (leader, leadership) = leader(&nodes).await;
-                    if measure(name, &nodes[leader], leadership, commands, under_way).await {
+                    if measure(name, &nodes[leader], leadership, commands, in_flight).await {
                         break;
                     }
-                    println!(
-                        "{name}: the leader lost its majority, so once more; this machine has much to do"
-                    );
+                    println!("{name}: the leader lost its quorum on a busy machine; retrying");
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
@@ -47,14 +45,14 @@ async fn main() {
         if is_durable {
             failovers(&cluster, &mut nodes, &storage).await;
         } else {
-            beside_a_snapshot(&nodes).await;
+            measure_during_snapshot(&nodes).await;
         }
     }
 }
 
 async fn start(storage: &impl Fn(u64) -> Storage) -> (ClusterConfig, Vec<Node>) {
     let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let addresses = ports.map(|port| port.local_addr().expect("it is bound").to_string());
+    let addresses = ports.map(|port| port.local_addr().expect("the listener is bound").to_string());
     let nodes = (1..).zip(addresses).map(|(id, peer)| NodeAddresses {
         id,
         peer,
@@ -77,7 +75,7 @@ async fn start_one(cluster: &ClusterConfig, id: u64, storage: Storage) -> Node {
         // All nodes build their snapshots at the same time, on the same cores.
         config.cluster.election_timeout = Duration::from_secs(5);
     }
-    Node::start(config).await.expect("it starts")
+    Node::start(config).await.expect("the node starts")
 }
 
 async fn leader(nodes: &[Node]) -> (usize, Leadership) {
@@ -93,25 +91,25 @@ async fn leader(nodes: &[Node]) -> (usize, Leadership) {
 
 /// Returns an entry of grants, each followed by its release, so that the state does not grow.
 fn entry(commands: usize, last_given: &mut u64) -> Vec<u8> {
-    let mut written = Vec::new();
+    let mut encoded = Vec::new();
     for name in (0..commands.div_ceil(2)).map(|number| format!("some-key-{number}")) {
         *last_given += 1;
-        written.extend(grant(&name));
+        encoded.extend(grant(&name));
         let keys = Keys::one(KeyRef::new(name.as_bytes()).expect("a key"));
-        Command::Release { keys, token: Token::new(*last_given).expect("not 0") }.write(&mut written);
+        Command::Release { keys, token: Token::new(*last_given).expect("not 0") }.write(&mut encoded);
     }
-    written
+    encoded
 }
 
 /// Runs one round. Returns `false` if the node lost leadership during it.
-async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usize, under_way: usize) -> bool {
+async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usize, in_flight: usize) -> bool {
     let mut last_given = node.inspect(|holds, _| holds.last_given());
     let (start, mut times, mut proposals) = (Instant::now(), Vec::new(), VecDeque::new());
     while start.elapsed() < ROUND {
         let proposal = node.propose(leadership, entry(commands, &mut last_given));
         proposals.push_back((Instant::now(), proposal));
-        if proposals.len() == under_way {
-            let (since, proposal) = proposals.pop_front().expect("there is one");
+        if proposals.len() == in_flight {
+            let (since, proposal) = proposals.pop_front().expect("a proposal is in flight");
             if proposal.await != Proposal::Committed {
                 return false;
             }
@@ -121,7 +119,7 @@ async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usiz
     let rate = times.len() as f64 / start.elapsed().as_secs_f64();
     times.sort_unstable();
     println!(
-        "{name}: {commands} commands, {under_way} under way: {rate:.0} entries/s, median {:?}, 99 % {:?}",
+        "{name}: {commands} commands, {in_flight} in flight: {rate:.0} entries/s, median {:?}, p99 {:?}",
         times[times.len() / 2],
         times[times.len() * 99 / 100]
     );
@@ -129,7 +127,7 @@ async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usiz
 }
 
 /// Measures commit latency with a million holds, both normally and while a snapshot is being built.
-async fn beside_a_snapshot(nodes: &[Node]) {
+async fn measure_during_snapshot(nodes: &[Node]) {
     let (leader, leadership) = leader(nodes).await;
     let node = &nodes[leader];
     let propose = async |entry| assert_eq!(node.propose(leadership, entry).await, Proposal::Committed);
@@ -156,17 +154,17 @@ async fn beside_a_snapshot(nodes: &[Node]) {
         let last = times.len().saturating_sub(1);
         let [median, most, all] =
             [50, 99, 100].map(|part| times.get(last * part / 100).copied().unwrap_or_default());
-        let when = if is_due { "while a snapshot is made" } else { "without a snapshot" };
-        println!("beside a million holds, {when}: median {median:?}, 99 % {most:?}, longest {all:?}");
+        let when = if is_due { "during a snapshot" } else { "without a snapshot" };
+        println!("with a million holds, {when}: median {median:?}, p99 {most:?}, longest {all:?}");
     }
 }
 
 /// Encodes a grant of one key.
 fn grant(name: &str) -> Vec<u8> {
     let keys = Keys::one(KeyRef::new(name.as_bytes()).expect("a key"));
-    let mut written = Vec::new();
-    Command::Grant { keys, lease: LeaseSecs::new(30).expect("not 0") }.write(&mut written);
-    written
+    let mut encoded = Vec::new();
+    Command::Grant { keys, lease: LeaseSecs::new(30).expect("not 0") }.write(&mut encoded);
+    encoded
 }
 
 async fn failovers(cluster: &ClusterConfig, nodes: &mut Vec<Node>, storage: &impl Fn(u64) -> Storage) {
@@ -183,5 +181,5 @@ async fn failovers(cluster: &ClusterConfig, nodes: &mut Vec<Node>, storage: &imp
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     times.sort_unstable();
-    println!("another leader: median {:?}, longest {:?}", times[FAILOVERS / 2], times[FAILOVERS - 1]);
+    println!("failover: median {:?}, longest {:?}", times[FAILOVERS / 2], times[FAILOVERS - 1]);
 }

@@ -217,8 +217,8 @@ impl ClusterConfig {
         check_nodes(&file.node)?;
         let (security, security_files) = match (file.secret_file, file.tls) {
             (Some(path), None) => {
-                let beyond = file.node.iter().find(|node| !is_loopback(&node.peer));
-                if let Some(node) = beyond.filter(|_| !file.unencrypted_network) {
+                let remote = file.node.iter().find(|node| !is_loopback(&node.peer));
+                if let Some(node) = remote.filter(|_| !file.unencrypted_network) {
                     return invalid(format!(
                         "peer = {:?}: peer traffic would leave this host unencrypted; configure [tls], or \
                          set `unencrypted-network = true` if the network is trusted",
@@ -410,8 +410,8 @@ impl NodeConfig {
 }
 
 fn check_name(name: &str) -> Result<(), ClusterConfigError> {
-    let is_in_names = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    if (1..=MAX_NAME).contains(&name.len()) && name.bytes().all(is_in_names) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=MAX_NAME).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
     invalid(format!(

@@ -15,11 +15,13 @@ use tokio::time::Instant;
 
 use self::window::Window;
 use crate::frontend::Frontend;
-use crate::node::{Handover, Handovers, Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role};
+use crate::node::{
+    Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role, TransferRequest, TransferRequests,
+};
 use crate::order::MembersError;
 
 /// The maximum number of entries that a leader proposes after it has begun a leadership transfer.
-const LAST_ENTRIES: u32 = 8;
+const MAX_DRAIN_ENTRIES: u32 = 8;
 
 /// The maximum size of one proposal in bytes. A node applies a proposal without yielding, so a larger one, as
 /// when many leases expire together, would delay its messages to peers.
@@ -69,9 +71,9 @@ async fn follow_role(
 ) -> Result<(), String> {
     let mut leaves = std::pin::pin!(leaves);
     // The bias makes a leader transfer leadership even if `leaves` has already resolved.
-    let mut handovers = tokio::select! {
+    let mut transfer_requests = tokio::select! {
         biased;
-        handovers = node.handovers() => handovers,
+        transfer_requests = node.transfer_requests() => transfer_requests,
         () = &mut leaves => return Ok(()),
     };
     let mut role = node.role();
@@ -80,12 +82,12 @@ async fn follow_role(
         match now {
             Role::Leading { leadership } => {
                 // Copying a million holds is slow, and must not block the tasks that maintain leadership.
-                let heir = server.clone();
-                let inheritance = node.study(move |holds, ages| {
+                let frontend = server.clone();
+                let inheritance = node.inspect_blocking(move |holds, ages| {
                     // Measure all ages at one instant, before the server reads its clock, so that no lease
                     // ends early (`CL-8`).
                     let seen = Instant::now();
-                    heir.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
+                    frontend.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
                 });
                 let inheritance = inheritance.await;
                 if *role.borrow() != now {
@@ -94,15 +96,15 @@ async fn follow_role(
                 enable_features(node, server);
                 let old = server.lead(inheritance);
                 drop(node.environment().blocking.spawn(Box::new(move || drop(old))));
-                let mut driven = Driven { node, server, leadership, is_over: false };
-                let end = lead(node, server, leadership, &mut handovers, leaves.as_mut()).await;
+                let mut driven = EpochGuard { node, server, leadership, is_over: false };
+                let end = lead(node, server, leadership, &mut transfer_requests, leaves.as_mut()).await;
                 driven.is_over = true;
                 // Reject clients until the node reports its next role.
                 server.follow(server::Role::NoLeader);
                 match end {
-                    End::Left => return Ok(()),
-                    End::Kept => continue,
-                    End::Lost => {}
+                    EpochEnd::Shutdown => return Ok(()),
+                    EpochEnd::TransferRefused => continue,
+                    EpochEnd::Lost => {}
                 }
             }
             Role::Following { leader } => server.follow(server::Role::Moved { leader: leader.into() }),
@@ -124,31 +126,31 @@ async fn follow_role(
 
 /// Ends the leader epoch if [`drive`] is cancelled. The epoch cannot continue, because entries may be in
 /// flight that the applied holds do not reflect yet.
-struct Driven<'a, F: Frontend> {
+struct EpochGuard<'a, F: Frontend> {
     node: &'a Node,
     server: &'a F,
     leadership: Leadership,
     is_over: bool,
 }
 
-impl<F: Frontend> Drop for Driven<'_, F> {
+impl<F: Frontend> Drop for EpochGuard<'_, F> {
     fn drop(&mut self) {
         // After a panic, the server is no longer usable.
         if !self.is_over && !std::thread::panicking() {
             self.server.follow(server::Role::NoLeader);
-            self.node.give_up(self.leadership);
+            self.node.abort_epoch(self.leadership);
         }
     }
 }
 
 /// The reason why a leader epoch ended.
-enum End {
+enum EpochEnd {
     /// Leadership was lost, or transferred at an operator's request.
     Lost,
     /// An operator requested a transfer, but it was refused.
-    Kept,
+    TransferRefused,
     /// The node is shutting down.
-    Left,
+    Shutdown,
 }
 
 /// Proposes the server's entries and releases its replies on commit, until the leader epoch ends.
@@ -156,10 +158,10 @@ async fn lead(
     node: &Node,
     server: &impl Frontend,
     leadership: Leadership,
-    handovers: &mut Handovers,
+    transfer_requests: &mut TransferRequests,
     mut leaves: Pin<&mut impl Future<Output = ()>>,
-) -> End {
-    let mut leaving: Option<Leaving> = None;
+) -> EpochEnd {
+    let mut transfer: Option<PendingTransfer> = None;
     let mut role = node.role();
     let mut parts = VecDeque::<Part>::new();
     let mut window = Window::default();
@@ -168,19 +170,19 @@ async fn lead(
         if window.is_lingering() {
             window.update(server.withheld_replies());
         }
-        while window.is_open() && leaving.as_ref().is_none_or(|leaving| leaving.entries_left > 0) {
+        while window.is_open() && transfer.as_ref().is_none_or(|transfer| transfer.entries_left > 0) {
             let Some(entry) = server.take_entry() else {
                 is_drained = true;
                 break;
             };
             window.proposed();
-            if let Some(leaving) = &mut leaving {
-                leaving.entries_left -= 1;
+            if let Some(transfer) = &mut transfer {
+                transfer.entries_left -= 1;
             }
             let mut rest = &entry[..];
             loop {
-                let (part, behind) = rest.split_at(part_len(rest));
-                rest = behind;
+                let (part, tail) = rest.split_at(part_len(rest));
+                rest = tail;
                 let proposal = node.propose(leadership, part.to_vec());
                 let is_last = rest.is_empty();
                 parts.push_back(Box::pin(async move { (proposal.await, is_last) }));
@@ -190,52 +192,52 @@ async fn lead(
             }
         }
         if window.is_empty()
-            && let Some(leaving) = leaving.take()
+            && let Some(transfer) = transfer.take()
         {
-            return leaving.hand_over(node).await;
+            return transfer.hand_over(node).await;
         }
         tokio::select! {
             biased;
-            () = &mut leaves, if leaving.is_none() => {
+            () = &mut leaves, if transfer.is_none() => {
                 let successor = node.status().successor().cloned();
                 window.narrow();
-                leaving = Some(Leaving::begin(server, successor, None));
+                transfer = Some(PendingTransfer::begin(server, successor, None));
             }
-            Handover { to, done } = handovers.next(), if leaving.is_none() => {
+            TransferRequest { to, done } = transfer_requests.next(), if transfer.is_none() => {
                 window.narrow();
-                leaving = Some(Leaving::begin(server, Some(to), Some(done)));
+                transfer = Some(PendingTransfer::begin(server, Some(to), Some(done)));
             }
-            Some((proposal, is_last)) = first_of(&mut parts) => match proposal {
+            Some((proposal, is_last)) = next_outcome(&mut parts) => match proposal {
                 Proposal::Committed if is_last => {
                     window.committed(server.withheld_replies());
                     server.handle_committed();
                 }
                 Proposal::Committed => {}
                 // Later entries build on this one, so none of them can be relied on.
-                Proposal::NotProposed { .. } | Proposal::Unknown => return lost(leaving),
+                Proposal::NotProposed { .. } | Proposal::Unknown => return lost(transfer),
             },
             changed = role.changed() => {
                 let is_leading = *role.borrow_and_update() == Role::Leading { leadership };
                 if changed.is_err() || !is_leading {
-                    return lost(leaving);
+                    return lost(transfer);
                 }
             }
             () = server.wait_for_entry(), if is_drained || window.is_lingering() => {}
-            () = window.opened(), if !is_drained && leaving.is_none() => {}
+            () = window.opened(), if !is_drained && transfer.is_none() => {}
         }
     }
 }
 
 /// Waits for the oldest part's outcome and removes the part. Only the oldest is polled, so each part's
 /// timeout starts when its predecessor commits.
-async fn first_of(parts: &mut VecDeque<Part>) -> Option<(Proposal, bool)> {
+async fn next_outcome(parts: &mut VecDeque<Part>) -> Option<(Proposal, bool)> {
     let outcome = parts.front_mut()?.await;
     parts.pop_front();
     Some(outcome)
 }
 
 /// A leadership transfer that waits for the entries in flight.
-struct Leaving {
+struct PendingTransfer {
     /// The next leader, if there is another voter.
     successor: Option<MemberStatus>,
     /// The number of entries that may still be proposed. The server executes no new requests, but it still
@@ -245,7 +247,7 @@ struct Leaving {
     done: Option<oneshot::Sender<Result<(), MembersError>>>,
 }
 
-impl Leaving {
+impl PendingTransfer {
     fn begin(
         server: &impl Frontend,
         successor: Option<MemberStatus>,
@@ -254,34 +256,34 @@ impl Leaving {
         server.hand_over(successor.as_ref().map_or(server::Role::NotActive, |next| server::Role::Moved {
             leader: next.member.client_address.as_str().into(),
         }));
-        Self { successor, entries_left: LAST_ENTRIES, done }
+        Self { successor, entries_left: MAX_DRAIN_ENTRIES, done }
     }
 
-    async fn hand_over(self, node: &Node) -> End {
+    async fn hand_over(self, node: &Node) -> EpochEnd {
         let Self { successor, done, .. } = self;
-        let handed_over = match &successor {
+        let result = match &successor {
             Some(successor) => node.transfer(successor.id).await,
             None => Ok(()),
         };
-        if let Err(error) = &handed_over {
+        if let Err(error) = &result {
             tracing::warn!(%error, "leadership transfer failed; the other nodes will elect a leader");
         }
-        let end = match (&done, &handed_over) {
-            (None, _) => End::Left,
-            (Some(_), Err(MembersError::Refused(_))) => End::Kept,
-            (Some(_), _) => End::Lost,
+        let end = match (&done, &result) {
+            (None, _) => EpochEnd::Shutdown,
+            (Some(_), Err(MembersError::Refused(_))) => EpochEnd::TransferRefused,
+            (Some(_), _) => EpochEnd::Lost,
         };
         if let Some(done) = done {
             // The requester may have stopped waiting.
-            drop(done.send(handed_over));
+            drop(done.send(result));
         }
         end
     }
 }
 
 /// Returns the outcome of an epoch that ended before any transfer.
-fn lost(leaving: Option<Leaving>) -> End {
-    if leaving.is_some_and(|leaving| leaving.done.is_none()) { End::Left } else { End::Lost }
+fn lost(transfer: Option<PendingTransfer>) -> EpochEnd {
+    if transfer.is_some_and(|transfer| transfer.done.is_none()) { EpochEnd::Shutdown } else { EpochEnd::Lost }
 }
 
 /// Returns the length of the longest run of whole commands that fits into one proposal.
@@ -306,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_entry_is_cut_between_commands() {
+    fn a_long_entry_is_split_between_commands() {
         let mut entry = Vec::new();
         let key = KeyRef::new(&[b'k'; 100]).unwrap();
         let lease = LeaseSecs::new(9).unwrap();

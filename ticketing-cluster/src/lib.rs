@@ -122,7 +122,6 @@
 
 mod config;
 mod drive;
-mod engine;
 mod environment;
 mod files;
 mod frontend;
@@ -134,6 +133,7 @@ mod node;
 mod opened;
 mod order;
 mod peer;
+mod raft_types;
 mod record;
 mod runtime;
 mod state;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::environment::Environment;
 use crate::log::{Closed, Journal, LOST, Log, Watermark};
 use crate::record::Place;
-use crate::state::{Archive, Machine};
+use crate::state::{Archive, StateMachine};
 
 /// A storage backend for the Raft log and snapshots.
 pub trait Store: Send + Sync {
@@ -19,7 +19,7 @@ pub struct Opened {
     pub(crate) log: Log,
     pub(crate) closed: Closed,
     /// The state as of the latest snapshot.
-    pub(crate) machine: Machine,
+    pub(crate) machine: StateMachine,
     /// A random ID assigned when the log was created. Peers use it to detect a wiped disk.
     pub(crate) instance: u128,
 }
@@ -49,7 +49,7 @@ impl Opened {
         archive: Archive,
         instance: u128,
     ) -> io::Result<Self> {
-        let machine = Machine::open(archive)?;
+        let machine = StateMachine::open(archive)?;
         let (purged, last) = journal.ends();
         check_complete(journal.ballot().is_some() || last.is_some(), purged, &machine)?;
         let (log, closed) = Log::new(journal, watermark);
@@ -72,7 +72,11 @@ pub(crate) fn check_synced(end: u64, synced: u64) -> io::Result<()> {
 }
 
 /// Checks that the snapshot and the log together hold the node's whole history.
-pub(crate) fn check_complete(is_log_used: bool, purged: Option<Place>, machine: &Machine) -> io::Result<()> {
+pub(crate) fn check_complete(
+    is_log_used: bool,
+    purged: Option<Place>,
+    machine: &StateMachine,
+) -> io::Result<()> {
     let applied = machine.applied();
     let problem = match purged {
         Some(Place { index, .. }) if purged > applied => {

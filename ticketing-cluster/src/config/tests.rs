@@ -23,18 +23,18 @@ fn parse(head: &str, nodes: &str) -> Result<ClusterConfig, String> {
 }
 
 #[test]
-fn the_least_file_works() {
+fn a_minimal_file_is_valid() {
     let config = parse("cluster = 'shop'\nsecret-file = 'peers.secret'", NODES).unwrap();
     assert_eq!((config.name.as_str(), config.nodes.len()), ("shop", 2));
     assert_eq!(config.node(2).unwrap().client, "locks.example:5226");
     assert_eq!(config.node(3), None);
-    let Security::Secret(secret) = &config.security else { panic!("there is a secret") };
+    let Security::Secret(secret) = &config.security else { panic!("expected a shared secret") };
     assert_eq!(secret.expose(), b"correct horse battery staple");
     assert!(!format!("{config:?}").contains("horse"));
 }
 
 #[test]
-fn proposals_have_twice_the_time_of_an_election_and_so_has_a_cluster_to_find_its_only_founder() {
+fn default_timeouts_scale_with_the_election_timeout() {
     let config = parse("cluster = 'shop'\nsecret-file = 'peers.secret'\nelection-timeout = 2.5", NODES);
     let mut alone = config.clone().unwrap();
     alone.nodes.truncate(1);
@@ -47,7 +47,7 @@ fn proposals_have_twice_the_time_of_an_election_and_so_has_a_cluster_to_find_its
 
 /// Clients are configured with the fingerprint, so it must be stable and cover only what they know.
 #[test]
-fn the_fingerprint_is_that_of_the_documented_text() {
+fn the_fingerprint_hashes_the_documented_text() {
     let head = "cluster = 'shop'\nsecret-file = 'peers.secret'";
     let config = parse(head, NODES).unwrap();
     let text = "ticketing cluster shop\n127.0.0.1:5225\nlocks.example:5226\n";
@@ -75,7 +75,7 @@ fn an_empty_path_is_refused_with_its_key() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_value() {
+fn errors_name_the_invalid_value() {
     let head = "cluster = 'shop'\nsecret-file = 'peers.secret'";
     let node = |peer: &str| format!("\n[[node]]\nid = 1\npeer = '{peer}'\nclient = 'b:1'");
     let cases = [
@@ -118,7 +118,7 @@ fn what_is_wrong_is_said_with_its_value() {
     ];
     for (parsed, message) in cases {
         let error = parsed.unwrap_err();
-        assert!(error.contains(message), "{error}\nis not: {message}");
+        assert!(error.contains(message), "{error}\ndoes not contain: {message}");
     }
     let misplaced = parse("cluster = 'shop'\nsecret = 'correct horse'", NODES).unwrap_err();
     assert!(misplaced.contains("unknown field `secret`") && !misplaced.contains("horse"), "{misplaced}");

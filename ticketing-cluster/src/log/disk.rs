@@ -11,47 +11,49 @@ use raft_log::chunked_wal::{ChunkedWal, WalLock};
 use raft_log::codeq::Span as _;
 use raft_log::{Config, RaftLog, RaftWalTypes, Segment};
 
-use super::format::{Form, OnDurable, Owner};
+use super::format::{LogHeader, LogTypes, OnDurable};
 use super::journal::{Durable, Journal};
 use crate::files::at;
 use crate::record::{Ballot, Change, Content, Place, Record, check_level};
 
 /// The size of a log segment in bytes. The open segment is also cached in memory.
-const FILE_LEN: usize = 16 << 20;
+const SEGMENT_LEN: usize = 16 << 20;
 
 /// A log in segment files with checksummed records. See [`recovery`](super::recovery) for crash handling.
 pub(crate) struct Disk {
-    log: RaftLog<Form>,
+    log: RaftLog<LogTypes>,
     directory: Arc<Path>,
     /// The offset of the end of the last record.
     end: u64,
 }
 
 impl Disk {
-    /// Opens a log, or creates one for `owner`, and returns it with its instance ID. Blocks.
+    /// Opens a log, or creates one for `header`, and returns it with its instance ID. Blocks.
     ///
     /// The caller must sync the log before relying on either.
-    pub(crate) fn open(directory: &Path, owner: Owner) -> io::Result<(Self, u128)> {
-        let log: RaftLog<Form> = RaftLog::open(Arc::new(Self::config(directory)?)).map_err(at(directory))?;
+    pub(crate) fn open(directory: &Path, header: LogHeader) -> io::Result<(Self, u128)> {
+        let log: RaftLog<LogTypes> =
+            RaftLog::open(Arc::new(Self::config(directory)?)).map_err(at(directory))?;
         let end = log.stat().open_chunk.global_end;
         let mut disk = Self { log, directory: directory.into(), end };
-        let instance = disk.log.log_state().user_data.as_ref().unwrap_or(&owner).instance;
+        let instance = disk.log.log_state().user_data.as_ref().unwrap_or(&header).instance;
         match &disk.log.log_state().user_data {
-            Some(stored) => stored.check(directory, &owner.cluster, owner.id)?,
-            None => disk.write(|log| log.save_user_data(Some(owner)))?,
+            Some(stored) => stored.check(directory, &header.cluster, header.id)?,
+            None => disk.write(|log| log.save_user_data(Some(header)))?,
         }
         Ok((disk, instance))
     }
 
     /// Runs a write, which returns the extent of the log's last record.
-    fn write(&mut self, write: impl FnOnce(&mut RaftLog<Form>) -> io::Result<Segment>) -> io::Result<()> {
+    fn write(&mut self, write: impl FnOnce(&mut RaftLog<LogTypes>) -> io::Result<Segment>) -> io::Result<()> {
         self.end = write(&mut self.log).map_err(at(&self.directory))?.end().0;
         Ok(())
     }
 
     /// Takes the lock that an open log holds on its directory.
     pub(crate) fn lock(directory: &Path) -> io::Result<WalLock> {
-        ChunkedWal::<RaftWalTypes<Form>>::acquire_lock(&Self::config(directory)?.wal).map_err(at(directory))
+        ChunkedWal::<RaftWalTypes<LogTypes>>::acquire_lock(&Self::config(directory)?.wal)
+            .map_err(at(directory))
     }
 
     pub(crate) fn config(directory: &Path) -> io::Result<Config> {
@@ -62,10 +64,10 @@ impl Disk {
         })?;
         let mut config = Config::new(name);
         config.wal.read_buffer_size = Some(1 << 20);
-        config.wal.chunk_max_size = Some(FILE_LEN);
+        config.wal.chunk_max_size = Some(SEGMENT_LEN);
         // Each fsync already covers a batch of writes. Waiting for more would only add latency.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
-        config.log_cache_capacity = Some(FILE_LEN);
+        config.log_cache_capacity = Some(SEGMENT_LEN);
         Ok(config)
     }
 
@@ -73,8 +75,9 @@ impl Disk {
     /// version mismatch instead of corruption.
     fn raise_version(&mut self, version: u16) -> io::Result<()> {
         check_level(version)?;
-        if let Some(owner) = self.log.log_state().user_data.clone().filter(|owner| owner.version < version) {
-            self.write(|log| log.save_user_data(Some(Owner { version, ..owner })))?;
+        if let Some(header) = self.log.log_state().user_data.clone().filter(|header| header.version < version)
+        {
+            self.write(|log| log.save_user_data(Some(LogHeader { version, ..header })))?;
         }
         Ok(())
     }

@@ -12,18 +12,18 @@ use crate::record::{BASE_LEVEL, Content};
 const MAX_ENTRY_LEN: u32 = 64 << 20;
 
 /// The length of the log header, and the offset of the cluster name in it.
-const OWNER_LEN: usize = 128;
-const OWNER_NAME_AT: usize = 25;
+const HEADER_LEN: usize = 128;
+const HEADER_NAME_AT: usize = 25;
 
 /// The offset of the version (u16), stored relative to [`BASE_LEVEL`]: unversioned logs have zero padding
 /// here.
-const OWNER_VERSION_AT: usize = 126;
+const HEADER_VERSION_AT: usize = 126;
 
 /// The type configuration for `raft_log`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Form;
+pub(crate) struct LogTypes;
 
-impl raft_log::Types for Form {
+impl raft_log::Types for LogTypes {
     /// Term and index.
     type LogId = (u64, u64);
     type LogPayload = Content;
@@ -31,7 +31,7 @@ impl raft_log::Types for Form {
     /// greater.
     type Vote = (u64, (bool, u64));
     type Callback = OnDurable;
-    type UserData = Owner;
+    type UserData = LogHeader;
 
     fn log_index(log_id: &(u64, u64)) -> u64 {
         log_id.1
@@ -44,7 +44,7 @@ impl raft_log::Types for Form {
 
 /// The log's header, repeated at the start of every segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct LogHeader {
     pub(crate) cluster: String,
     pub(crate) id: u64,
     pub(crate) instance: u128,
@@ -60,7 +60,7 @@ impl raft_log::Callback for OnDurable {
     }
 }
 
-impl Owner {
+impl LogHeader {
     pub(crate) fn check(&self, directory: &Path, cluster: &str, id: u64) -> io::Result<()> {
         if (self.cluster.as_str(), self.id) == (cluster, id) {
             return Ok(());
@@ -80,15 +80,15 @@ impl Owner {
 /// length could look like a torn write, and recovery would truncate all later entries.
 impl codeq::Encode for Content {
     fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
-        let written = postcard::to_stdvec(self).map_err(io::Error::other)?;
-        let len = u32::try_from(written.len()).ok().filter(|&len| len <= MAX_ENTRY_LEN);
+        let encoded = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let len = u32::try_from(encoded.len()).ok().filter(|&len| len <= MAX_ENTRY_LEN);
         let len = len
             .ok_or_else(|| io::Error::other(format!("Raft log entry exceeds {MAX_ENTRY_LEN} bytes")))?
             .to_be_bytes();
         to.write_all(&len)?;
         to.write_all(&crc32fast::hash(&len).to_be_bytes())?;
-        to.write_all(&written)?;
-        Ok(8 + written.len())
+        to.write_all(&encoded)?;
+        Ok(8 + encoded.len())
     }
 }
 
@@ -98,43 +98,44 @@ impl codeq::Decode for Content {
         let [mut len, mut checksum] = [[0; 4]; 2];
         from.read_exact(&mut len)?;
         from.read_exact(&mut checksum)?;
-        let is_right = crc32fast::hash(&len).to_be_bytes() == checksum;
+        let is_valid = crc32fast::hash(&len).to_be_bytes() == checksum;
         let len = u32::from_be_bytes(len);
-        if !is_right || len > MAX_ENTRY_LEN {
+        if !is_valid || len > MAX_ENTRY_LEN {
             return Err(invalid(format!("corrupt Raft log entry length: {len}")));
         }
-        let mut written = vec![0; len as usize];
-        from.read_exact(&mut written)?;
-        postcard::from_bytes(&written).map_err(|error| invalid(format!("corrupt Raft log entry: {error}")))
+        let mut encoded = vec![0; len as usize];
+        from.read_exact(&mut encoded)?;
+        postcard::from_bytes(&encoded).map_err(|error| invalid(format!("corrupt Raft log entry: {error}")))
     }
 }
 
-/// Encodes exactly [`OWNER_LEN`] bytes: the instance, the id, the length of the cluster name (u8), the padded
+/// Encodes exactly [`HEADER_LEN`] bytes: the instance, the id, the length of the cluster name (u8), the padded
 /// name, and the version.
 ///
 /// The header is part of a segment's first record, and a segment whose first record is incomplete is deleted
 /// as a torn write. A corrupt length field could look the same, so that record has a fixed size. One corrupt
 /// byte can extend it only by less than the size of any following record.
-impl codeq::Encode for Owner {
+impl codeq::Encode for LogHeader {
     fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
         let name = self.cluster.as_bytes();
-        let len =
-            u8::try_from(name.len()).ok().filter(|&len| usize::from(len) <= OWNER_VERSION_AT - OWNER_NAME_AT);
-        let mut written = [0; OWNER_LEN];
-        written[..16].copy_from_slice(&self.instance.to_be_bytes());
-        written[16..24].copy_from_slice(&self.id.to_be_bytes());
-        written[24] = len.ok_or_else(|| io::Error::other("cluster name is too long"))?;
-        written[OWNER_NAME_AT..][..name.len()].copy_from_slice(name);
-        written[OWNER_VERSION_AT..].copy_from_slice(&(self.version - BASE_LEVEL).to_be_bytes());
-        to.write_all(&written)?;
-        Ok(OWNER_LEN)
+        let len = u8::try_from(name.len())
+            .ok()
+            .filter(|&len| usize::from(len) <= HEADER_VERSION_AT - HEADER_NAME_AT);
+        let mut encoded = [0; HEADER_LEN];
+        encoded[..16].copy_from_slice(&self.instance.to_be_bytes());
+        encoded[16..24].copy_from_slice(&self.id.to_be_bytes());
+        encoded[24] = len.ok_or_else(|| io::Error::other("cluster name is too long"))?;
+        encoded[HEADER_NAME_AT..][..name.len()].copy_from_slice(name);
+        encoded[HEADER_VERSION_AT..].copy_from_slice(&(self.version - BASE_LEVEL).to_be_bytes());
+        to.write_all(&encoded)?;
+        Ok(HEADER_LEN)
     }
 }
 
-impl codeq::Decode for Owner {
+impl codeq::Decode for LogHeader {
     fn decode<R: Read>(mut from: R) -> io::Result<Self> {
         let (mut instance, mut id, mut len) = ([0; 16], [0; 8], [0]);
-        let mut name = [0; OWNER_VERSION_AT - OWNER_NAME_AT];
+        let mut name = [0; HEADER_VERSION_AT - HEADER_NAME_AT];
         from.read_exact(&mut instance)?;
         from.read_exact(&mut id)?;
         from.read_exact(&mut len)?;

@@ -26,14 +26,14 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 pub(crate) use self::disk::Disk;
-pub(crate) use self::format::Owner;
+pub(crate) use self::format::LogHeader;
 pub use self::journal::{Durable, Journal};
 pub(crate) use self::memory::Memory;
 pub(crate) use self::recovery::{Scan, segments};
 use self::sync::Syncs;
 pub use self::watermark::Watermark;
 pub(crate) use self::watermark::{LOST, Mark, WatermarkFile};
-use crate::engine::{EngineEntry, EngineLogId, EngineVote, Types, entry_of};
+use crate::raft_types::{RaftEntry, RaftLogId, RaftVote, TypeConfig, to_raft_entry};
 use crate::record::{Place, Record};
 
 /// The approximate number of bytes read at a time for replication.
@@ -76,36 +76,36 @@ impl Log {
         if let Ok(journal) = self.journal.try_lock() {
             self.len.store(journal.size(), Ordering::Relaxed);
         }
-        let writes = self.writes.lock().expect("nothing panics that has it").clone();
+        let writes = self.writes.lock().expect("not poisoned").clone();
         (self.len.load(Ordering::Relaxed), writes)
     }
 
     fn journal(&self) -> MutexGuard<'_, dyn Journal + 'static> {
         match self.journal.try_lock() {
             Ok(journal) => journal,
-            Err(_) => aside(|| self.journal.lock().expect("no journal panics")),
+            Err(_) => run_blocking(|| self.journal.lock().expect("no journal panics")),
         }
     }
 
-    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<EngineEntry>> {
+    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<RaftEntry>> {
         let journal = self.journal();
-        let records = self.patiently(|| journal.read(range, at_most))?;
+        let records = self.run_io(|| journal.read(range, at_most))?;
         drop(journal);
-        records.into_iter().map(|record| entry_of(record).map_err(io::Error::other)).collect()
+        records.into_iter().map(|record| to_raft_entry(record).map_err(io::Error::other)).collect()
     }
 }
 
 /// Runs work that may block on a hung disk. The thread's other tasks move to another thread, so they can
 /// still notice a loss of leadership. On a single-threaded runtime they block too.
-fn aside<T>(work: impl FnOnce() -> T) -> T {
+fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
         _ => work(),
     }
 }
 
-impl RaftLogReader<Types> for Log {
-    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<EngineEntry>>
+impl RaftLogReader<TypeConfig> for Log {
+    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<RaftEntry>>
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
@@ -122,19 +122,19 @@ impl RaftLogReader<Types> for Log {
         self.read(start..end, usize::MAX)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EngineEntry>> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
         self.read(start..end, MAX_READ)
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<EngineVote>> {
+    async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
         Ok(self.journal().ballot().map(Into::into))
     }
 }
 
-impl RaftLogStorage<Types> for Log {
+impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let (dropped, last) = self.journal().ends();
         Ok(LogState { last_purged_log_id: dropped.map(Into::into), last_log_id: last.map(Into::into) })
     }
@@ -143,32 +143,32 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &EngineVote) -> io::Result<()> {
+    async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         self.write_through(|journal| journal.save_ballot((*vote).into())).await
     }
 
-    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = EngineEntry> + Send,
+        I: IntoIterator<Item = RaftEntry> + Send,
         I::IntoIter: Send,
     {
         let records: Vec<Record> = entries.into_iter().map(Into::into).collect();
-        let (begun, writes) = (Instant::now(), Arc::clone(&self.writes));
+        let (started, writes) = (Instant::now(), Arc::clone(&self.writes));
         let durable = move |outcome| {
-            let nanos = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            writes.lock().expect("nothing panics that has it").record(nanos);
+            let nanos = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            writes.lock().expect("not poisoned").record(nanos);
             flushed.io_completed(outcome);
         };
         self.write(|journal| journal.append(records), Box::new(durable))
     }
 
-    async fn truncate_after(&mut self, last: Option<EngineLogId>) -> io::Result<()> {
+    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         // openraft assumes that the truncation is durable. If a crash undid it, the old entries after a new
         // snapshot would look like corruption.
         self.write_through(|journal| journal.cut_behind(last.map(Place::from))).await
     }
 
-    async fn purge(&mut self, until: EngineLogId) -> io::Result<()> {
+    async fn purge(&mut self, until: RaftLogId) -> io::Result<()> {
         self.write(|journal| journal.drop_until(until.into()), Box::new(drop))
     }
 }

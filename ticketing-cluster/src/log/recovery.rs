@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use raft_log::codeq::Decode as _;
 use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
 
-use super::format::{Form, Owner};
+use super::format::{LogHeader, LogTypes};
 use crate::files::at;
 use crate::record::{MAX_LEVEL, Place, unsupported};
 
@@ -33,7 +33,7 @@ const CRC_LEN: usize = 4;
 /// The result of reading every segment.
 #[derive(Default)]
 pub(crate) struct Scan {
-    pub(crate) owner: Option<Owner>,
+    pub(crate) header: Option<LogHeader>,
     /// Whether the log has ever stored a vote or an entry.
     pub(crate) is_used: bool,
     /// The last purged entry, which the snapshot must cover.
@@ -100,7 +100,7 @@ impl Scan {
                 scan.end = Some(offset + valid);
             }
             // The owner fits in the first sector and is synced before anything else is written.
-            if scan.owner.is_none() && offset + len > SECTOR as u64 {
+            if scan.header.is_none() && offset + len > SECTOR as u64 {
                 return Err(corrupt(&path, valid, "the header is missing"));
             }
             if valid < len {
@@ -134,16 +134,17 @@ impl Scan {
         let mut rest = bytes;
         while !rest.is_empty() {
             let start = bytes.len() - rest.len();
-            let purged = match RaftLogRecord::<Form>::decode(&mut rest) {
+            let purged = match RaftLogRecord::<LogTypes>::decode(&mut rest) {
                 Ok(WALRecord::Checkpoint(state)) => {
-                    if let Some(owner) = state.user_data.as_ref().filter(|owner| owner.version > MAX_LEVEL) {
-                        return Err(at(path)(unsupported("Raft log version", owner.version)));
+                    if let Some(header) = state.user_data.as_ref().filter(|header| header.version > MAX_LEVEL)
+                    {
+                        return Err(at(path)(unsupported("Raft log version", header.version)));
                     }
                     if self.end.is_none() && start == 0 {
                         self.preceding = state.last().map(|&(term, index)| Place { term, index });
                     }
                     self.is_used |= state.vote().is_some() || state.last().is_some();
-                    self.owner.clone_from(&state.user_data);
+                    self.header.clone_from(&state.user_data);
                     state.purged().copied()
                 }
                 Ok(WALRecord::Action(action)) => {
@@ -167,7 +168,7 @@ fn is_torn(bytes: &[u8], start: usize) -> bool {
     }
     let boundary = zeros_from.next_multiple_of(SECTOR);
     let written = if boundary + CRC_LEN <= bytes.len() { boundary } else { bytes.len() };
-    RaftLogRecord::<Form>::decode(&bytes[start..written])
+    RaftLogRecord::<LogTypes>::decode(&bytes[start..written])
         .is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof)
 }
 

@@ -9,13 +9,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::watermark::SYNC_INTERVAL;
-use super::{Durable, Journal, LOST, Log, aside};
+use super::{Durable, Journal, LOST, Log, run_blocking};
 use crate::environment::Environment;
 use crate::files::copy_error;
 
 /// Once an fsync has been pending for this long, other operations may block too, such as starting a new
 /// segment or reading an old one.
-const PROMPT: Duration = Duration::from_millis(50);
+const BLOCKING_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// An fsync that takes this long is logged when it completes, at most once per [`WARNING_INTERVAL`].
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ const STALLED_SYNC: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Syncs {
     /// When the pending fsync started.
-    under_way: Option<Instant>,
+    in_flight: Option<Instant>,
     /// The callbacks of the writes that the next fsync will cover.
     waiting: Vec<Durable>,
     /// The duration of the last completed fsync.
@@ -42,7 +42,7 @@ pub(super) struct Syncs {
 impl Syncs {
     /// Records that the pending fsync has completed. Returns its duration if a warning is due.
     fn complete(&mut self) -> Option<Duration> {
-        self.last = self.under_way.take()?.elapsed();
+        self.last = self.in_flight.take()?.elapsed();
         let is_due =
             self.last >= SLOW_SYNC && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         is_due.then(|| {
@@ -81,13 +81,13 @@ fn stopped() -> io::Error {
 
 impl Log {
     fn syncs(&self) -> MutexGuard<'_, Syncs> {
-        self.syncs.lock().expect("nothing panics that has it")
+        self.syncs.lock().expect("not poisoned")
     }
 
     /// Runs a journal operation, and treats it as blocking if the disk is currently slow.
-    pub(super) fn patiently<T>(&self, work: impl FnOnce() -> T) -> T {
-        let is_slow = self.syncs().under_way.is_some_and(|since| since.elapsed() > PROMPT);
-        if is_slow { aside(work) } else { work() }
+    pub(super) fn run_io<T>(&self, work: impl FnOnce() -> T) -> T {
+        let is_slow = self.syncs().in_flight.is_some_and(|since| since.elapsed() > BLOCKING_THRESHOLD);
+        if is_slow { run_blocking(work) } else { work() }
     }
 
     /// Runs a write, and calls `durable` once it has been synced.
@@ -97,16 +97,16 @@ impl Log {
         durable: Durable,
     ) -> io::Result<()> {
         let mut journal = self.journal();
-        self.patiently(|| write(&mut *journal))?;
+        self.run_io(|| write(&mut *journal))?;
         {
             let mut syncs = self.syncs();
             syncs.waiting.push(durable);
-            if syncs.under_way.is_some() {
+            if syncs.in_flight.is_some() {
                 return Ok(());
             }
         }
         if let Some(sync) = self.next_sync(&mut *journal)? {
-            tokio::spawn(self.clone().go_on(sync));
+            tokio::spawn(self.clone().run_syncs(sync));
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Log {
     /// Returns the duration of the last fsync, or of the pending one if it has already taken longer.
     pub(crate) fn sync_latency(&self) -> Duration {
         let syncs = self.syncs();
-        syncs.last.max(syncs.under_way.map_or(Duration::ZERO, |since| since.elapsed()))
+        syncs.last.max(syncs.in_flight.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
     /// Starts the next fsync if any write needs one. The returned channel closes when it completes.
@@ -164,18 +164,18 @@ impl Log {
         }
         let (sender, done) = oneshot::channel();
         let mut group = Group { writes: take(&mut syncs.waiting), _done: sender };
-        syncs.under_way = Some(Instant::now());
+        syncs.in_flight = Some(Instant::now());
         drop(syncs);
         // The journal's thread completes the writes directly, which saves a task wakeup per commit.
         let (watermark, position) = (self.watermark.clone(), journal.position());
         let raise = move |()| watermark.map_or(Ok(()), |watermark| watermark.raise(position));
         let started = journal.sync(Box::new(move |outcome| group.complete(&outcome.and_then(raise))));
-        started.inspect_err(|_| self.syncs().under_way = None)?;
+        started.inspect_err(|_| self.syncs().in_flight = None)?;
         Ok(Some(done))
     }
 
     /// Starts one fsync after another until no write is waiting.
-    async fn go_on(self, mut done: oneshot::Receiver<()>) {
+    async fn run_syncs(self, mut done: oneshot::Receiver<()>) {
         loop {
             if timeout(STALLED_SYNC, &mut done).await.is_err() {
                 tracing::warn!(
@@ -200,7 +200,7 @@ mod tests {
         let mut syncs = Syncs::default();
         for (millis, warns) in [(249, false), (450, true), (450, false), (59_550, true), (1, false)] {
             let latency = Duration::from_millis(millis);
-            syncs.under_way = Some(Instant::now());
+            syncs.in_flight = Some(Instant::now());
             tokio::time::advance(latency).await;
             assert_eq!(syncs.complete(), warns.then_some(latency));
         }

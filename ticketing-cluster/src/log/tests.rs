@@ -3,7 +3,7 @@
 use futures_util::FutureExt as _;
 use tokio::task::yield_now;
 
-pub(crate) use super::format::Form;
+pub(crate) use super::format::LogTypes;
 use super::*;
 use crate::record::{Ballot, Content};
 
@@ -60,8 +60,8 @@ impl<S: FnMut(Durable) + Send + 'static> Journal for Scripted<S> {
 
 /// Returns a log and a channel with the syncs that it starts.
 fn log() -> (Log, mpsc::UnboundedReceiver<Durable>) {
-    let (begun, syncs) = mpsc::unbounded_channel();
-    (Log::new(Scripted::new(move |durable| drop(begun.send(durable))), None).0, syncs)
+    let (started, syncs) = mpsc::unbounded_channel();
+    (Log::new(Scripted::new(move |durable| drop(started.send(durable))), None).0, syncs)
 }
 
 fn append(log: &Log, index: u64, durable: impl FnOnce(io::Result<()>) + Send + 'static) -> io::Result<()> {
@@ -71,7 +71,7 @@ fn append(log: &Log, index: u64, durable: impl FnOnce(io::Result<()>) + Send + '
 
 /// With one fsync per write, a slow disk would never catch up, and its node would miss votes.
 #[tokio::test]
-async fn what_is_written_during_a_sync_is_durable_with_the_next_one() {
+async fn writes_during_a_sync_share_the_next_one() {
     let (log, mut syncs) = log();
     let (report, mut durable) = mpsc::unbounded_channel();
     for index in 0..100 {
@@ -79,33 +79,33 @@ async fn what_is_written_during_a_sync_is_durable_with_the_next_one() {
         append(&log, index, move |outcome| report.send((index, outcome.is_ok())).unwrap()).unwrap();
     }
     let first = syncs.recv().await.unwrap();
-    assert!(syncs.try_recv().is_err(), "one at a time");
+    assert!(syncs.try_recv().is_err(), "only one sync is in flight");
     first(Ok(()));
     let second = syncs.recv().await.unwrap();
     assert_eq!(durable.recv().await, Some((0, true)));
-    assert!(durable.try_recv().is_err(), "the others were written behind the first sync");
+    assert!(durable.try_recv().is_err(), "the others were written after the first sync");
     second(Ok(()));
     for index in 1..100 {
         assert_eq!(durable.recv().await, Some((index, true)));
     }
     yield_now().await;
-    assert!(syncs.try_recv().is_err(), "nothing is left");
+    assert!(syncs.try_recv().is_err(), "no sync is pending");
 }
 
 /// openraft assumes that the truncation is durable, and its next step, such as saving a snapshot, could reach
 /// the disk first.
 #[tokio::test]
-async fn the_log_is_cut_when_that_is_durable() {
+async fn truncation_returns_only_when_durable() {
     let (mut log, mut syncs) = log();
     append(&log, 0, drop).unwrap();
     append(&log, 1, drop).unwrap();
-    let mut cutting = Box::pin(log.truncate_after(None));
-    assert!((&mut cutting).now_or_never().is_none());
+    let mut truncation = Box::pin(log.truncate_after(None));
+    assert!((&mut truncation).now_or_never().is_none());
     syncs.recv().await.unwrap()(Ok(()));
     let last = syncs.recv().await.unwrap();
-    assert!((&mut cutting).now_or_never().is_none());
+    assert!((&mut truncation).now_or_never().is_none());
     last(Ok(()));
-    cutting.await.unwrap();
+    truncation.await.unwrap();
 }
 
 #[tokio::test]

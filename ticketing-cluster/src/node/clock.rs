@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Role;
+use super::context::NodeContext;
 use super::drift::Drift;
-use super::steward::Steward;
-use crate::peer::{Answer, Link, Request};
+use crate::peer::{Link, Request, Response};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A longer gap between two checks may be a jump of the clock.
@@ -16,7 +16,7 @@ const MAX_STEP: Duration = Duration::from_millis(500);
 /// Shorter gaps are common on a busy machine, and are not logged.
 const LOGGED_STEP: Duration = Duration::from_secs(10);
 
-impl Steward {
+impl NodeContext {
     /// Discounts jumps of the clock as soon as they happen. Runs until it is dropped.
     ///
     /// A pause of the process looks the same. In that case the peers' reports restore the discounted time.
@@ -42,7 +42,7 @@ impl Steward {
     /// Compares this node's clock with a peer's, and discounts what it has gained on the leader's.
     pub(super) async fn compare_clocks(&self, id: u64, link: &Link, is_leader: bool) {
         let sent = Instant::now();
-        let Ok(Answer::Clock(reading)) = link.ask(Request::Clock).await else { return };
+        let Ok(Response::Clock(reading)) = link.call(Request::Clock).await else { return };
         let mut drifts = self.drifts.lock();
         let drift = drifts.entry(id).or_insert_with(|| Drift::new(reading));
         let had_warning = drift.warning(id).is_some();
@@ -55,7 +55,7 @@ impl Steward {
         }
         // If this clock is faster than those of two peers, it is probably the faulty one.
         if drifts.iter().filter(|(peer, drift)| drift.warning(**peer).is_some()).count() >= 2 {
-            self.outside.resignation.defer();
+            self.connector.resignation.defer();
         }
     }
 }

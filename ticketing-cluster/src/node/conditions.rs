@@ -224,7 +224,7 @@ async fn crossing_pre_votes_do_not_split_the_vote() {
     // The lease has expired, but no election timer has fired.
     sleep(9200 * MS).await;
     for node in cluster.nodes.values() {
-        node.steward.raft.trigger().elect(true).await.unwrap();
+        node.context.raft.trigger().elect(true).await.unwrap();
     }
     assert_eq!(cluster.leader().await.0.status().term, isolated.status().term + 1);
 }
@@ -271,9 +271,9 @@ async fn catches_up(entries: usize, grants_each: usize, bytes_per_second: u32, f
         assert_eq!(leader.propose(leadership, entry).await, Proposal::Committed);
     }
     if from_snapshot {
-        leader.steward.raft.trigger().snapshot().await.unwrap();
+        leader.context.raft.trigger().snapshot().await.unwrap();
         until("a snapshot", SECOND, || leader.status().snapshot > Some(entries as u64)).await;
-        leader.steward.raft.trigger().purge_log(leader.status().applied).await.unwrap();
+        leader.context.raft.trigger().purge_log(leader.status().applied).await.unwrap();
         until("the purge", 5 * SECOND, || leader.status().dropped.is_some()).await;
     }
     cluster.network.limit(peer(4), bytes_per_second);
@@ -354,7 +354,7 @@ async fn a_new_cluster_offers_the_extension_from_the_start() {
     let cluster = Cluster::start(100 * MS, MS, SECOND).await;
     until("readiness", 30 * SECOND, || {
         assert!(cluster.nodes.values().all(Node::offers_extension));
-        cluster.nodes.values().all(|node| node.steward.state.has_epoch())
+        cluster.nodes.values().all(|node| node.context.state.has_epoch())
     })
     .await;
     assert_eq!(cluster.leader().await.0.status().feature_level, 4);
@@ -381,7 +381,7 @@ async fn the_inflated_ages_of_a_learner_do_not_reach_the_next_leader() {
     assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
     cluster.add_learner(SECOND).await;
     let inflated = postcard::from_bytes(&postcard::to_stdvec(&vec![(1_u64, 4000_u32)]).unwrap()).unwrap();
-    let learner = &cluster.nodes[&4].steward.state;
+    let learner = &cluster.nodes[&4].context.state;
     learner.ages().receive(9, &inflated);
     learner.ages().trust(9);
     cluster.leader().await.0.transfer(2).await.unwrap();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, copy_bidirectional_with_sizes};
 use tokio::time::timeout;
 
-use super::steward::Steward;
+use super::context::NodeContext;
 use super::{NodeHandle, Role};
 use crate::network::Stream;
 use crate::peer::{CHUNK, Purpose};
@@ -22,8 +22,8 @@ impl NodeHandle {
     /// `connect` must not block. It typically opens an in-process connection to the lock server. A node
     /// accepts up to 512 tunnels from its peers, and closes them when it stops.
     pub fn accept_tunnels(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
-        if let Some(steward) = self.steward.upgrade() {
-            steward.outside.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
+        if let Some(context) = self.context.upgrade() {
+            context.connector.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
         }
     }
 
@@ -32,8 +32,8 @@ impl NodeHandle {
     /// `connect` must not block. The node does not limit these connections, so the target must close excess
     /// ones.
     pub fn accept_forwarded(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
-        if let Some(steward) = self.steward.upgrade() {
-            steward.outside.tunnels.set_target(Purpose::Client, Arc::new(connect));
+        if let Some(context) = self.context.upgrade() {
+            context.connector.tunnels.set_target(Purpose::Client, Arc::new(connect));
         }
     }
 
@@ -45,7 +45,7 @@ impl NodeHandle {
     pub async fn forward_client(&self, mut client: Stream) {
         let opened = tokio::select! {
             biased;
-            opened = self.unless_stopped(async |steward| steward.open_client_tunnel().await) => opened,
+            opened = self.unless_stopped(async |context| context.open_client_tunnel().await) => opened,
             // A client sends nothing before the leader's challenge, so this one has left or is faulty.
             _ = client.read_u8() => return,
         };
@@ -63,20 +63,20 @@ impl NodeHandle {
     /// Fails if this node has stopped, or the leader is unreachable or rejects the tunnel. The error kind is
     /// [`Unsupported`](io::ErrorKind::Unsupported) if the leader runs a release without tunnels.
     pub async fn connect_to_leader(&self) -> io::Result<Stream> {
-        self.unless_stopped(async |steward| steward.connect_to_leader(Purpose::Gateway).await)
+        self.unless_stopped(async |context| context.connect_to_leader(Purpose::Gateway).await)
             .await
             .map_err(io::Error::other)?
     }
 }
 
-impl Steward {
+impl NodeContext {
     async fn open_client_tunnel(&self) -> Option<Stream> {
         let open = self.connect_to_leader(Purpose::Client);
         // Opening a trunk takes five round trips, each of up to a third of the election timeout.
         let limit = FORWARD_TIMEOUT.max(3 * self.timing.lease());
         let opened = timeout(limit, open).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         if let Err(error) = &opened
-            && let Some(suppressed) = self.outside.tunnels.warnings.admit(Instant::now())
+            && let Some(suppressed) = self.connector.tunnels.warnings.admit(Instant::now())
         {
             tracing::warn!(%error, suppressed, "failed to forward a client to the leader");
         }
@@ -89,12 +89,12 @@ impl Steward {
             let role = roles.borrow_and_update().clone();
             let status = self.status();
             match (&role, status.members.iter().find(|member| Some(member.id) == status.leader)) {
-                (Role::Leading { .. }, _) => return self.outside.tunnels.connect_locally(purpose),
+                (Role::Leading { .. }, _) => return self.connector.tunnels.connect_locally(purpose),
                 (Role::Following { .. }, Some(leader)) => tokio::select! {
                     biased;
                     // Do not wait for the handshake with a frozen leader to time out.
                     () = self.leader_changed(role.clone()) => {}
-                    tunnel = self.outside.open_tunnel(leader.id, &leader.member, purpose, self.leader_changed(role.clone())) => {
+                    tunnel = self.connector.open_tunnel(leader.id, &leader.member, purpose, self.leader_changed(role.clone())) => {
                         return tunnel;
                     }
                 },

@@ -11,12 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 
+use super::context::NodeContext;
 use super::proposals::{Leadership, Proposals};
-use super::steward::Steward;
-use crate::engine::Types;
-use crate::peer::{Acquaintance, Heard};
+use crate::peer::{HandshakeContext, LeaderContact};
+use crate::raft_types::TypeConfig;
 use crate::record::{Change, Member};
-use crate::state::Machine;
+use crate::state::StateMachine;
 
 /// A node's role in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,23 +48,23 @@ pub enum Role {
 }
 
 /// An idle leader appends an empty entry at this interval. Readiness depends on these commits (`CL-13`).
-pub(super) const BEAT: Duration = Duration::from_secs(2);
+pub(super) const IDLE_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps the role up to date until Raft stops.
-pub(super) struct Observer {
-    pub(super) raft: Raft<Types, Machine>,
+pub(super) struct RoleTracker {
+    pub(super) raft: Raft<TypeConfig, StateMachine>,
     pub(super) proposals: Arc<Proposals>,
-    pub(super) acquaintance: Arc<Acquaintance>,
+    pub(super) handshake: Arc<HandshakeContext>,
     /// The lowest token that this node issues as the leader.
     pub(super) least_token: Option<Token>,
     pub(super) leaders_seen: Arc<AtomicU64>,
     /// The term of the last leader counted in `leaders_seen`.
     pub(super) last_term: u64,
     /// Receives the error message if the node turns out to have lost its state.
-    pub(super) hindrance: oneshot::Receiver<String>,
+    pub(super) fatal_error: oneshot::Receiver<String>,
     /// A leader that has been silent for this long is no longer reported.
     pub(super) election_timeout: Duration,
-    pub(super) heard: Arc<Heard>,
+    pub(super) leader_contact: Arc<LeaderContact>,
     /// Whether the warning that this node may have been removed has been logged.
     pub(super) is_removed: bool,
     pub(super) role: watch::Sender<Role>,
@@ -72,47 +72,47 @@ pub(super) struct Observer {
     pub(super) _stopped: DropGuard,
 }
 
-impl Observer {
-    pub(super) async fn run(mut self, steward: Arc<Steward>) {
-        let state = &steward.state;
+impl RoleTracker {
+    pub(super) async fn run(mut self, context: Arc<NodeContext>) {
+        let state = &context.state;
         let mut server = self.raft.server_metrics();
         let mut data = self.raft.data_metrics();
-        let mut look = interval(steward.timing.lease().min(BEAT) / 4);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_elected, mut beat) = (false, JoinSet::new());
-        let mut hindrance = None;
+        let mut ticks = interval(context.timing.lease().min(IDLE_ENTRY_INTERVAL) / 4);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_elected, mut idle_entry) = (false, JoinSet::new());
+        let mut fatal_error = None;
         loop {
             tokio::select! {
                 biased;
-                Ok(why) = &mut self.hindrance, if !self.hindrance.is_terminated() => {
-                    hindrance = Some(why);
+                Ok(why) = &mut self.fatal_error, if !self.fatal_error.is_terminated() => {
+                    fatal_error = Some(why);
                     break;
                 }
                 changed = server.changed() => if changed.is_err() { break },
-                () = self.proposals.given_up.notified() => {
+                () = self.proposals.aborted.notified() => {
                     tracing::warn!("a proposal was rejected or timed out; ending the leader epoch");
-                    self.tell(Role::NoLeader);
+                    self.set_role(Role::NoLeader);
                 }
                 // A new leader waits for the first acknowledgement from a quorum.
                 _ = data.changed(), if is_elected => {}
                 () = state.features_changed() => {}
-                _ = look.tick() => {}
+                _ = ticks.tick() => {}
             }
-            self.acquaintance.require_level(state.level());
-            is_elected = self.look(&steward).await;
+            self.handshake.require_level(state.level());
+            is_elected = self.update_role(&context).await;
             let term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
             if state.wants_snapshot() {
                 drop(self.raft.trigger().snapshot().await);
             }
-            let is_quiet = !state.is_current(term, BEAT);
-            if is_quiet && beat.is_empty() && matches!(*self.role.borrow(), Role::Leading { .. }) {
+            let is_idle = !state.is_current(term, IDLE_ENTRY_INTERVAL);
+            if is_idle && idle_entry.is_empty() && matches!(*self.role.borrow(), Role::Leading { .. }) {
                 let raft = self.raft.clone();
-                beat.spawn(async move { drop(raft.write_blank().await) });
+                idle_entry.spawn(async move { drop(raft.write_blank().await) });
             }
-            while beat.try_join_next().is_some() {}
+            while idle_entry.try_join_next().is_some() {}
         }
         self.proposals.end();
-        self.tell(match (hindrance, &self.raft.metrics().borrow_watched().running_state) {
+        self.set_role(match (fatal_error, &self.raft.metrics().borrow_watched().running_state) {
             (Some(why), _) => Role::WithoutState { why },
             (None, Ok(())) => Role::Stopped { why: "the node was shut down".to_owned() },
             (None, Err(error)) => Role::Stopped { why: error.to_string() },
@@ -120,7 +120,7 @@ impl Observer {
     }
 
     /// Updates the role. Returns `true` if this node is elected but not yet acknowledged by a quorum.
-    async fn look(&mut self, steward: &Steward) -> bool {
+    async fn update_role(&mut self, context: &NodeContext) -> bool {
         let server = self.raft.server_metrics().borrow_watched().clone();
         let term = server.vote.leader_id.term;
         if server.vote.committed && term != self.last_term {
@@ -128,23 +128,24 @@ impl Observer {
             self.leaders_seen.fetch_add(1, Ordering::Relaxed);
         }
         let members = server.membership_config.membership();
-        self.acquaintance.know(members.nodes().map(|(&id, member)| (id, member.instance)));
+        self.handshake.set_members(members.nodes().map(|(&id, member)| (id, member.instance)));
         let is_elected = server.state == ServerState::Leader;
-        if is_elected && steward.has_majority() {
+        if is_elected && context.has_quorum() {
             let is_leading = matches!(*self.role.borrow(), Role::Leading { .. });
-            let brought = members.nodes().map(|(_, member)| member.first_token);
+            let proposed = members.nodes().map(|(_, member)| member.first_token);
             let change = Change::Lead {
-                first_token: brought.max().unwrap_or_default(),
+                first_token: proposed.max().unwrap_or_default(),
                 least_token: self.least_token.map_or(0, Token::value),
             };
-            if !is_leading && let Some(leadership) = self.begin_epoch(steward, term, change).await {
-                self.tell(Role::Leading { leadership });
+            if !is_leading && let Some(leadership) = self.begin_epoch(context, term, change).await {
+                self.set_role(Role::Leading { leadership });
             }
             return false;
         }
         self.proposals.end();
-        let heard = self.heard.within(self.election_timeout);
-        let leader = server.current_leader.filter(|&leader| leader != server.id && heard == Some(leader));
+        let recent_leader = self.leader_contact.within(self.election_timeout);
+        let leader =
+            server.current_leader.filter(|&leader| leader != server.id && recent_leader == Some(leader));
         let removed = members.get_node(&server.id);
         let removed = removed.filter(|_| leader.is_none() && is_removed(members, server.id));
         if let Some(Member { peer_address, .. }) = removed.filter(|_| !self.is_removed) {
@@ -156,7 +157,7 @@ impl Observer {
             );
         }
         self.is_removed = removed.is_some();
-        self.tell(match leader.and_then(|leader| members.get_node(&leader)) {
+        self.set_role(match leader.and_then(|leader| members.get_node(&leader)) {
             Some(leader) => Role::Following { leader: leader.client_address.clone() },
             None => Role::NoLeader,
         });
@@ -165,10 +166,10 @@ impl Observer {
 
     /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the
     /// next leader promptly.
-    async fn begin_epoch(&self, steward: &Steward, term: u64, change: Change) -> Option<Leadership> {
+    async fn begin_epoch(&self, context: &NodeContext, term: u64, change: Change) -> Option<Leadership> {
         let mut server = self.raft.server_metrics();
         let begin = async {
-            steward.set_initial_level(term).await;
+            context.set_initial_level(term).await;
             self.proposals.lead(term, change).await
         };
         let deposed = async {
@@ -181,9 +182,9 @@ impl Observer {
         }
     }
 
-    fn tell(&self, role: Role) {
-        self.role.send_if_modified(|told| {
-            let is_new = *told != role;
+    fn set_role(&self, role: Role) {
+        self.role.send_if_modified(|current| {
+            let is_new = *current != role;
             if is_new {
                 match &role {
                     Role::Leading { .. } => tracing::info!("this node is the leader"),
@@ -192,16 +193,16 @@ impl Observer {
                     // The caller of `drive` reports the reason.
                     Role::Stopped { .. } | Role::WithoutState { .. } => {}
                 }
-                *told = role;
+                *current = role;
             }
             is_new
         });
     }
 }
 
-impl Steward {
+impl NodeContext {
     /// Returns whether a quorum has acknowledged this node as its leader within the leader lease.
-    pub(super) fn has_majority(&self) -> bool {
+    pub(super) fn has_quorum(&self) -> bool {
         let server = self.raft.server_metrics();
         let is_alone = {
             let server = server.borrow_watched();
@@ -228,7 +229,7 @@ mod tests {
     use super::{Member, Membership};
 
     #[test]
-    fn a_node_was_removed_that_is_among_the_earlier_voters_only() {
+    fn a_node_only_among_the_old_voters_counts_as_removed() {
         let is_removed = |voters: &[&[u64]], id| {
             let voters = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
             let nodes: BTreeMap<_, _> = (1..=4).map(|id| (id, Member::default())).collect();
@@ -236,9 +237,6 @@ mod tests {
         };
         assert!(is_removed(&[&[1, 2, 3], &[1, 2]], 3));
         assert!(!is_removed(&[&[1, 2, 3], &[1, 2]], 2) && !is_removed(&[&[1, 2], &[1, 2, 3]], 3));
-        assert!(
-            !is_removed(&[&[1, 2, 3]], 3) && !is_removed(&[&[1, 2, 3]], 4),
-            "a member, and one that learns"
-        );
+        assert!(!is_removed(&[&[1, 2, 3]], 3) && !is_removed(&[&[1, 2, 3]], 4), "a voter and a learner");
     }
 }

@@ -10,11 +10,11 @@ use openraft::{ChangeMembers, ServerState};
 use ticketing_host::input::check_address;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::steward::Steward;
+use super::context::NodeContext;
 use super::{MemberStatus, Role};
-use crate::engine::Types;
 use crate::order::MembersError;
-use crate::peer::{Answer, Request};
+use crate::peer::{Request, Response};
+use crate::raft_types::TypeConfig;
 use crate::record::Member;
 
 /// The maximum lag, in entries, at which a node can be promoted or receive leadership. A lagging voter can
@@ -28,9 +28,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between retries.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Steward {
+impl NodeContext {
     /// Adds a running node without state as a learner.
     pub(super) async fn add(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         self.check_leading()?;
@@ -44,20 +44,20 @@ impl Steward {
         if !matches!(*self.role.borrow(), Role::Leading { .. }) {
             return Err(MembersError::NotLeading { leader: None });
         }
-        self.outside.acquaintance.require_level(self.state.level());
-        let asked = self.outside.ask(peer, Request::Join, JOIN_TIMEOUT).await;
+        self.connector.handshake.require_level(self.state.level());
+        let asked = self.connector.call(peer, Request::Join, JOIN_TIMEOUT).await;
         let member = match asked.map_err(|error| refused(&error))? {
-            (found, Answer::Willing(member)) if found.id == id => member,
-            (found, Answer::Willing(_)) => {
+            (found, Response::Ready(member)) if found.id == id => member,
+            (found, Response::Ready(_)) => {
                 return Err(refused(&format_args!("found node {} at that address instead", found.id)));
             }
-            (_, Answer::Member) => {
+            (_, Response::Member) => {
                 return Err(refused(
                     &"the node already belongs to a cluster; if that cluster never finished bootstrapping, \
                      restart the node with an empty state directory",
                 ));
             }
-            (_, Answer::Refused(why)) => return Err(refused(&why)),
+            (_, Response::Refused(why)) => return Err(refused(&why)),
             _ => return Err(refused(&"unexpected response")),
         };
         if member.peer_address != peer {
@@ -66,7 +66,7 @@ impl Steward {
                 "the node's cluster file gives its peer address as {own}; use that address"
             )));
         }
-        settled(self.raft.add_learner(id, member, false)).await
+        wait_for_change(self.raft.add_learner(id, member, false)).await
     }
 
     /// Promotes a learner that has caught up.
@@ -117,7 +117,7 @@ impl Steward {
         }
         let member = self.member(to).filter(|member| member.is_voter);
         let leader = member.ok_or_else(|| unknown(to))?.member.client_address;
-        let stopped = |error: openraft::errors::Fatal<Types>| MembersError::Unknown(error.to_string());
+        let stopped = |error: openraft::errors::Fatal<TypeConfig>| MembersError::Unknown(error.to_string());
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         let mut role = self.role.clone();
         let follows = role.wait_for(|role| matches!(role, Role::Following { leader: now } if *now == leader));
@@ -134,22 +134,22 @@ impl Steward {
     pub(super) async fn complete_changes(&self) {
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {
-            while self.is_half_changed() {
+            while self.is_joint_leader() {
                 // If the change is still running, let it complete by itself.
-                let turn = self.turn.lock().await;
-                if self.is_half_changed()
+                let guard = self.membership_lock.lock().await;
+                if self.is_joint_leader()
                     && let Err(error) = self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
                 {
                     tracing::debug!(%error, "membership change is still incomplete");
                 }
-                drop(turn);
-                sleep(PAUSE).await;
+                drop(guard);
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
     /// Returns whether this node is the leader and the membership is a joint configuration.
-    fn is_half_changed(&self) -> bool {
+    fn is_joint_leader(&self) -> bool {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
         let voters = server.membership_config.membership().get_joint_config();
@@ -176,16 +176,16 @@ impl Steward {
 
     /// Fails if a node is unresponsive or lags too far. It would delay commits as a voter, and clients as the
     /// leader.
-    pub(super) async fn check_able(&self, id: u64) -> Result<(), MembersError> {
+    pub(super) async fn check_healthy(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let until = Instant::now() + self.query_timeout();
         let address = self.member(id).ok_or_else(|| unknown(id))?.member.peer_address;
-        let answer = self.ask_how_it_is(id, &address).await;
-        answer.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
+        let response = self.query_report(id, &address).await;
+        response.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
         loop {
             match self.check_lag(id) {
                 // A new leader does not know its followers' progress yet.
-                Err(MembersError::Refused(_)) if Instant::now() < until => sleep(PAUSE).await,
+                Err(MembersError::Refused(_)) if Instant::now() < until => sleep(RETRY_INTERVAL).await,
                 outcome => return outcome,
             }
         }
@@ -212,19 +212,19 @@ impl Steward {
             let why = "cannot remove the last voter; add and promote another node first";
             return Err(MembersError::Refused(why.to_owned()));
         }
-        let me = self.outside.acquaintance.me.id;
+        let me = self.connector.handshake.me.id;
         let others = voters.iter().filter(|&&id| id != me);
-        let checked = join_all(others.map(async |&id| (id, self.check_able(id).await))).await;
+        let checked = join_all(others.map(async |&id| (id, self.check_healthy(id).await))).await;
         self.check_leading()?;
-        let unable = checked.into_iter().filter_map(|(id, outcome)| Some((id, outcome.err()?)));
-        let mut unable: BTreeMap<u64, MembersError> = unable.collect();
-        if let Some(why) = new.and_then(|new| unable.remove(&new)) {
+        let unhealthy = checked.into_iter().filter_map(|(id, outcome)| Some((id, outcome.err()?)));
+        let mut unhealthy: BTreeMap<u64, MembersError> = unhealthy.collect();
+        if let Some(why) = new.and_then(|new| unhealthy.remove(&new)) {
             return Err(why);
         }
-        if 2 * unable.len() < voters.len() {
+        if 2 * unhealthy.len() < voters.len() {
             return Ok(());
         }
-        let why: Vec<String> = unable.values().map(ToString::to_string).collect();
+        let why: Vec<String> = unhealthy.values().map(ToString::to_string).collect();
         Err(MembersError::Refused(format!(
             "the change would leave {} without a responsive, up-to-date quorum: {}",
             if voters.len() == 1 { "1 voter".to_owned() } else { format!("{} voters", voters.len()) },
@@ -236,7 +236,7 @@ impl Steward {
         self.check_leading()?;
         let last = || *self.raft.server_metrics().borrow_watched().membership_config.log_id();
         let before = last();
-        match settled(self.raft.change_membership(change, false)).await {
+        match wait_for_change(self.raft.change_membership(change, false)).await {
             // The first step of joint consensus was appended, and only the second was rejected.
             Err(MembersError::NotLeading { .. }) if last() != before => Err(MembersError::Unknown(
                 "this node lost leadership during the change; the next leader will complete it".to_owned(),
@@ -251,8 +251,8 @@ fn unknown(id: u64) -> MembersError {
 }
 
 /// Waits for a membership change, with a timeout because it never completes without a quorum.
-async fn settled<T>(
-    change: impl Future<Output = Result<T, RaftError<Types, ClientWriteError<Types>>>>,
+async fn wait_for_change<T>(
+    change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
 ) -> Result<(), MembersError> {
     let Ok(outcome) = timeout(CHANGE_TIMEOUT, change).await else {
         return Err(MembersError::Unknown(

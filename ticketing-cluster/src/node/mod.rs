@@ -1,11 +1,12 @@
 //! A cluster node: startup, background tasks and shutdown.
 
+mod bootstrap;
 mod clock;
 #[cfg(test)]
 mod conditions;
+mod context;
 mod drift;
 mod forwarding;
-mod founding;
 mod leadership;
 mod members;
 mod monitor;
@@ -14,7 +15,6 @@ mod reachability;
 mod retention;
 mod stall;
 mod status;
-mod steward;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -32,22 +32,25 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::leadership::Observer;
+use self::context::NodeContext;
+pub use self::context::NodeHandle;
+pub(crate) use self::context::{TransferRequest, TransferRequests};
 pub use self::leadership::Role;
+use self::leadership::RoleTracker;
 pub use self::members::MAX_LAG;
 use self::proposals::Proposals;
 pub use self::proposals::{Leadership, MAX_ENTRY, Proposal};
 pub use self::status::{MemberStatus, Status};
-pub use self::steward::NodeHandle;
-use self::steward::Steward;
-pub(crate) use self::steward::{Handover, Handovers};
 use self::timers::Timing;
 use crate::config::{ClusterConfigError, NodeConfig, Security};
 use crate::environment::Environment;
 use crate::log::Closed;
 use crate::opened::Opened;
 use crate::order::MembersError;
-use crate::peer::{Acquaintance, Candidate, Confirmed, Desk, Heard, Identity, Outside, Remotes, Service};
+use crate::peer::{
+    AdminHandler, Candidate, Confirmed, HandshakeContext, Identity, LeaderContact, PeerConnector, Remotes,
+    Service,
+};
 use crate::record::Member;
 use crate::runtime;
 use crate::state::Ages;
@@ -55,9 +58,9 @@ use crate::store;
 
 /// A running cluster node. It stops when [`stop`](Self::stop) is called or it is dropped.
 pub struct Node {
-    steward: Arc<Steward>,
+    context: Arc<NodeContext>,
     /// Locked by the running `drive` call.
-    handovers: tokio::sync::Mutex<Handovers>,
+    transfer_requests: tokio::sync::Mutex<TransferRequests>,
     closed: Closed,
     /// Background tasks, which are aborted when the node is dropped.
     tasks: JoinSet<()>,
@@ -118,7 +121,7 @@ impl Node {
     }
 
     pub(crate) fn environment(&self) -> &Environment {
-        self.steward.state.environment()
+        self.context.state.environment()
     }
 
     async fn start_with(config: NodeConfig, opened: Opened) -> Result<Self, StartError> {
@@ -138,15 +141,15 @@ impl Node {
             Security::Tls(tls) => Some(tls),
         };
         let (name, election_timeout) = (config.cluster.name, config.cluster.election_timeout);
-        let acquaintance = Arc::new(Acquaintance::new(name.clone(), Identity { id, instance }, secrets));
-        let outside = Outside::new(Arc::clone(&acquaintance), config.network, tls);
+        let handshake = Arc::new(HandshakeContext::new(name.clone(), Identity { id, instance }, secrets));
+        let connector = PeerConnector::new(Arc::clone(&handshake), config.network, tls);
 
         let timing = Timing::new(election_timeout);
-        let engine = engine_config(name, timing, &config.environment);
+        let raft_config = raft_config(name, timing, &config.environment);
         let state = machine.view();
-        acquaintance.require_level(state.level());
-        let remotes = Remotes::new(Arc::clone(&outside));
-        let raft = Raft::new(id, Arc::new(engine), remotes, log.clone(), machine);
+        handshake.require_level(state.level());
+        let remotes = Remotes::new(Arc::clone(&connector));
+        let raft = Raft::new(id, Arc::new(raft_config), remotes, log.clone(), machine);
         let raft = runtime::scope(&config.environment, raft).await;
         let raft = raft.map_err(|error| StartError::Engine(error.to_string()))?;
         // Load the members before accepting peers. A node that does not know its own membership would stop if
@@ -154,29 +157,29 @@ impl Node {
         let members =
             raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
         let members = members.map_err(|error| StartError::Engine(error.to_string()))?;
-        acquaintance.know(members.nodes().map(|(&id, member)| (id, member.instance)));
+        handshake.set_members(members.nodes().map(|(&id, member)| (id, member.instance)));
 
         let proposals = Proposals::new(raft.clone(), config.proposal_timeout);
-        let (role, told) = watch::channel(Role::NoLeader);
-        let (wanted, handovers) = mpsc::channel(1);
+        let (role, role_receiver) = watch::channel(Role::NoLeader);
+        let (transfer_sender, transfer_requests) = mpsc::channel(1);
         let leaders_seen = Arc::default();
-        let steward = Arc::new(Steward {
+        let context = Arc::new(NodeContext {
             raft: raft.clone(),
             state: state.clone(),
-            outside: Arc::clone(&outside),
+            connector: Arc::clone(&connector),
             peers,
             started_empty: members.nodes().next().is_none(),
             proposals: Arc::clone(&proposals),
-            role: told,
-            limit: config.proposal_timeout,
+            role: role_receiver,
+            proposal_timeout: config.proposal_timeout,
             log: log.clone(),
             timing,
             stopped: CancellationToken::new(),
             leaders_seen: Arc::clone(&leaders_seen),
-            handovers: wanted,
+            transfer_requests: transfer_sender,
             drifts: Default::default(),
             connect_failure: Default::default(),
-            turn: tokio::sync::Mutex::new(()),
+            membership_lock: tokio::sync::Mutex::new(()),
         });
         let candidate = Arc::new(Candidate {
             member: Member {
@@ -185,87 +188,92 @@ impl Node {
                 client_address: addresses.client,
                 first_token: config.first_token.map_or(0, Token::value),
             },
-            founders: founding::founders(&config.cluster.nodes),
+            initial_members: bootstrap::initial_members(&config.cluster.nodes),
             started: Instant::now(),
             earlier_leases: config.earlier_leases,
             founding_delay: config.founding_delay,
         });
-        let (heard, relapsed) = (Arc::new(Heard::default()), Arc::new(Notify::new()));
+        let (leader_contact, state_lost) = (Arc::new(LeaderContact::default()), Arc::new(Notify::new()));
         let service = Service {
-            outside: Arc::clone(&outside),
+            connector: Arc::clone(&connector),
             raft: raft.clone(),
             candidate: Arc::clone(&candidate),
-            heard: Arc::clone(&heard),
+            leader_contact: Arc::clone(&leader_contact),
             log: log.clone(),
             confirmed: Confirmed::default(),
             has_conflict: false.into(),
-            desk: Arc::clone(&steward) as Arc<dyn Desk>,
-            relapsed: Arc::clone(&relapsed),
+            admin: Arc::clone(&context) as Arc<dyn AdminHandler>,
+            state_lost: Arc::clone(&state_lost),
             state: state.clone(),
-            told: Limiter::default(),
+            rejection_log: Limiter::default(),
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(service.serve(listener));
         tasks.spawn({
-            let steward = Arc::clone(&steward);
+            let context = Arc::clone(&context);
             async move {
                 tokio::join!(
-                    steward.complete_changes(),
-                    steward.monitor_peers(),
-                    steward.raise_level(),
-                    steward.bound_log(),
-                    steward.resign_when_stalled(),
-                    steward.discount_clock_jumps(),
-                    steward.check_reachability()
+                    context.complete_changes(),
+                    context.monitor_peers(),
+                    context.raise_level(),
+                    context.bound_log(),
+                    context.resign_when_stalled(),
+                    context.discount_clock_jumps(),
+                    context.check_reachability()
                 );
             }
         });
         tasks.spawn(log.clone().keep_watermark_durable(config.environment.clone()));
-        tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&outside), timing, config.environment));
-        let (hinder, hindrance) = oneshot::channel();
+        tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&connector), timing, config.environment));
+        let (report_fatal, fatal_error) = oneshot::channel();
         tasks.spawn(async move {
             let why = tokio::select! {
                 biased;
-                Some(why) = founding::found(raft.clone(), Arc::clone(&outside), candidate) => why,
-                () = relapsed.notified() => founding::without_state(&outside),
+                Some(why) = bootstrap::run(raft.clone(), Arc::clone(&connector), candidate) => why,
+                () = state_lost.notified() => bootstrap::lost_state_message(&connector),
             };
-            drop(hinder.send(why));
+            drop(report_fatal.send(why));
         });
-        let observer = Observer {
-            raft: steward.raft.clone(),
+        let tracker = RoleTracker {
+            raft: context.raft.clone(),
             proposals,
-            acquaintance,
+            handshake,
             least_token: config.least_token,
             leaders_seen,
             last_term: 0,
-            hindrance,
-            _stopped: steward.stopped.clone().drop_guard(),
+            fatal_error,
+            _stopped: context.stopped.clone().drop_guard(),
             election_timeout,
-            heard,
+            leader_contact,
             is_removed: false,
             role,
         };
-        tasks.spawn(observer.run(Arc::clone(&steward)));
-        Ok(Self { steward, handovers: tokio::sync::Mutex::new(Handovers(handovers)), closed, tasks })
+        tasks.spawn(tracker.run(Arc::clone(&context)));
+        Ok(Self {
+            context,
+            transfer_requests: tokio::sync::Mutex::new(TransferRequests(transfer_requests)),
+            closed,
+            tasks,
+        })
     }
 
     /// Subscribes to this node's role. [`Role::Stopped`] and [`Role::WithoutState`] are final, and the
     /// channel then closes.
     #[must_use]
     pub fn role(&self) -> watch::Receiver<Role> {
-        self.steward.role.clone()
+        self.context.role.clone()
     }
 
     /// Returns a handle for status queries and membership changes.
     #[must_use]
     pub fn handle(&self) -> NodeHandle {
-        NodeHandle::new(&self.steward)
+        NodeHandle::new(&self.context)
     }
 
     /// Returns this node's view of the cluster.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.steward.status()
+        self.context.status()
     }
 
     /// Transfers leadership to another voter and waits until this node follows it.
@@ -275,12 +283,12 @@ impl Node {
     /// # Errors
     /// Fails if this node is not the leader, `to` is not a voter, or the transfer times out.
     pub async fn transfer(&self, to: u64) -> Result<(), MembersError> {
-        self.steward.transfer(to).await
+        self.context.transfer(to).await
     }
 
     /// Waits until no other `drive` call is running. The guard keeps later calls waiting.
-    pub(crate) async fn handovers(&self) -> MutexGuard<'_, Handovers> {
-        self.handovers.lock().await
+    pub(crate) async fn transfer_requests(&self) -> MutexGuard<'_, TransferRequests> {
+        self.transfer_requests.lock().await
     }
 
     /// Proposes an entry in the given leader epoch. The entry is a sequence of encoded
@@ -297,41 +305,41 @@ impl Node {
         leadership: Leadership,
         entry: Vec<u8>,
     ) -> impl Future<Output = Proposal> + Send + use<> {
-        Arc::clone(&self.steward.proposals).propose(leadership, entry)
+        Arc::clone(&self.context.proposals).propose(leadership, entry)
     }
 
     /// Ends a leader epoch in which the outcome of some proposals will never be known.
-    pub(crate) fn give_up(&self, leadership: Leadership) {
-        self.steward.proposals.give_up(leadership);
+    pub(crate) fn abort_epoch(&self, leadership: Leadership) {
+        self.context.proposals.abort_epoch(leadership);
     }
 
-    /// Calls `look` with the applied holds and their ages. No entry is applied during the call.
-    pub fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
-        self.steward.state.inspect(look)
+    /// Calls `read` with the applied holds and their ages. No entry is applied during the call.
+    pub fn inspect<T>(&self, read: impl FnOnce(&Holds, &Ages) -> T) -> T {
+        self.context.state.inspect(read)
     }
 
     /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
-    pub(crate) async fn study<T: Send + 'static>(
+    pub(crate) async fn inspect_blocking<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
+        read: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
     ) -> T {
-        self.steward.state.study(look).await
+        self.context.state.inspect_blocking(read).await
     }
 
     /// Stops the node and waits for its log to close, after which it can be restarted. Pending proposals may
     /// still commit.
     pub async fn stop(self) {
-        let Self { steward, closed, mut tasks, .. } = self;
-        if let Err(error) = steward.raft.shutdown().await {
+        let Self { context, closed, mut tasks, .. } = self;
+        if let Err(error) = context.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         tasks.shutdown().await;
-        drop(steward);
+        drop(context);
         closed.wait().await;
     }
 }
 
-fn engine_config(cluster_name: String, timing: Timing, environment: &Environment) -> Config {
+fn raft_config(cluster_name: String, timing: Timing, environment: &Environment) -> Config {
     let lease = u64::try_from(timing.lease().as_millis()).expect("the election timeout is bounded");
     Config {
         cluster_name,

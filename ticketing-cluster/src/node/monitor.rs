@@ -8,8 +8,8 @@ use futures_util::future::{join_all, pending};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::steward::Steward;
-use crate::peer::{Answer, Link, Request};
+use super::context::NodeContext;
+use crate::peer::{Link, Request, Response};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -17,12 +17,12 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// promptly.
 const SUCCESSION_DELAY: Duration = Duration::from_millis(500);
 
-impl Steward {
+impl NodeContext {
     /// Returns the links to all other members, by id.
     pub(super) fn links(&self) -> BTreeMap<u64, Arc<Link>> {
         let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let others = members.nodes().filter(|(id, _)| *id != self.raft.node_id());
-        others.map(|(&id, member)| (id, self.outside.link(id, member))).collect()
+        others.map(|(&id, member)| (id, self.connector.link(id, member))).collect()
     }
 
     /// Probes all other members until Raft stops.
@@ -61,15 +61,15 @@ impl Steward {
             let occasion = Some((snapshot, self.state.ages().discounts, is_leader));
             let mut is_fresh = false;
             if learned_at != occasion
-                && let Ok(Answer::Ages(report)) = link.ask(Request::Ages).await
+                && let Ok(Response::Ages(report)) = link.call(Request::Ages).await
             {
                 self.state.ages().receive(id, &report);
                 (learned_at, is_fresh) = (occasion, true);
             }
             // The link records the round trip, even of a late response.
-            let answer = timeout(PROBE_INTERVAL, link.ask(Request::Report)).await;
+            let response = timeout(PROBE_INTERVAL, link.call(Request::Report)).await;
             // Only the peer itself knows that it has not been deposed.
-            is_leader = matches!(answer, Ok(Ok(Answer::Report(report))) if report.leader == Some(id));
+            is_leader = matches!(response, Ok(Ok(Response::Report(report))) if report.leader == Some(id));
             if is_fresh && is_leader {
                 self.state.ages().trust(id);
             }

@@ -14,9 +14,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::engine::Types;
+use crate::raft_types::TypeConfig;
 use crate::record::Change;
-use crate::state::Machine;
+use crate::state::StateMachine;
 
 /// The maximum size of an entry in bytes. An entry of this size fits into one peer message.
 pub const MAX_ENTRY: usize = 4 << 20;
@@ -43,38 +43,38 @@ pub enum Proposal {
 /// Numbers proposals in call order, so that none takes effect unless all earlier ones do.
 pub(super) struct Proposals {
     /// The current epoch, or `None` if this node is not the leader.
-    current: Mutex<Option<Current>>,
-    raft: Raft<Types, Machine>,
+    current: Mutex<Option<Epoch>>,
+    raft: Raft<TypeConfig, StateMachine>,
     /// Writes that Raft could not take immediately, and their number.
     queue: mpsc::UnboundedSender<Submission>,
     queued: Arc<AtomicU64>,
     limit: Duration,
     /// Notified when an epoch ends because a proposal did not commit.
-    pub(super) given_up: Notify,
+    pub(super) aborted: Notify,
     /// The number of proposals in flight.
-    under_way: AtomicU64,
+    in_flight: AtomicU64,
     /// Set whenever a batch commits in time.
     pub(super) has_served: AtomicBool,
 }
 
 /// Counts a proposal as in flight until dropped, which also covers a cancelled future.
-struct Counted(Arc<Proposals>);
+struct InFlightGuard(Arc<Proposals>);
 
-impl Counted {
+impl InFlightGuard {
     fn new(proposals: &Arc<Proposals>) -> Self {
-        proposals.under_way.fetch_add(1, Ordering::Relaxed);
+        proposals.in_flight.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(proposals))
     }
 }
 
-impl Drop for Counted {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Current {
+struct Epoch {
     leadership: Leadership,
     term: u64,
     /// The number of the next batch.
@@ -84,7 +84,7 @@ struct Current {
 type Submission = BoxFuture<'static, ()>;
 
 impl Proposals {
-    pub(super) fn new(raft: Raft<Types, Machine>, limit: Duration) -> Arc<Self> {
+    pub(super) fn new(raft: Raft<TypeConfig, StateMachine>, limit: Duration) -> Arc<Self> {
         let (queue, submitted) = mpsc::unbounded_channel();
         let queued = Arc::default();
         tokio::spawn(drain(submitted, Arc::clone(&queued)));
@@ -94,8 +94,8 @@ impl Proposals {
             queue,
             queued,
             limit,
-            given_up: Notify::new(),
-            under_way: AtomicU64::new(0),
+            aborted: Notify::new(),
+            in_flight: AtomicU64::new(0),
             has_served: AtomicBool::new(false),
         })
     }
@@ -104,7 +104,7 @@ impl Proposals {
     /// Returns `None` if this node is not the leader in `term`, or the entry does not commit in time.
     pub(super) async fn lead(&self, term: u64, lead: Change) -> Option<Leadership> {
         let leadership = Leadership(self.commit(term, lead).await?);
-        *self.current() = Some(Current { leadership, term, next: 0 });
+        *self.current() = Some(Epoch { leadership, term, next: 0 });
         Some(leadership)
     }
 
@@ -115,8 +115,8 @@ impl Proposals {
     }
 
     /// Returns the number of proposals in flight.
-    pub(super) fn under_way(&self) -> u64 {
-        self.under_way.load(Ordering::Relaxed)
+    pub(super) fn in_flight(&self) -> u64 {
+        self.in_flight.load(Ordering::Relaxed)
     }
 
     /// Ends the current epoch. Later proposals in it are rejected.
@@ -145,11 +145,11 @@ impl Proposals {
                 _ => None,
             }
         };
-        let counted = outcome.is_some().then(|| Counted::new(&self));
+        let guard = outcome.is_some().then(|| InFlightGuard::new(&self));
         async move {
             let Some(outcome) = outcome else { return Proposal::NotProposed { leader: None } };
             let outcome = timeout(self.limit, outcome).await;
-            drop(counted);
+            drop(guard);
             let proposal = match outcome {
                 Ok(Ok(Ok(written))) if written.data => {
                     self.has_served.store(true, Ordering::Relaxed);
@@ -163,23 +163,23 @@ impl Proposals {
                 // have the entry.
                 Ok(Ok(Err(_)) | Err(_)) | Err(_) => Proposal::Unknown,
             };
-            self.give_up(leadership);
+            self.abort_epoch(leadership);
             proposal
         }
     }
 
     /// Ends the epoch after a failed proposal. The server has already executed that proposal and built on it,
     /// so its state is no longer valid.
-    pub(super) fn give_up(&self, leadership: Leadership) {
+    pub(super) fn abort_epoch(&self, leadership: Leadership) {
         let mut current = self.current();
         if current.is_some_and(|current| current.leadership == leadership) {
             *current = None;
-            self.given_up.notify_one();
+            self.aborted.notify_one();
         }
     }
 
-    fn submit(&self, change: Change, term: u64) -> oneshot::Receiver<ClientWriteResult<Types>> {
-        let (outcome, told) = ProgressResponder::complete_only();
+    fn submit(&self, change: Change, term: u64) -> oneshot::Receiver<ClientWriteResult<TypeConfig>> {
+        let (outcome, receiver) = ProgressResponder::complete_only();
         let raft = self.raft.clone();
         let mut write: Submission = Box::pin(async move {
             // Raft appends the entry in that term or not at all.
@@ -196,11 +196,11 @@ impl Proposals {
             // If the queue is closed, dropping the write fails its outcome.
             drop(self.queue.send(write));
         }
-        told
+        receiver
     }
 
-    fn current(&self) -> MutexGuard<'_, Option<Current>> {
-        self.current.lock().expect("nothing panics that has it")
+    fn current(&self) -> MutexGuard<'_, Option<Epoch>> {
+        self.current.lock().expect("not poisoned")
     }
 }
 

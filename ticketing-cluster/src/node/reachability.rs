@@ -9,14 +9,14 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::sleep;
 
 use super::Role;
-use super::steward::Steward;
+use super::context::NodeContext;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of consecutive failures that is reported. Fewer are normal when the leader has just exited.
 const ATTEMPTS: u32 = 3;
 
-impl Steward {
+impl NodeContext {
     /// Returns the warning if this node cannot connect to the leader.
     pub(super) fn connect_failure(&self) -> Option<String> {
         self.connect_failure.lock().expect("not poisoned").clone()

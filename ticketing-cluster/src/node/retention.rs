@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::steward::Steward;
+use super::context::NodeContext;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-impl Steward {
+impl NodeContext {
     /// Aborts the pipelines that block the purge of an oversized log. Runs until it is dropped.
     pub(super) async fn bound_log(&self) {
         let kept = self.state.environment().log_entries_kept;
@@ -25,7 +25,7 @@ impl Steward {
             }
             for peer in status.members.iter().filter(|member| member.id != status.id) {
                 if peer.lag.is_some_and(|lag| Some(status.last_entry - lag) < purgeable) {
-                    self.outside.link(peer.id, &peer.member).abort_replication.notify_waiters();
+                    self.connector.link(peer.id, &peer.member).abort_replication.notify_waiters();
                 }
             }
         }

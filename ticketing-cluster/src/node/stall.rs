@@ -13,8 +13,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
 use super::Role;
-use super::leadership::BEAT;
-use super::steward::Steward;
+use super::context::NodeContext;
+use super::leadership::IDLE_ENTRY_INTERVAL;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -27,11 +27,11 @@ struct Stall {
     since_commit: Duration,
 }
 
-impl Steward {
+impl NodeContext {
     /// Resigns whenever this node is the leader and cannot commit. Runs until it is dropped.
     pub(super) async fn resign_when_stalled(&self) {
-        // An idle leader appends an entry after one `BEAT`, or up to a quarter of that later.
-        let limit = self.limit.saturating_add(2 * BEAT);
+        // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
+        let limit = self.proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         let (mut stall, mut last_applied) = (Stall::default(), None);
         let mut epoch = (None, Instant::now());
         loop {
@@ -52,11 +52,11 @@ impl Steward {
             }
             // The small entry that starts an epoch proves nothing if the batches after it time out and end
             // the epoch.
-            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.limit;
+            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.proposal_timeout;
             if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
-                self.outside.resignation.clear();
+                self.connector.resignation.clear();
                 stall = Stall::default();
-            } else if self.has_majority() && !self.waits_for_snapshot() {
+            } else if self.has_quorum() && !self.waits_for_snapshot() {
                 stall.duration += CHECK_INTERVAL;
                 stall.since_commit =
                     if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
@@ -67,7 +67,7 @@ impl Steward {
                      leader. Check name resolution, the firewall and the MTU on this node, and the other nodes' disks",
                     stall.duration.as_secs()
                 );
-                self.outside.resignation.begin(term, self.timing.resignation());
+                self.connector.resignation.begin(term, self.timing.resignation());
                 stall = Stall::default();
             }
         }

@@ -9,11 +9,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use ticketing_proto::histogram::Histogram;
 
 use super::Role;
-use super::steward::Steward;
+use super::context::NodeContext;
 use crate::record::{MAX_LEVEL, Member};
 
 /// A node is not ready if it has applied no entry of the current term for this long.
-const READY: Duration = Duration::from_secs(5);
+const READINESS_WINDOW: Duration = Duration::from_secs(5);
 
 /// The cluster as one node sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,12 +89,12 @@ impl Status {
     }
 }
 
-impl Steward {
+impl NodeContext {
     fn warnings(&self) -> Vec<String> {
-        let links = self.outside.round_trips().into_iter();
-        let disk = self.timing.disk_warning(self.log.sync_latency(), self.outside.longest_round_trip());
+        let links = self.connector.round_trips().into_iter();
+        let disk = self.timing.disk_warning(self.log.sync_latency(), self.connector.longest_round_trip());
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
-        let faults = self.outside.clones.warnings().into_iter().chain(self.drifts.warnings());
+        let faults = self.connector.clones.warnings().into_iter().chain(self.drifts.warnings());
         faults.chain(self.connect_failure()).chain(slow).collect()
     }
 
@@ -121,7 +121,7 @@ impl Steward {
         });
         let role = self.role.borrow().clone();
         let is_led = matches!(role, Role::Leading { .. } | Role::Following { .. });
-        let is_current = self.state.is_current(metrics.current_term, READY);
+        let is_current = self.state.is_current(metrics.current_term, READINESS_WINDOW);
         let (log_len, writes) = self.log.usage();
         Status {
             id: metrics.id,
@@ -136,7 +136,7 @@ impl Steward {
             snapshot: metrics.snapshot.map(|at| at.index),
             dropped: metrics.purged.map(|at| at.index),
             log_len,
-            proposals: self.proposals.under_way(),
+            proposals: self.proposals.in_flight(),
             leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             writes,
             is_joint: membership.get_joint_config().len() > 1,

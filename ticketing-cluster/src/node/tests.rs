@@ -22,7 +22,7 @@ use crate::network::{Listener, Network, Stream, Tcp};
 use crate::order::{MembersError, Order};
 use crate::state::Archive;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Gives each node its own loopback address, so that the fixed port is free.
 fn config(id: u64, storage: Storage) -> NodeConfig {
@@ -39,18 +39,18 @@ fn config(id: u64, storage: Storage) -> NodeConfig {
 }
 
 /// Returns a configuration whose timeouts are too long for a busy machine to cause an election.
-fn patient(id: u64) -> NodeConfig {
+fn tolerant(id: u64) -> NodeConfig {
     let mut config = config(id, Storage::Memory);
-    (config.cluster.election_timeout, config.proposal_timeout) = (PATIENCE, PATIENCE);
+    (config.cluster.election_timeout, config.proposal_timeout) = (TIMEOUT, TIMEOUT);
     config
 }
 
-/// Returns the configuration and peer address of a node that will join the cluster of `founder`.
-fn joining(id: u64, founder: &NodeAddresses) -> (NodeConfig, String) {
-    let mut config = patient(id);
+/// Returns the configuration and peer address of a node that will join the cluster of `first_node`.
+fn joining(id: u64, first_node: &NodeAddresses) -> (NodeConfig, String) {
+    let mut config = tolerant(id);
     config.cluster.nodes[0].id = id;
     let peer = config.cluster.nodes[0].peer.clone();
-    config.cluster.nodes.push(founder.clone());
+    config.cluster.nodes.push(first_node.clone());
     (config, peer)
 }
 
@@ -63,14 +63,14 @@ async fn order(leader: &Node, order: Order) -> Result<(), MembersError> {
             outcome => return outcome,
         }
     }
-    panic!("a node never says how it is");
+    panic!("status queries keep timing out");
 }
 
 /// TCP, with a switch that makes new outgoing connections fail.
 #[derive(Default)]
-struct Cut(AtomicBool);
+struct FailingNetwork(AtomicBool);
 
-impl Network for Cut {
+impl Network for FailingNetwork {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         match self.0.load(Ordering::Relaxed) {
             true => Box::pin(async { Err(io::ErrorKind::HostUnreachable.into()) }),
@@ -84,17 +84,17 @@ impl Network for Cut {
 }
 
 /// Waits until the node is the leader.
-async fn leads(node: &Node) -> Leadership {
+async fn wait_for_leadership(node: &Node) -> Leadership {
     let mut role = node.role();
-    let leads = role.wait_for(|role| matches!(role, Role::Leading { .. }));
-    match *timeout(PATIENCE, leads).await.unwrap().unwrap() {
+    let leading = role.wait_for(|role| matches!(role, Role::Leading { .. }));
+    match *timeout(TIMEOUT, leading).await.unwrap().unwrap() {
         Role::Leading { leadership } => leadership,
-        _ => unreachable!("that was waited for"),
+        _ => unreachable!("the role matched above"),
     }
 }
 
 #[tokio::test]
-async fn a_node_whose_log_is_not_durable_says_nothing_is_committed_and_stops() {
+async fn a_node_that_cannot_sync_its_log_stops_without_committing() {
     let is_full = Arc::new(AtomicBool::new(false));
     let disk = Arc::clone(&is_full);
     let journal = Scripted::new(move |durable| match disk.load(Ordering::Relaxed) {
@@ -103,13 +103,13 @@ async fn a_node_whose_log_is_not_durable_says_nothing_is_committed_and_stops() {
     });
     let opened = Opened::new(journal, Archive::in_memory(), 7).unwrap();
     let node = Node::start_with(config(1, Storage::Memory), opened).await.unwrap();
-    let (mut role, leadership) = (node.role(), leads(&node).await);
+    let (mut role, leadership) = (node.role(), wait_for_leadership(&node).await);
     assert_eq!(node.propose(leadership, Vec::new()).await, Proposal::Committed);
 
     is_full.store(true, Ordering::Relaxed);
     assert_eq!(node.propose(leadership, Vec::new()).await, Proposal::Unknown);
     let stops = role.wait_for(|role| matches!(role, Role::Stopped { .. }));
-    let Role::Stopped { why } = timeout(PATIENCE, stops).await.unwrap().unwrap().clone() else {
+    let Role::Stopped { why } = timeout(TIMEOUT, stops).await.unwrap().unwrap().clone() else {
         unreachable!()
     };
     assert!(why.contains("no storage space"), "{why}");
@@ -118,7 +118,7 @@ async fn a_node_whose_log_is_not_durable_says_nothing_is_committed_and_stops() {
 
 /// A configuration built in code is validated like a file. With an empty secret, anyone could join.
 #[tokio::test]
-async fn no_node_starts_with_a_secret_or_nodes_that_no_file_may_have() {
+async fn start_validates_a_configuration_built_in_code() {
     let refusal = async |config| match Node::start(config).await {
         Err(StartError::Config(error)) => error.to_string(),
         other => panic!("{:?}", other.err()),
@@ -132,26 +132,26 @@ async fn no_node_starts_with_a_secret_or_nodes_that_no_file_may_have() {
 }
 
 #[tokio::test]
-async fn the_longest_delay_of_a_founding_overflows_nothing() {
-    let mut patient = config(1, Storage::Memory);
-    patient.founding_delay = Duration::MAX;
-    Node::start(patient).await.unwrap().stop().await;
+async fn the_maximum_bootstrap_delay_does_not_overflow() {
+    let mut tolerant = config(1, Storage::Memory);
+    tolerant.founding_delay = Duration::MAX;
+    Node::start(tolerant).await.unwrap().stop().await;
 }
 
 /// Nothing could commit until the lagging voter had caught up.
 #[tokio::test]
-async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
-    let first = patient(1);
-    let (founder, is_stuck) = (first.cluster.nodes[0].clone(), Arc::new(AtomicBool::new(false)));
+async fn a_removal_is_refused_if_the_quorum_would_need_a_lagging_voter() {
+    let first = tolerant(1);
+    let (first_node, is_stuck) = (first.cluster.nodes[0].clone(), Arc::new(AtomicBool::new(false)));
     let leader = Node::start(first).await.unwrap();
-    leads(&leader).await;
+    wait_for_leadership(&leader).await;
     let mut others = Vec::new();
     for id in [2, 3] {
-        let (config, peer) = joining(id, &founder);
+        let (config, peer) = joining(id, &first_node);
         let is_stuck = if id == 2 { Arc::clone(&is_stuck) } else { Arc::default() };
-        let mut untold = Vec::new();
+        let mut pending = Vec::new();
         let journal = Scripted::new(move |durable| match is_stuck.load(Ordering::Relaxed) {
-            true => untold.push(durable),
+            true => pending.push(durable),
             false => durable(Ok(())),
         });
         let opened = Opened::new(journal, Archive::in_memory(), id.into()).unwrap();
@@ -160,7 +160,7 @@ async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
         order(&leader, Order::Promote { id }).await.unwrap();
     }
 
-    let leadership = leads(&leader).await;
+    let leadership = wait_for_leadership(&leader).await;
     is_stuck.store(true, Ordering::Relaxed);
     let proposals: Vec<_> = (0..=MAX_LAG).map(|_| leader.propose(leadership, Vec::new())).collect();
     for proposal in proposals {
@@ -172,19 +172,19 @@ async fn no_voter_is_removed_whose_place_only_one_far_behind_could_take() {
 
 /// Reporting "no leader" would mislead the operator, because a quorum exists.
 #[tokio::test]
-async fn a_node_that_does_not_reach_its_leader_says_so_to_who_wants_a_change() {
-    let first = patient(1);
-    let founder = first.cluster.nodes[0].clone();
+async fn an_order_reports_an_unreachable_leader() {
+    let first = tolerant(1);
+    let first_node = first.cluster.nodes[0].clone();
     let leader = Node::start(first).await.unwrap();
-    leads(&leader).await;
-    let (mut second, peer) = joining(2, &founder);
-    let network = Arc::new(Cut::default());
-    second.network = Arc::<Cut>::clone(&network);
+    wait_for_leadership(&leader).await;
+    let (mut second, peer) = joining(2, &first_node);
+    let network = Arc::new(FailingNetwork::default());
+    second.network = Arc::<FailingNetwork>::clone(&network);
     let node = Node::start(second).await.unwrap();
     order(&leader, Order::Add { id: 2, peer }).await.unwrap();
     let mut role = node.role();
     let follows = role.wait_for(|role| matches!(role, Role::Following { .. }));
-    timeout(PATIENCE, follows).await.unwrap().unwrap();
+    timeout(TIMEOUT, follows).await.unwrap().unwrap();
     network.0.store(true, Ordering::Relaxed);
     let why = node.handle().order(Order::Transfer { to: None }).await.unwrap_err().to_string();
     assert!(why.starts_with("the leader (node 1) is unreachable from this node: "), "{why}");
@@ -192,10 +192,10 @@ async fn a_node_that_does_not_reach_its_leader_says_so_to_who_wants_a_change() {
 
 /// The caller that started the change is gone.
 #[tokio::test]
-async fn a_leader_completes_a_change_of_the_voters() {
+async fn a_leader_completes_an_interrupted_joint_consensus() {
     let node = Node::start(config(1, Storage::Memory)).await.unwrap();
-    leads(&node).await;
-    let raft = &node.steward.raft;
+    wait_for_leadership(&node).await;
+    let raft = &node.context.raft;
     let voters = || raft.server_metrics().borrow_watched().membership_config.membership().clone();
     let half = Membership::new(
         vec![BTreeSet::from([1]); 2],
@@ -207,7 +207,7 @@ async fn a_leader_completes_a_change_of_the_voters() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, completed).await.unwrap();
+    timeout(TIMEOUT, completed).await.unwrap();
 }
 
 #[tokio::test]

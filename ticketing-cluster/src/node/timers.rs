@@ -12,11 +12,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, Raft, ServerState};
 use tokio::time::{Instant, timeout};
 
-use crate::engine::Types;
 use crate::environment::Environment;
 use crate::log::Log;
-use crate::peer::Outside;
-use crate::state::Machine;
+use crate::peer::PeerConnector;
+use crate::raft_types::TypeConfig;
+use crate::state::StateMachine;
 
 /// An fsync that takes this long is reported in the status.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -80,9 +80,9 @@ impl Timing {
 
 /// Triggers heartbeats and elections until Raft stops.
 pub(super) async fn run(
-    raft: Raft<Types, Machine>,
+    raft: Raft<TypeConfig, StateMachine>,
     log: Log,
-    outside: Arc<Outside>,
+    connector: Arc<PeerConnector>,
     timing: Timing,
     environment: Environment,
 ) {
@@ -127,7 +127,7 @@ pub(super) async fn run(
             // A node that could not replicate as the leader would often win again, because it has the longest
             // log.
             let deference =
-                if outside.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
+                if connector.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
             let retry =
                 attempted.map_or(Duration::ZERO, |at| (period / 2 + turn).saturating_sub(at.elapsed()));
             let remaining = (allowed + deference).saturating_sub(silence).max(retry);

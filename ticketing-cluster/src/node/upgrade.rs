@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 use ticketing_proto::lock::Format;
 use tokio::time::{sleep, timeout};
 
-use super::steward::Steward;
+use super::context::NodeContext;
 use super::{Node, Role, Status};
-use crate::peer::{Answer, Request};
+use crate::peer::{Request, Response};
 use crate::record::{Change, EXTENSION_LEVEL, MAX_LEVEL, lock_format};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,21 +28,21 @@ impl Node {
     #[must_use]
     pub fn offers_extension(&self) -> bool {
         let is_expected =
-            self.steward.is_new() && !self.steward.outside.acquaintance.met_base_peer.is_cancelled();
-        is_expected || self.steward.state.level() >= EXTENSION_LEVEL
+            self.context.is_new() && !self.context.connector.handshake.met_base_peer.is_cancelled();
+        is_expected || self.context.state.level() >= EXTENSION_LEVEL
     }
 
     /// Returns the newest format of lock commands that all members can decode.
     pub(crate) fn lock_format(&self) -> Format {
-        lock_format(self.steward.state.level())
+        lock_format(self.context.state.level())
     }
 
     /// Calls `update` now, and whenever the feature level or [`offers_extension`](Self::offers_extension)
     /// may have changed.
     pub(crate) async fn watch_features(&self, update: impl Fn()) -> Infallible {
         loop {
-            let changed = self.steward.state.features_changed();
-            let met_base_peer = &self.steward.outside.acquaintance.met_base_peer;
+            let changed = self.context.state.features_changed();
+            let met_base_peer = &self.context.connector.handshake.met_base_peer;
             let was_met = met_base_peer.is_cancelled();
             update();
             tokio::select! {
@@ -54,7 +54,7 @@ impl Node {
     }
 }
 
-impl Steward {
+impl NodeContext {
     fn is_new(&self) -> bool {
         self.started_empty && !self.state.has_epoch()
     }
@@ -88,7 +88,7 @@ impl Steward {
             if self.next_level().await.is_none() {
                 continue;
             }
-            let _membership_lock = self.turn.lock().await;
+            let _membership_lock = self.membership_lock.lock().await;
             let status = self.status();
             let Some(level) = self.next_level().await else { continue };
             if self.commit_level(&status, level).await {
@@ -124,10 +124,10 @@ impl Steward {
     /// Returns the highest level that all members support, or `None` if one does not respond.
     async fn supported_level(&self) -> Option<u16> {
         let links = self.links();
-        let answers = join_all(links.values().map(|link| link.ask(Request::Report)));
+        let answers = join_all(links.values().map(|link| link.call(Request::Report)));
         let mut level = MAX_LEVEL;
-        for answer in timeout(self.query_timeout(), answers).await.ok()? {
-            let Ok(Answer::Report(report)) = answer else { return None };
+        for response in timeout(self.query_timeout(), answers).await.ok()? {
+            let Ok(Response::Report(report)) = response else { return None };
             level = level.min(u16::try_from(report.max_feature_level).unwrap_or(u16::MAX));
         }
         Some(level)

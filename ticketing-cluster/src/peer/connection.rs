@@ -2,7 +2,7 @@
 //!
 //! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily
 //! long. The connection fails if responses are outstanding and nothing arrives. From protocol 2 on, a peer
-//! that is still receiving or processing a request sends [`Answer::Busy`]. So does a peer whose disk hangs,
+//! that is still receiving or processing a request sends [`Response::Busy`]. So does a peer whose disk hangs,
 //! which [`Connection::busy_timeout`] detects.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt as _};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::handshake::{Frames, in_words};
-use super::message::{Answer, Numbered, Request, decode, encode};
+use super::handshake::{Frames, simplify_eof};
+use super::message::{Numbered, Request, Response, decode, encode};
 
 /// Limits on unacknowledged data. They bound memory use and what a broken connection wastes.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -85,8 +85,8 @@ impl Connection {
     }
 
     /// Writes queued requests and returns the next response. Responses arrive in any order. Cancel safe.
-    pub(super) async fn receive(&mut self) -> io::Result<Numbered<Answer>> {
-        poll_fn(|cx| self.poll_receive(cx)).await.map_err(in_words)
+    pub(super) async fn receive(&mut self) -> io::Result<Numbered<Response>> {
+        poll_fn(|cx| self.poll_receive(cx)).await.map_err(simplify_eof)
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -110,16 +110,16 @@ impl Connection {
         Ok(())
     }
 
-    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Numbered<Answer>>> {
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Numbered<Response>>> {
         if let Poll::Ready(sent) = self.poll_send(cx) {
             sent?;
         }
         let buffered = self.frames.read_buffer().len();
         while let Poll::Ready(frame) = self.frames.poll_next_unpin(cx) {
             let frame = frame.ok_or(ErrorKind::UnexpectedEof)??;
-            let Numbered::<Answer> { number, body } = decode(&frame).map_err(io::Error::other)?;
+            let Numbered::<Response> { number, body } = decode(&frame).map_err(io::Error::other)?;
             self.progress_at = Instant::now();
-            if matches!(body, Answer::Busy) {
+            if matches!(body, Response::Busy) {
                 self.check_busy()?;
             } else if self.outstanding.remove(&number).is_some() {
                 if self.outstanding.keys().next().is_none_or(|&oldest| number < oldest) {

@@ -36,7 +36,7 @@ use crate::record::BASE_LEVEL;
 
 const MAGIC: &[u8; 14] = b"ticketing peer";
 /// The maximum size of a handshake message in bytes, which bounds the memory used by an unauthenticated peer.
-const MAX_GREETING: usize = 1024;
+const MAX_HANDSHAKE_MESSAGE: usize = 1024;
 /// The timeout for each round trip while connecting.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -69,13 +69,13 @@ pub(crate) struct Identity {
 }
 
 /// The local state that handshakes depend on.
-pub(crate) struct Acquaintance {
+pub(crate) struct HandshakeContext {
     pub(crate) cluster: String,
     pub(crate) me: Identity,
     /// The secrets that authenticate peers when TLS is not used.
     pub(crate) secrets: Secrets,
     /// The instance of each member, by id.
-    known: Mutex<BTreeMap<u64, u128>>,
+    members: Mutex<BTreeMap<u64, u128>>,
     /// The applied feature level.
     level: AtomicU16,
     /// Cancelled once a peer without the extension has authenticated.
@@ -115,7 +115,7 @@ enum Reply {
 pub(crate) enum HandshakeError {
     /// This node rejected the peer.
     #[error("{0}")]
-    Unwanted(String),
+    Rejected(String),
     /// The peer rejected this node.
     #[error("rejected by the peer: {0}")]
     Refused(String),
@@ -132,25 +132,25 @@ pub(crate) enum HandshakeError {
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Broken(in_words(error))
+        Self::Broken(simplify_eof(error))
     }
 }
 
 /// Simplifies the message for an unexpected EOF, where rustls would link to its manual.
-pub(super) fn in_words(error: io::Error) -> io::Error {
+pub(super) fn simplify_eof(error: io::Error) -> io::Error {
     match error.kind() {
         ErrorKind::UnexpectedEof => io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"),
         _ => error,
     }
 }
 
-impl Acquaintance {
+impl HandshakeContext {
     pub(crate) fn new(cluster: String, me: Identity, secrets: Vec<Secret>) -> Self {
         Self {
             cluster,
             me,
             secrets: Secrets::new(secrets),
-            known: Mutex::new(BTreeMap::new()),
+            members: Mutex::new(BTreeMap::new()),
             level: AtomicU16::new(BASE_LEVEL),
             met_base_peer: CancellationToken::new(),
         }
@@ -166,23 +166,23 @@ impl Acquaintance {
     }
 
     /// Replaces the known members with these ids and instances.
-    pub(crate) fn know(&self, members: impl Iterator<Item = (u64, u128)>) {
-        *self.known() = members.collect();
+    pub(crate) fn set_members(&self, members: impl Iterator<Item = (u64, u128)>) {
+        *self.members() = members.collect();
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<u64, u128>> {
-        self.known.lock().expect("nothing panics that has it")
+    fn members(&self) -> MutexGuard<'_, BTreeMap<u64, u128>> {
+        self.members.lock().expect("not poisoned")
     }
 
     /// Returns whether `peer` has the instance recorded for its id. Returns `None` for an unknown id, which
     /// may have joined recently.
     fn is_member(&self, peer: Identity) -> Option<bool> {
-        self.known().get(&peer.id).map(|&instance| instance == peer.instance)
+        self.members().get(&peer.id).map(|&instance| instance == peer.instance)
     }
 
     /// Returns whether this instance is a member of a cluster with more than one node.
     fn has_joined(&self) -> bool {
-        self.is_member(self.me) == Some(true) && self.known().len() > 1
+        self.is_member(self.me) == Some(true) && self.members().len() > 1
     }
 
     fn lost(&self, id: u64) -> String {
@@ -193,7 +193,7 @@ impl Acquaintance {
     }
 
     /// Runs the handshake on an outgoing connection.
-    pub(super) async fn greet(
+    pub(super) async fn initiate(
         &self,
         stream: Stream,
         expected: Option<Expected>,
@@ -204,22 +204,22 @@ impl Acquaintance {
         let hello: Bytes =
             [MAGIC, &MIN_PROTOCOL.to_be_bytes()[..], &encode(&(hello, self.versions()))].concat().into();
         frames.send(hello.clone()).await?;
-        let answer = reply(&mut frames).await?;
-        let (peer, versions) = match postcard::take_from_bytes(&answer) {
+        let response = reply(&mut frames).await?;
+        let (peer, versions) = match postcard::take_from_bytes(&response) {
             Ok((Reply::Welcome { from, .. }, versions)) => (from, versions),
             Ok((Reply::Refused(why), _)) => return Err(HandshakeError::Refused(why)),
-            _ => return Err(unwanted(NOT_A_PEER)),
+            _ => return Err(rejected(NOT_A_PEER)),
         };
-        let protocol = self.versions().negotiate(self.me.id, peer.id, versions).map_err(unwanted)?;
+        let protocol = self.versions().negotiate(self.me.id, peer.id, versions).map_err(rejected)?;
         if let Some(Expected { id, .. }) = expected
             && peer.id != id
         {
-            return Err(unwanted(format_args!(
+            return Err(rejected(format_args!(
                 "expected node {id} at this address, but found node {}",
                 peer.id
             )));
         }
-        let messages = [&hello[..], &answer[..]];
+        let messages = [&hello[..], &response[..]];
         let mine = secret.proof("dialler", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
         match decode(&reply(&mut frames).await?) {
@@ -231,22 +231,22 @@ impl Acquaintance {
                 return Err(HandshakeError::WithoutState(format!("rejected by the peer: {why}")));
             }
             Ok(Reply::Refused(why)) => return Err(HandshakeError::Refused(why)),
-            _ => return Err(unwanted(WRONG_SECRET)),
+            _ => return Err(rejected(WRONG_SECRET)),
         }
         let is_expected =
             expected.and_then(|expected| expected.instance).is_none_or(|it| it == peer.instance);
         if !is_expected || self.is_member(peer) == Some(false) {
-            return Err(HandshakeError::Unwanted(self.lost(peer.id)));
+            return Err(HandshakeError::Rejected(self.lost(peer.id)));
         }
         Ok(self.complete(Authenticated { frames, peer, protocol, secret }))
     }
 
     /// Runs the handshake on an incoming connection.
-    pub(super) async fn receive(&self, stream: Stream) -> Result<Authenticated, HandshakeError> {
+    pub(super) async fn accept(&self, stream: Stream) -> Result<Authenticated, HandshakeError> {
         let mut frames = frames(stream);
         let hello = next(&mut frames).await?;
-        let (peer, expected, protocol) = match self.judge(&hello) {
-            Ok(judged) => judged,
+        let (peer, expected, protocol) = match self.check_hello(&hello) {
+            Ok(checked) => checked,
             Err(why) => return refuse(frames, why).await,
         };
         let welcome = encode(&(Reply::Welcome { from: self.me, nonce: nonce() }, self.versions()));
@@ -282,7 +282,7 @@ impl Acquaintance {
         if self.is_member(peer) == Some(false) {
             let proof = secret.proof("without state", &messages).finalize().into_bytes().into();
             frames.send(encode(&Reply::WithoutState(proof))).await?;
-            return Err(HandshakeError::Unwanted(self.lost(peer.id)));
+            return Err(HandshakeError::Rejected(self.lost(peer.id)));
         }
         let mine = secret.proof("acceptor", &messages).finalize().into_bytes().into();
         frames.send(encode(&Reply::Proof(mine))).await?;
@@ -299,7 +299,7 @@ impl Acquaintance {
 
     /// Validates a `Hello`. Returns its sender, the instance of this node that the sender expects, and the
     /// protocol version.
-    fn judge(&self, hello: &BytesMut) -> Result<(Identity, Option<u128>, u16), String> {
+    fn check_hello(&self, hello: &BytesMut) -> Result<(Identity, Option<u128>, u16), String> {
         let rest = hello.strip_prefix(MAGIC).ok_or(NOT_A_PEER)?;
         let (version, rest) = rest.split_first_chunk().ok_or(NOT_A_PEER)?;
         let version = u16::from_be_bytes(*version);
@@ -328,7 +328,7 @@ impl Acquaintance {
 }
 
 pub(super) fn frames(stream: Stream) -> Frames {
-    Framed::new(stream, LengthDelimitedCodec::builder().max_frame_length(MAX_GREETING).new_codec())
+    Framed::new(stream, LengthDelimitedCodec::builder().max_frame_length(MAX_HANDSHAKE_MESSAGE).new_codec())
 }
 
 async fn next(frames: &mut Frames) -> io::Result<BytesMut> {
@@ -341,15 +341,15 @@ async fn reply(frames: &mut Frames) -> io::Result<BytesMut> {
 
 async fn refuse<T>(mut frames: Frames, why: String) -> Result<T, HandshakeError> {
     frames.send(encode(&Reply::Refused(why.clone()))).await?;
-    Err(HandshakeError::Unwanted(why))
+    Err(HandshakeError::Rejected(why))
 }
 
-fn unwanted(why: impl fmt::Display) -> HandshakeError {
-    HandshakeError::Unwanted(why.to_string())
+fn rejected(why: impl fmt::Display) -> HandshakeError {
+    HandshakeError::Rejected(why.to_string())
 }
 
 fn nonce() -> [u8; 32] {
     let mut nonce = [0; 32];
-    getrandom::fill(&mut nonce).expect("the system has randomness");
+    getrandom::fill(&mut nonce).expect("the OS random number generator failed");
     nonce
 }

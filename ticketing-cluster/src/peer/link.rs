@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::clones::Clones;
 use super::confirmed::Confirmed;
 use super::connection::Connection;
-use super::handshake::{Acquaintance, Authenticated, Expected, HandshakeError, Identity, STEP_TIMEOUT};
-use super::message::{Answer, Numbered, Request};
+use super::handshake::{Authenticated, Expected, HandshakeContext, HandshakeError, Identity, STEP_TIMEOUT};
+use super::message::{Numbered, Request, Response};
 use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
@@ -37,8 +37,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
 /// Opens peer connections, and holds the state that they share.
-pub(crate) struct Outside {
-    pub(crate) acquaintance: Arc<Acquaintance>,
+pub(crate) struct PeerConnector {
+    pub(crate) handshake: Arc<HandshakeContext>,
     network: Arc<dyn Network>,
     pub(crate) tls: Option<PeerTls>,
     pub(crate) tunnels: Tunnels,
@@ -68,7 +68,7 @@ pub(crate) struct Link {
 
 /// The address, identity and latency of one peer.
 pub(super) struct Route {
-    pub(super) outside: Arc<Outside>,
+    pub(super) connector: Arc<PeerConnector>,
     pub(super) address: String,
     pub(super) peer: Expected,
     /// The latest samples, or zero while disconnected.
@@ -77,21 +77,21 @@ pub(super) struct Route {
 
 struct Call {
     request: Request,
-    answer: oneshot::Sender<Result<Answer, String>>,
+    response: oneshot::Sender<Result<Response, String>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of the lock panics")
 }
 
-impl Outside {
+impl PeerConnector {
     pub(crate) fn new(
-        acquaintance: Arc<Acquaintance>,
+        handshake: Arc<HandshakeContext>,
         network: Arc<dyn Network>,
         tls: Option<PeerTls>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            acquaintance,
+            handshake,
             network,
             tls,
             tunnels: Tunnels::new(),
@@ -110,7 +110,7 @@ impl Outside {
             return link;
         }
         let route = Arc::new(Route {
-            outside: Arc::clone(self),
+            connector: Arc::clone(self),
             address: member.peer_address.clone(),
             peer: Expected { id, instance: Some(member.instance) },
             round_trips: Mutex::default(),
@@ -150,7 +150,7 @@ impl Outside {
         stall_timeout: Duration,
     ) -> Result<(Connection, Identity), HandshakeError> {
         let mut reasons = Vec::new();
-        for secret in self.acquaintance.secrets.current() {
+        for secret in self.handshake.secrets.current() {
             match self.connect_with(secret, address, expected, stall_timeout).await {
                 Err(HandshakeError::Refused(why)) => reasons.push(why),
                 outcome => return outcome,
@@ -167,17 +167,17 @@ impl Outside {
         expected: Option<Expected>,
         stall_timeout: Duration,
     ) -> Result<(Connection, Identity), HandshakeError> {
-        let timed_out = |_| late(address, STEP_TIMEOUT);
+        let timed_out = |_| timeout_error(address, STEP_TIMEOUT);
         let mut stream = timeout(STEP_TIMEOUT, self.network.connect(address)).await.map_err(timed_out)??;
         if let Some(tls) = &self.tls {
             stream = timeout(STEP_TIMEOUT, tls.connect(address, stream)).await.map_err(timed_out)??;
         }
-        match self.acquaintance.greet(stream, expected, secret).await {
+        match self.handshake.initiate(stream, expected, secret).await {
             Ok(Authenticated { frames, peer, protocol, .. }) => {
                 Ok((Connection::new(frames, protocol, stall_timeout), peer))
             }
             Err(HandshakeError::Broken(error)) if error.kind() == io::ErrorKind::TimedOut => {
-                Err(late(address, STEP_TIMEOUT).into())
+                Err(timeout_error(address, STEP_TIMEOUT).into())
             }
             Err(error) => Err(error),
         }
@@ -204,22 +204,23 @@ impl Outside {
 
     /// Sends one request on a new connection to whichever node is at `address`. `within` starts once
     /// connected.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         address: &str,
         request: Request,
         within: Duration,
-    ) -> Result<(Identity, Answer), HandshakeError> {
+    ) -> Result<(Identity, Response), HandshakeError> {
         let (mut connection, peer) = self.connect(address, None, 2 * within).await?;
         connection.queue(request);
-        let answer =
-            timeout(within, connection.receive()).await.unwrap_or_else(|_| Err(late(address, within)));
-        Ok((peer, answer.map_err(HandshakeError::Unanswered)?.body))
+        let response = timeout(within, connection.receive())
+            .await
+            .unwrap_or_else(|_| Err(timeout_error(address, within)));
+        Ok((peer, response.map_err(HandshakeError::Unanswered)?.body))
     }
 }
 
 /// Returns the error for a node that did not respond in time.
-pub(crate) fn late(address: &str, within: Duration) -> io::Error {
+pub(crate) fn timeout_error(address: &str, within: Duration) -> io::Error {
     let why = format!("no answer from {address} within {} s", within.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
@@ -266,9 +267,9 @@ impl Link {
     }
 
     /// Sends a request. After an error, the peer may or may not have processed it.
-    pub(crate) async fn ask(&self, request: Request) -> Result<Answer, String> {
-        let (answer, answered) = oneshot::channel();
-        self.calls.send(Call { request, answer }).await.map_err(|_| "the link is closed")?;
+    pub(crate) async fn call(&self, request: Request) -> Result<Response, String> {
+        let (response, answered) = oneshot::channel();
+        self.calls.send(Call { request, response }).await.map_err(|_| "the link is closed")?;
         answered.await.map_err(|_| "the connection was closed")?
     }
 
@@ -281,7 +282,7 @@ impl Link {
 
 impl Route {
     async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
-        Ok(self.outside.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
+        Ok(self.connector.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
     }
 
     /// Reconnects even when idle, because followers conclude that a leader without a connection has exited.
@@ -316,8 +317,8 @@ impl Route {
                 logged.truncate(3);
                 logged.push(why.clone());
             }
-            if let Some(Call { answer, .. }) = urgent.take() {
-                drop(answer.send(Err(why.clone())));
+            if let Some(Call { response, .. }) = urgent.take() {
+                drop(response.send(Err(why.clone())));
             }
             let until = Instant::now() + pause;
             pause = (2 * pause).clamp(PAUSES[0], PAUSES[1]);
@@ -325,8 +326,8 @@ impl Route {
                 match timeout_at(until, calls.recv()).await {
                     // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the
                     // pause.
-                    Ok(Some(Call { request: Request::Append { .. } | Request::Report, answer })) => {
-                        drop(answer.send(Err(why.clone())));
+                    Ok(Some(Call { request: Request::Append { .. } | Request::Report, response })) => {
+                        drop(response.send(Err(why.clone())));
                     }
                     Ok(Some(call)) => urgent = Some(call),
                     Ok(None) => return,
@@ -345,15 +346,16 @@ impl Route {
     ) -> io::Error {
         let mut callers = BTreeMap::new();
         loop {
-            if let Some(Call { request, answer }) = next.take().filter(|call| !call.answer.is_closed()) {
+            if let Some(Call { request, response }) = next.take().filter(|call| !call.response.is_closed()) {
                 if request.protocol() > connection.protocol {
                     drop(
-                        answer.send(Err(format!("the peer supports only protocol {}", connection.protocol))),
+                        response
+                            .send(Err(format!("the peer supports only protocol {}", connection.protocol))),
                     );
                 } else if connection.has_capacity() {
-                    callers.insert(connection.queue(request), (Instant::now(), answer));
+                    callers.insert(connection.queue(request), (Instant::now(), response));
                 } else {
-                    drop(answer.send(Err("too many requests to the peer are unanswered".to_owned())));
+                    drop(response.send(Err("too many requests to the peer are unanswered".to_owned())));
                 }
             }
             tokio::select! {
@@ -362,7 +364,7 @@ impl Route {
                     Ok(Numbered { number, body }) => {
                         let Some((sent, caller)) = callers.remove(&number) else { continue };
                         // A report waits for neither Raft nor the disk, so it measures the network.
-                        if matches!(body, Answer::Report(_)) {
+                        if matches!(body, Response::Report(_)) {
                             let mut samples = lock(&self.round_trips);
                             samples.rotate_right(1);
                             samples[0] = sent.elapsed();

@@ -30,18 +30,18 @@ pub(super) struct Numbered<T> {
 pub(crate) enum Request {
     /// Appends entries after `previous`. Without entries, it is a heartbeat.
     Append { ballot: Ballot, previous: Option<Place>, records: Vec<Record>, committed: Option<Place> },
-    /// Requests a vote, or a pre-vote if `is_trial` is set.
-    Vote { ballot: Ballot, last: Option<Place>, is_transfer: bool, is_trial: bool },
+    /// Requests a vote, or a pre-vote if `is_pre_vote` is set.
+    Vote { ballot: Ballot, last: Option<Place>, is_transfer: bool, is_pre_vote: bool },
     /// Asks whether the receiver has also lost its connections from `leader`, and would vote for a candidate
     /// whose log ends at `last`.
-    Miss { leader: u64, last: Option<Place> },
+    LeaderLost { leader: u64, last: Option<Place> },
     /// Announces a leadership transfer to the node `to`.
     Transfer { ballot: Ballot, to: u64, last: Option<Place> },
     /// Carries the part of a snapshot at offset `at`. The last part installs the snapshot.
     Snapshot { ballot: Ballot, at: u64, part: Bytes, is_last: bool },
     /// Asks whether the receiver is ready to bootstrap a cluster of these nodes, given as id, peer address
     /// and client address.
-    Found { nodes: Vec<(u64, String, String)> },
+    Bootstrap { nodes: Vec<(u64, String, String)> },
     /// Asks whether the receiver is ready to join the sender's cluster.
     Join,
     /// Requests the receiver's status.
@@ -51,7 +51,7 @@ pub(crate) enum Request {
     /// Executes an order, if the receiver is the leader.
     Order(Order),
     /// Tells a follower that it has lost entries that it had acknowledged.
-    Relapsed,
+    LogLost,
     /// Requests lower bounds on the ages of holds. Since protocol 2.
     Ages,
     /// Turns the connection into a [tunnel](super::tunnel). Since protocol 3.
@@ -76,21 +76,21 @@ impl Request {
 
 /// The response to a [`Request`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
-    Append(Appended),
+pub(crate) enum Response {
+    Append(AppendResult),
     Vote {
         ballot: Ballot,
         last: Option<Place>,
         is_granted: bool,
     },
     /// Whether the receiver has lost the leader and would vote for the sender.
-    Missed(bool),
+    LeaderLost(bool),
     /// The reason if the transfer was rejected.
-    Transfer(Option<NotTransferred>),
+    Transfer(Option<TransferRejection>),
     /// The receiver's vote once the snapshot is installed, or `None` if it expects more parts.
     Snapshot(Option<Ballot>),
     /// The node is ready to bootstrap or join, as this member.
-    Willing(Member),
+    Ready(Member),
     /// The node already belongs to a cluster.
     Member,
     /// The request failed for this reason.
@@ -112,7 +112,7 @@ pub(crate) enum Answer {
     Clock(Duration),
 }
 
-impl Answer {
+impl Response {
     /// Converts a response to the form that `protocol` has for it.
     pub(super) fn downgrade(self, protocol: u16) -> Self {
         match self {
@@ -133,24 +133,24 @@ impl Answer {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Appended {
+pub(crate) enum AppendResult {
     All,
     Until(Option<Place>),
     /// The receiver's log does not contain `previous`.
     Conflict,
     /// The receiver has seen a higher vote.
-    Outvoted(Ballot),
+    HigherVote(Ballot),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum NotTransferred {
-    Outvoted { expected: Ballot, found: Ballot },
+pub(crate) enum TransferRejection {
+    HigherVote { expected: Ballot, found: Ballot },
     Behind { expected: Option<Place>, found: Option<Place> },
 }
 
 /// Encodes a message.
 pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
-    postcard::to_stdvec(message).expect("messages have a written form").into()
+    postcard::to_stdvec(message).expect("messages are serializable").into()
 }
 
 /// Decodes a message. An error is a protocol violation by the peer.

@@ -17,15 +17,15 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Mutex;
 
 use super::connection::Connection;
-use super::link::{Link, Outside};
-use super::message::{Answer, Request};
+use super::link::{Link, PeerConnector};
+use super::message::{Request, Response};
 use super::replication::{Outcome, heartbeat, pipeline, send_snapshot, unexpected, unreachable};
-use crate::engine::{EngineVote, Types};
+use crate::raft_types::{RaftVote, TypeConfig};
 use crate::record::{Member, Place};
 
 /// Creates openraft's client for each peer.
 pub(crate) struct Remotes {
-    outside: Arc<Outside>,
+    connector: Arc<PeerConnector>,
 }
 
 /// The client for one peer. openraft enforces the timeouts of heartbeats, votes and transfers.
@@ -37,17 +37,17 @@ pub(crate) struct Remote {
 }
 
 impl Remotes {
-    pub(crate) const fn new(outside: Arc<Outside>) -> Self {
-        Self { outside }
+    pub(crate) const fn new(connector: Arc<PeerConnector>) -> Self {
+        Self { connector }
     }
 }
 
-impl RaftNetworkFactory<Types> for Remotes {
+impl RaftNetworkFactory<TypeConfig> for Remotes {
     type Network = Remote;
 
     async fn new_client(&mut self, id: u64, member: &Member) -> Remote {
         Remote {
-            link: self.outside.link(id, member),
+            link: self.connector.link(id, member),
             is_for_heartbeats: false,
             replication: Mutex::default(),
         }
@@ -59,32 +59,32 @@ impl RaftNetworkFactory<Types> for Remotes {
 }
 
 impl Remote {
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
-        VoteRequest { vote, last_log_id, leadership_transfer, .. }: VoteRequest<Types>,
-        is_trial: bool,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        VoteRequest { vote, last_log_id, leadership_transfer, .. }: VoteRequest<TypeConfig>,
+        is_pre_vote: bool,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (ballot, last) = (vote.into(), last_log_id.map(Place::from));
-        let request = Request::Vote { ballot, last, is_transfer: leadership_transfer, is_trial };
-        match self.link.ask(request).await.map_err(unreachable)? {
-            Answer::Vote { ballot, last, is_granted } => {
-                Ok(VoteResponse::new(EngineVote::from(ballot), last.map(Into::into), is_granted))
+        let request = Request::Vote { ballot, last, is_transfer: leadership_transfer, is_pre_vote };
+        match self.link.call(request).await.map_err(unreachable)? {
+            Response::Vote { ballot, last, is_granted } => {
+                Ok(VoteResponse::new(RaftVote::from(ballot), last.map(Into::into), is_granted))
             }
             other => Err(unexpected(other)),
         }
     }
 }
 
-impl RaftNetworkV2<Types> for Remote {
+impl RaftNetworkV2<TypeConfig> for Remote {
     type SnapshotData = Bytes;
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Outcome>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Outcome>, RPCError<TypeConfig>>>
     where
-        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let link = &*self.link;
         Box::pin(ready(Ok(if self.is_for_heartbeats {
@@ -96,9 +96,9 @@ impl RaftNetworkV2<Types> for Remote {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(match heartbeat(&self.link, request).await? {
             Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
             rejected => rejected.into(),
@@ -107,12 +107,12 @@ impl RaftNetworkV2<Types> for Remote {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (term, mine) = (request.vote.leader_id.term, request.last_log_id.map(Place::from));
         self.link.set_likely_match(term, mine);
-        let response = self.ask_for_vote(request, false).await?;
+        let response = self.request_vote(request, false).await?;
         // A shorter log that ends in the same term is a prefix of this node's log.
         let theirs = response.last_log_id.map(Place::from);
         if theirs.zip(mine).is_some_and(|(theirs, mine)| theirs.term == mine.term && theirs < mine) {
@@ -123,13 +123,13 @@ impl RaftNetworkV2<Types> for Remote {
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         // Two nodes whose pre-votes cross would both campaign and split the vote, so the higher id withdraws.
-        let ceded = || self.link.route.outside.pre_votes_ceded.load(Ordering::Relaxed);
+        let ceded = || self.link.route.connector.pre_votes_ceded.load(Ordering::Relaxed);
         let before = ceded();
-        let response = self.ask_for_vote(request, true).await?;
+        let response = self.request_vote(request, true).await?;
         if response.vote_granted && ceded() != before {
             return Err(unreachable("a node with a lower id is campaigning"));
         }
@@ -138,11 +138,11 @@ impl RaftNetworkV2<Types> for Remote {
 
     async fn full_snapshot(
         &mut self,
-        vote: EngineVote,
-        snapshot: SnapshotOf<Types, Bytes>,
+        vote: RaftVote,
+        snapshot: SnapshotOf<TypeConfig, Bytes>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
@@ -154,14 +154,14 @@ impl RaftNetworkV2<Types> for Remote {
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Types>,
+        request: TransferLeaderRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let last = request.last_log_id().copied().map(Place::from);
         let request =
             Request::Transfer { ballot: (*request.from_leader()).into(), to: *request.to_node_id(), last };
-        match self.link.ask(request).await.map_err(unreachable)? {
-            Answer::Transfer(why_not) => Ok(why_not.map_or(Ok(()), |why_not| Err(why_not.into()))),
+        match self.link.call(request).await.map_err(unreachable)? {
+            Response::Transfer(why_not) => Ok(why_not.map_or(Ok(()), |why_not| Err(why_not.into()))),
             other => Err(unexpected(other)),
         }
     }

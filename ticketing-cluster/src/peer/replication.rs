@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::connection::Connection;
 use super::handshake::STEP_TIMEOUT;
 use super::link::Link;
-use super::message::{Answer, Appended, Numbered, Request};
-use crate::engine::Types;
+use super::message::{AppendResult, Numbered, Request, Response};
+use crate::raft_types::TypeConfig;
 use crate::record::{Ballot, Place, Record};
 
 /// The payload of one message in bytes, unless a single entry is larger.
@@ -34,7 +34,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new commit index waits for entries to travel with, before it gets a message of its own.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-pub(super) type Outcome = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(super) type Outcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The context needed to interpret the response to an append.
 struct Append {
@@ -51,22 +51,26 @@ impl Append {
         Self { ballot, previous, last, was_confirmed: link.confirmed.covers(ballot, previous) }
     }
 
-    async fn outcome(&self, link: &Link, answer: Answer) -> Outcome {
-        let matched = match (answer, self.previous) {
-            (Answer::Append(Appended::All), _) => self.last,
-            (Answer::Append(Appended::Until(last)), _) if (self.previous..=self.last).contains(&last) => last,
+    async fn outcome(&self, link: &Link, response: Response) -> Outcome {
+        let matched = match (response, self.previous) {
+            (Response::Append(AppendResult::All), _) => self.last,
+            (Response::Append(AppendResult::Until(last)), _)
+                if (self.previous..=self.last).contains(&last) =>
+            {
+                last
+            }
             // Acknowledged entries count towards commits, so a follower that lost them must stop.
-            (Answer::Append(Appended::Conflict), Some(_)) if self.was_confirmed => {
-                drop(timeout(STALL_TIMEOUT, link.ask(Request::Relapsed)).await);
+            (Response::Append(AppendResult::Conflict), Some(_)) if self.was_confirmed => {
+                drop(timeout(STALL_TIMEOUT, link.call(Request::LogLost)).await);
                 return Err(unreachable("the peer lost entries that it had acknowledged"));
             }
-            (Answer::Append(Appended::Conflict), Some(previous)) => {
+            (Response::Append(AppendResult::Conflict), Some(previous)) => {
                 if link.confirmed.covers(self.ballot, self.previous) {
                     return Err(unreachable("the peer processed appends out of order"));
                 }
                 return Ok(Err(StreamAppendError::Conflict(previous.into())));
             }
-            (Answer::Append(Appended::Outvoted(ballot)), _) => {
+            (Response::Append(AppendResult::HigherVote(ballot)), _) => {
                 return Ok(Err(StreamAppendError::HigherVote(ballot.into())));
             }
             (other, _) => return Err(unexpected(other)),
@@ -77,14 +81,14 @@ impl Append {
 }
 
 /// Sends one append on the control connection. openraft enforces the timeout.
-pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>) -> Outcome {
+pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<TypeConfig>) -> Outcome {
     let (ballot, previous) = (request.vote.into(), request.prev_log_id.map(Place::from));
-    link.route.outside.resignation.wait(ballot).await;
+    link.route.connector.resignation.wait(ballot).await;
     let records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
     let append = Append::new(link, ballot, previous, &records);
     let request =
         Request::Append { ballot, previous, records, committed: request.leader_commit.map(Place::from) };
-    append.outcome(link, link.ask(request).await.map_err(unreachable)?).await
+    append.outcome(link, link.call(request).await.map_err(unreachable)?).await
 }
 
 /// Sends appends without waiting for responses, and yields their outcomes in order. Opens `connection` if
@@ -92,7 +96,7 @@ pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>)
 pub(super) fn pipeline<'a>(
     link: &'a Link,
     connection: &'a mut Option<Connection>,
-    requests: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 ) -> BoxStream<'a, Outcome> {
     // Appends left over from an earlier pipeline are obsolete.
     connection.take_if(|connection| !connection.is_idle());
@@ -105,7 +109,7 @@ pub(super) fn pipeline<'a>(
 struct Pipeline<'a> {
     link: &'a Link,
     connection: &'a mut Option<Connection>,
-    requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    requests: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     /// Whether further requests are taken.
     is_open: bool,
     /// Whether no request has been taken yet.
@@ -119,7 +123,7 @@ struct Chunk {
     /// Whether success is yielded. The first request may be a probe, for which openraft expects a single
     /// outcome.
     is_reported: bool,
-    answer: Option<Answer>,
+    response: Option<Response>,
 }
 
 impl Pipeline<'_> {
@@ -140,14 +144,14 @@ impl Pipeline<'_> {
     async fn next_outcome(&mut self) -> Option<Outcome> {
         let mut unreported = None;
         let last = loop {
-            let (chunk, answer) = match self.next_answer().await.transpose()? {
+            let (chunk, response) = match self.next_answer().await.transpose()? {
                 Ok(answered) => answered,
                 Err(error) => {
                     *self.connection = None;
                     break unreported.unwrap_or(Err(error));
                 }
             };
-            let outcome = chunk.append.outcome(self.link, answer).await;
+            let outcome = chunk.append.outcome(self.link, response).await;
             if !matches!(outcome, Ok(Ok(matched)) if matched.map(Place::from) == chunk.append.last) {
                 break outcome;
             }
@@ -162,10 +166,10 @@ impl Pipeline<'_> {
     }
 
     /// Keeps the window full until the oldest chunk is answered.
-    async fn next_answer(&mut self) -> Result<Option<(Chunk, Answer)>, RPCError<Types>> {
+    async fn next_answer(&mut self) -> Result<Option<(Chunk, Response)>, RPCError<TypeConfig>> {
         while self.is_open || !self.sent.is_empty() {
-            if let Some(answer) = self.sent.front_mut().and_then(|chunk| chunk.answer.take()) {
-                return Ok(self.sent.pop_front().zip(Some(answer)));
+            if let Some(response) = self.sent.front_mut().and_then(|chunk| chunk.response.take()) {
+                return Ok(self.sent.pop_front().zip(Some(response)));
             }
             let request = match self.connection.as_mut() {
                 // openraft backs off inside the request stream, so connecting first would retry without a
@@ -177,7 +181,7 @@ impl Pipeline<'_> {
                     response = connection.receive() => {
                         let Numbered { number, body } = response.map_err(|error| broken(self.link, &error))?;
                         if let Some(chunk) = self.sent.iter_mut().find(|chunk| chunk.number == number) {
-                            chunk.answer = Some(body);
+                            chunk.response = Some(body);
                         }
                         continue;
                     }
@@ -191,13 +195,13 @@ impl Pipeline<'_> {
         Ok(None)
     }
 
-    async fn send(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), RPCError<Types>> {
+    async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RPCError<TypeConfig>> {
         let (ballot, committed) = (request.vote.into(), request.leader_commit.map(Place::from));
         let mut previous = request.prev_log_id.map(Place::from);
         let mut records: Vec<_> = request.entries.into_iter().map(Record::from).collect();
         let is_first = std::mem::take(&mut self.is_first);
         let link = self.link;
-        link.route.outside.resignation.wait(ballot).await;
+        link.route.connector.resignation.wait(ballot).await;
         let connection = match &mut *self.connection {
             Some(connection) => connection,
             none => {
@@ -211,8 +215,8 @@ impl Pipeline<'_> {
         if is_first && !records.is_empty() && link.confirmed.covers(ballot, append.last) {
             // The follower has acknowledged all of these already. openraft counts this response as fresh
             // contact, so its leader lease must never be used to serve reads.
-            let answer = Some(Answer::Append(Appended::All));
-            self.sent.push_back(Chunk { number: u64::MAX, append, is_reported: true, answer });
+            let response = Some(Response::Append(AppendResult::All));
+            self.sent.push_back(Chunk { number: u64::MAX, append, is_reported: true, response });
             return Ok(());
         }
         // openraft finds the end of the follower's log by binary search, with a full payload at each step.
@@ -232,7 +236,7 @@ impl Pipeline<'_> {
                 number,
                 append,
                 is_reported: !is_first || records.is_empty(),
-                answer: None,
+                response: None,
             });
             if records.is_empty() {
                 return Ok(());
@@ -247,7 +251,7 @@ async fn guess_match(link: &Link, ballot: Ballot) {
     let previous = link.likely_match(ballot.term);
     let request = Request::Append { ballot, previous, records: Vec::new(), committed: None };
     if !link.confirmed.covers(ballot, previous)
-        && let Ok(Ok(Answer::Append(Appended::All))) = timeout(STEP_TIMEOUT, link.ask(request)).await
+        && let Ok(Ok(Response::Append(AppendResult::All))) = timeout(STEP_TIMEOUT, link.call(request)).await
     {
         link.confirmed.advance(ballot, previous);
     }
@@ -268,7 +272,7 @@ pub(super) async fn send_snapshot(
     link: &Link,
     ballot: Ballot,
     mut rest: Bytes,
-) -> Result<Ballot, RPCError<Types>> {
+) -> Result<Ballot, RPCError<TypeConfig>> {
     let mut connection = link.connect(STALL_TIMEOUT).await.map_err(unreachable)?;
     // A protocol 1 follower may reorder concurrent parts.
     let is_pipelined = connection.protocol > 1;
@@ -285,27 +289,27 @@ pub(super) async fn send_snapshot(
             at += len;
         }
         match connection.receive().await.map_err(|error| broken(link, &error))?.body {
-            Answer::Snapshot(Some(ballot)) => return Ok(ballot),
-            Answer::Snapshot(None) if !(is_last && connection.is_idle()) => link.note_snapshot_progress(),
+            Response::Snapshot(Some(ballot)) => return Ok(ballot),
+            Response::Snapshot(None) if !(is_last && connection.is_idle()) => link.note_snapshot_progress(),
             other => return Err(unexpected(other)),
         }
     }
 }
 
 /// Returns the error that makes openraft back off before it retries the peer.
-pub(super) fn unreachable(why: impl fmt::Display) -> RPCError<Types> {
+pub(super) fn unreachable(why: impl fmt::Display) -> RPCError<TypeConfig> {
     Unreachable::from_string(why).into()
 }
 
-pub(super) fn unexpected(answer: Answer) -> RPCError<Types> {
-    match answer {
-        Answer::Refused(why) => unreachable(why),
+pub(super) fn unexpected(response: Response) -> RPCError<TypeConfig> {
+    match response {
+        Response::Refused(why) => unreachable(why),
         _ => unreachable("the response does not match the request"),
     }
 }
 
 /// Logs a stall, which may affect only large messages. The control connection logs all other failures.
-fn broken(link: &Link, error: &io::Error) -> RPCError<Types> {
+fn broken(link: &Link, error: &io::Error) -> RPCError<TypeConfig> {
     if error.kind() == io::ErrorKind::TimedOut {
         let (peer, address) = (link.route.peer.id, &link.route.address);
         tracing::warn!(peer, %address, %error, "replication stalled; reconnecting");
@@ -316,9 +320,9 @@ fn broken(link: &Link, error: &io::Error) -> RPCError<Types> {
 /// Returns the next request with entries, or the latest empty one if no entries follow within
 /// [`COMMIT_DELAY`]. Empty requests can be skipped, because they only carry a commit index that later
 /// requests supersede.
-async fn next_worth_sending<S>(mut requests: S) -> Option<(AppendEntriesRequest<Types>, S)>
+async fn next_worth_sending<S>(mut requests: S) -> Option<(AppendEntriesRequest<TypeConfig>, S)>
 where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     let mut next = requests.next().await?;
     let latest = Instant::now() + COMMIT_DELAY;
@@ -338,30 +342,30 @@ mod tests {
     use openraft::entry::RaftEntry as _;
 
     use super::*;
-    use crate::engine::{EngineEntry, EngineVote};
+    use crate::raft_types::{RaftEntry, RaftVote};
 
-    fn request(committed: u64, entries: &[u64]) -> AppendEntriesRequest<Types> {
+    fn request(committed: u64, entries: &[u64]) -> AppendEntriesRequest<TypeConfig> {
         let at = |index| Place { term: 1, index }.into();
         AppendEntriesRequest {
-            vote: EngineVote::new_committed(1, 1),
+            vote: RaftVote::new_committed(1, 1),
             prev_log_id: None,
-            entries: entries.iter().map(|&index| EngineEntry::new(at(index), EntryPayload::Blank)).collect(),
+            entries: entries.iter().map(|&index| RaftEntry::new(at(index), EntryPayload::Blank)).collect(),
             leader_commit: Some(at(committed)),
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_committed_is_told_with_the_next_entries_or_soon() {
+    async fn the_commit_index_is_sent_with_the_next_entries_or_after_a_delay() {
         let requests = [request(1, &[]), request(2, &[]), request(3, &[4]), request(4, &[])];
         let requests = iter(requests).chain(pending());
-        let (first, requests) = next_worth_sending(requests).await.expect("there is more");
+        let (first, requests) = next_worth_sending(requests).await.expect("the stream has not ended");
         assert_eq!((first.leader_commit, first.entries.len()), (request(3, &[]).leader_commit, 1));
         let begun = Instant::now();
-        let (second, _) = next_worth_sending(requests).await.expect("there is more");
+        let (second, _) = next_worth_sending(requests).await.expect("the stream has not ended");
         assert_eq!((second.leader_commit, begun.elapsed()), (request(4, &[]).leader_commit, COMMIT_DELAY));
 
         let last = iter([request(5, &[])]).fuse();
-        let (last, requests) = next_worth_sending(last).await.expect("there is one");
+        let (last, requests) = next_worth_sending(last).await.expect("the stream has one request");
         assert_eq!(last.leader_commit, request(5, &[]).leader_commit);
         assert!(next_worth_sending(requests).await.is_none());
     }

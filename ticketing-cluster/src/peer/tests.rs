@@ -18,24 +18,26 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::handshake::{Acquaintance, Expected, Frames, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET};
-use super::message::{Appended, Numbered, decode, encode};
+use super::handshake::{
+    Expected, Frames, HandshakeContext, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET,
+};
+use super::message::{AppendResult, Numbered, decode, encode};
 use super::replication::{pipeline, send_snapshot};
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
-use super::{Answer, Candidate, Outside, Request};
-use crate::engine::{EngineEntry, EngineVote};
+use super::{Candidate, PeerConnector, Request, Response};
 use crate::network::{Listener, Network, Stream};
+use crate::raft_types::{RaftEntry, RaftVote};
 use crate::record::{Ballot, Member, Place};
 
 const SECRET: &[u8] = b"correct horse battery staple";
 
-fn node(cluster: &str, id: u64, secret: &[u8]) -> Acquaintance {
+fn node(cluster: &str, id: u64, secret: &[u8]) -> HandshakeContext {
     let identity = Identity { id, instance: 10 * u128::from(id) };
-    Acquaintance::new(cluster.to_owned(), identity, vec![Secret::new(secret)])
+    HandshakeContext::new(cluster.to_owned(), identity, vec![Secret::new(secret)])
 }
 
-fn primary(node: &Acquaintance) -> PeerSecret {
+fn primary(node: &HandshakeContext) -> PeerSecret {
     node.secrets.current().remove(0)
 }
 
@@ -44,132 +46,135 @@ fn expected(id: u64, instance: u128) -> Option<Expected> {
 }
 
 /// Runs a handshake, and returns the peer id or the error seen by each side.
-async fn meet(
-    dialler: &Acquaintance,
+async fn handshake_between(
+    dialler: &HandshakeContext,
     expected: Option<Expected>,
-    acceptor: &Acquaintance,
+    acceptor: &HandshakeContext,
 ) -> [Result<u64, String>; 2] {
     let (here, there) = duplex(64 << 10);
-    let (greeted, received) = tokio::join!(
-        dialler.greet(Box::new(here), expected, primary(dialler)),
-        acceptor.receive(Box::new(there))
+    let (initiated, received) = tokio::join!(
+        dialler.initiate(Box::new(here), expected, primary(dialler)),
+        acceptor.accept(Box::new(there))
     );
-    [greeted, received].map(|met| met.map(|met| met.peer.id).map_err(|error| error.to_string()))
+    [initiated, received].map(|result| result.map(|result| result.peer.id).map_err(|error| error.to_string()))
 }
 
 #[test]
-fn the_end_of_a_connection_is_told_without_the_manual_of_a_library() {
-    let without_farewell = io::Error::new(io::ErrorKind::UnexpectedEof, "no close_notify: https://docs.rs");
-    assert_eq!(HandshakeError::from(without_farewell).to_string(), "the connection was closed");
+fn an_unexpected_eof_has_a_plain_message() {
+    let eof = io::Error::new(io::ErrorKind::UnexpectedEof, "no close_notify: https://docs.rs");
+    assert_eq!(HandshakeError::from(eof).to_string(), "the connection was closed");
 }
 
 #[tokio::test]
-async fn nodes_of_one_cluster_know_each_other() {
+async fn nodes_of_one_cluster_authenticate_each_other() {
     let (one, two) = (node("shop", 1, SECRET), node("shop", 2, SECRET));
-    assert_eq!(meet(&one, expected(2, 20), &two).await, [Ok(2), Ok(1)]);
-    assert_eq!(meet(&two, None, &one).await, [Ok(1), Ok(2)]);
+    assert_eq!(handshake_between(&one, expected(2, 20), &two).await, [Ok(2), Ok(1)]);
+    assert_eq!(handshake_between(&two, None, &one).await, [Ok(1), Ok(2)]);
 }
 
 #[tokio::test]
-async fn whoever_does_not_belong_there_is_refused_and_both_say_why() {
+async fn both_sides_report_why_a_handshake_is_rejected() {
     let one = node("shop", 1, SECRET);
     let refused = |why: &str| [Err(format!("rejected by the peer: {why}")), Err(why.to_owned())];
-    let met = meet(&node("shop", 2, b"another secret that is long enough"), None, &one).await;
-    assert_eq!(met, refused(WRONG_SECRET));
-    let met = meet(&node("mill", 2, SECRET), None, &one).await;
+    let result = handshake_between(&node("shop", 2, b"another secret that is long enough"), None, &one).await;
+    assert_eq!(result, refused(WRONG_SECRET));
+    let result = handshake_between(&node("mill", 2, SECRET), None, &one).await;
     assert_eq!(
-        met,
+        result,
         refused("the connecting node belongs to cluster \"mill\", but node 1 belongs to \"shop\"")
     );
-    let met = meet(&node("shop", 2, SECRET), expected(3, 30), &one).await;
-    assert_eq!(met, refused("expected node 3 at this address, but found node 1"));
+    let result = handshake_between(&node("shop", 2, SECRET), expected(3, 30), &one).await;
+    assert_eq!(result, refused("expected node 3 at this address, but found node 1"));
     assert_eq!(
-        meet(&node("shop", 1, SECRET), None, &one).await,
+        handshake_between(&node("shop", 1, SECRET), None, &one).await,
         refused("two nodes use id 1; give each a unique id")
     );
 
     let lost = "node 1 has lost the state with which it joined cluster \"shop\"; replace it with a node that has a new id";
-    assert_eq!(meet(&node("shop", 2, SECRET), expected(1, 11), &one).await, refused(lost));
+    assert_eq!(handshake_between(&node("shop", 2, SECRET), expected(1, 11), &one).await, refused(lost));
     let two = node("shop", 2, SECRET);
-    two.know([(1, 11)].into_iter());
-    assert_eq!(meet(&one, None, &two).await, refused(lost));
+    two.set_members([(1, 11)].into_iter());
+    assert_eq!(handshake_between(&one, None, &two).await, refused(lost));
 }
 
 /// The message stops a node permanently.
 #[tokio::test]
-async fn that_its_state_is_lost_a_node_believes_who_knows_the_secret_alone() {
-    for (secret, is_believed) in [(SECRET, true), (b"another secret that is long enough", false)] {
+async fn only_an_authenticated_peer_can_report_lost_state() {
+    for (secret, is_accepted) in [(SECRET, true), (b"another secret that is long enough", false)] {
         let (one, two) = (node("shop", 1, SECRET), node("shop", 2, secret));
-        two.know([(1, 11)].into_iter());
+        two.set_members([(1, 11)].into_iter());
         let (here, there) = duplex(64 << 10);
-        let (greeted, _) =
-            tokio::join!(one.greet(Box::new(here), None, primary(&one)), two.receive(Box::new(there)));
-        assert_eq!(matches!(greeted, Err(HandshakeError::WithoutState(_))), is_believed);
+        let (initiated, _) =
+            tokio::join!(one.initiate(Box::new(here), None, primary(&one)), two.accept(Box::new(there)));
+        assert_eq!(matches!(initiated, Err(HandshakeError::WithoutState(_))), is_accepted);
         let (here, there) = duplex(64 << 10);
         let (_, received) = tokio::join!(
-            two.greet(Box::new(here), expected(1, 11), primary(&two)),
-            one.receive(Box::new(there))
+            two.initiate(Box::new(here), expected(1, 11), primary(&two)),
+            one.accept(Box::new(there))
         );
-        assert_eq!(matches!(received, Err(HandshakeError::WithoutState(_))), is_believed);
+        assert_eq!(matches!(received, Err(HandshakeError::WithoutState(_))), is_accepted);
     }
 }
 
 /// All disks but one are lost and the cluster is bootstrapped again. Then the remaining old node returns.
 #[tokio::test]
-async fn what_is_left_of_an_earlier_cluster_ends_no_node_of_the_later_one() {
+async fn a_node_of_an_old_cluster_cannot_stop_a_node_of_its_replacement() {
     let (later, earlier) = (node("shop", 1, SECRET), node("shop", 3, SECRET));
-    earlier.know([(1, 11), (2, 21), (3, 30)].into_iter());
-    let meet = async || {
+    earlier.set_members([(1, 11), (2, 21), (3, 30)].into_iter());
+    let handshake_between = async || {
         let (here, there) = duplex(64 << 10);
-        let (greeted, received) = tokio::join!(
-            earlier.greet(Box::new(here), expected(1, 11), primary(&earlier)),
-            later.receive(Box::new(there))
+        let (initiated, received) = tokio::join!(
+            earlier.initiate(Box::new(here), expected(1, 11), primary(&earlier)),
+            later.accept(Box::new(there))
         );
-        (greeted.unwrap_err().to_string(), received.unwrap_err())
+        (initiated.unwrap_err().to_string(), received.unwrap_err())
     };
-    later.know([(1, 10)].into_iter());
-    let (_, received) = meet().await;
-    assert!(matches!(received, HandshakeError::WithoutState(_)), "it has founded a cluster of itself alone");
-    later.know([(1, 10), (2, 20)].into_iter());
-    let (told, received) = meet().await;
-    assert!(matches!(received, HandshakeError::Unwanted(_)), "{received}");
-    assert!(told.contains("nodes 3 and 1 belong to different clusters \"shop\""), "{told}");
+    later.set_members([(1, 10)].into_iter());
+    let (_, received) = handshake_between().await;
+    assert!(
+        matches!(received, HandshakeError::WithoutState(_)),
+        "a single-node cluster may be a mistaken bootstrap"
+    );
+    later.set_members([(1, 10), (2, 20)].into_iter());
+    let (message, received) = handshake_between().await;
+    assert!(matches!(received, HandshakeError::Rejected(_)), "{received}");
+    assert!(message.contains("nodes 3 and 1 belong to different clusters \"shop\""), "{message}");
 }
 
 /// Sends raw bytes to an accepting node, and returns its response and its error.
-async fn say(bytes: &[u8]) -> (Vec<u8>, HandshakeError) {
+async fn send_raw(bytes: &[u8]) -> (Vec<u8>, HandshakeError) {
     let one = node("shop", 1, SECRET);
     let (mut here, there) = duplex(64 << 10);
     here.write_all(bytes).await.unwrap();
-    let error = one.receive(Box::new(there)).await.unwrap_err();
-    let mut answer = Vec::new();
-    here.read_to_end(&mut answer).await.unwrap();
-    (answer, error)
+    let error = one.accept(Box::new(there)).await.unwrap_err();
+    let mut response = Vec::new();
+    here.read_to_end(&mut response).await.unwrap();
+    (response, error)
 }
 
 #[tokio::test]
-async fn a_stranger_gets_a_reason_at_most_and_no_memory() {
-    let (answer, error) = say(b"\0\0\0\x10GET / HTTP/1.1\r\n").await;
+async fn malformed_and_oversized_handshakes_are_rejected() {
+    let (response, error) = send_raw(b"\0\0\0\x10GET / HTTP/1.1\r\n").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
-    assert!(answer.ends_with(NOT_A_PEER.as_bytes()));
-    let (_, error) = say(b"\0\0\0\x10ticketing peer\0\x05").await;
+    assert!(response.ends_with(NOT_A_PEER.as_bytes()));
+    let (_, error) = send_raw(b"\0\0\0\x10ticketing peer\0\x05").await;
     assert_eq!(error.to_string(), "peer protocol 5 is required, but node 1 supports 1 to 4; upgrade node 1");
-    let (_, error) = say(b"\0\0\0\x0fticketing peer\0").await;
+    let (_, error) = send_raw(b"\0\0\0\x0fticketing peer\0").await;
     assert_eq!(error.to_string(), NOT_A_PEER);
     for length in [b"GET ", b"\0\0\x04\x01", b"\xff\xff\xff\xff"] {
-        let (answer, error) = say(length).await;
+        let (response, error) = send_raw(length).await;
         assert!(matches!(error, HandshakeError::Broken(_)), "{error}");
-        assert_eq!(answer, b"");
+        assert_eq!(response, b"");
     }
 }
 
 /// A network that passes each new connection to the test.
-struct Wires(mpsc::UnboundedSender<Stream>);
+struct TestNetwork(mpsc::UnboundedSender<Stream>);
 
-impl Network for Wires {
+impl Network for TestNetwork {
     fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         let (here, there) = duplex(64 << 10);
-        self.0.send(Box::new(there)).expect("the test takes it");
+        self.0.send(Box::new(there)).expect("the test holds the receiver");
         Box::pin(async { Ok(Box::new(here) as Stream) })
     }
 
@@ -179,16 +184,16 @@ impl Network for Wires {
 }
 
 /// Returns the connector of node 1, and a channel with the connections that it opens.
-fn outside() -> (Arc<Outside>, mpsc::UnboundedReceiver<Stream>) {
-    let (wires, connected) = mpsc::unbounded_channel();
-    let acquaintance = Arc::new(node("shop", 1, SECRET));
-    (Outside::new(acquaintance, Arc::new(Wires(wires)), None), connected)
+fn connector() -> (Arc<PeerConnector>, mpsc::UnboundedReceiver<Stream>) {
+    let (sender, connected) = mpsc::unbounded_channel();
+    let handshake = Arc::new(node("shop", 1, SECRET));
+    (PeerConnector::new(handshake, Arc::new(TestNetwork(sender)), None), connected)
 }
 
 /// Answers the next request.
-async fn answer(frames: &mut Frames, answer: Answer) -> Request {
+async fn respond(frames: &mut Frames, response: Response) -> Request {
     let Numbered { number, body } = decode(&frames.next().await.unwrap().unwrap()).unwrap();
-    frames.send(encode(&Numbered { number, body: answer })).await.unwrap();
+    frames.send(encode(&Numbered { number, body: response })).await.unwrap();
     body
 }
 
@@ -200,42 +205,42 @@ fn member_two() -> Member {
 
 /// Accepts the next connection as node 2.
 async fn accept(connected: &mut mpsc::UnboundedReceiver<Stream>) -> Frames {
-    node("shop", 2, SECRET).receive(connected.recv().await.unwrap()).await.unwrap().frames
+    node("shop", 2, SECRET).accept(connected.recv().await.unwrap()).await.unwrap().frames
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_conflict_stops_a_follower_only_if_it_had_acknowledged_the_entry_before() {
-    let (outside, mut connected) = outside();
-    let link = outside.link(2, &member_two());
+    let (connector, mut connected) = connector();
+    let link = connector.link(2, &member_two());
     let mut control = accept(&mut connected).await;
     let append = |index: u64| AppendEntriesRequest {
-        vote: EngineVote::from(BALLOT),
+        vote: RaftVote::from(BALLOT),
         prev_log_id: Some(Place { term: 1, index: index - 1 }.into()),
-        entries: vec![EngineEntry::new(Place { term: 1, index }.into(), EntryPayload::Blank)],
+        entries: vec![RaftEntry::new(Place { term: 1, index }.into(), EntryPayload::Blank)],
         leader_commit: None,
     };
     let mut connection = None;
     let sent = pipeline(&link, &mut connection, futures_util::stream::iter([append(5), append(6)]));
     let (outcomes, mut frames) = tokio::join!(sent.collect::<Vec<_>>(), async {
         let mut frames = accept(&mut connected).await;
-        answer(&mut frames, Answer::Append(Appended::All)).await;
-        answer(&mut frames, Answer::Append(Appended::Conflict)).await;
+        respond(&mut frames, Response::Append(AppendResult::All)).await;
+        respond(&mut frames, Response::Append(AppendResult::Conflict)).await;
         frames
     });
     assert!(matches!(&outcomes[..], [Ok(Ok(_)), Err(error)] if error.to_string().contains("out of order")));
 
     let sent = pipeline(&link, &mut connection, futures_util::stream::iter([append(6)]));
     let (outcomes, request) = tokio::join!(sent.collect::<Vec<_>>(), async {
-        answer(&mut frames, Answer::Append(Appended::Conflict)).await;
-        answer(&mut control, Answer::Refused(String::new())).await
+        respond(&mut frames, Response::Append(AppendResult::Conflict)).await;
+        respond(&mut control, Response::Refused(String::new())).await
     });
-    assert!(matches!((&outcomes[..], request), ([Err(_)], Request::Relapsed)));
+    assert!(matches!((&outcomes[..], request), ([Err(_)], Request::LogLost)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_link_reconnects_immediately_but_backs_off_if_the_peer_keeps_closing() {
-    let (outside, mut connected) = outside();
-    let _link = outside.link(2, &member_two());
+    let (connector, mut connected) = connector();
+    let _link = connector.link(2, &member_two());
     let frames = accept(&mut connected).await;
     sleep(Duration::from_millis(100)).await;
     drop(frames);
@@ -250,15 +255,15 @@ async fn an_idle_link_reconnects_immediately_but_backs_off_if_the_peer_keeps_clo
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_times_out_only_when_the_peer_stops_making_progress() {
-    let (outside, mut connected) = outside();
-    let link = outside.link(2, &member_two());
+    let (connector, mut connected) = connector();
+    let link = connector.link(2, &member_two());
     let _control = accept(&mut connected).await;
     let start = Instant::now();
     let (sent, _frames) = tokio::join!(send_snapshot(&link, BALLOT, Bytes::new()), async {
         let mut frames = accept(&mut connected).await;
         for _ in 0..100 {
             sleep(Duration::from_secs(1)).await;
-            frames.send(encode(&Numbered { number: 0, body: Answer::Busy })).await.unwrap();
+            frames.send(encode(&Numbered { number: 0, body: Response::Busy })).await.unwrap();
         }
         frames
     });
@@ -268,19 +273,19 @@ async fn a_snapshot_times_out_only_when_the_peer_stops_making_progress() {
 
 /// `FI-8`
 #[test]
-fn a_node_that_knows_no_first_token_founds_no_cluster() {
+fn a_node_without_a_first_token_cannot_bootstrap() {
     let check = |first_token| {
         let member = Member { first_token, ..Member::default() };
-        let (founders, started) = (Vec::new(), Instant::now());
+        let (initial_members, started) = (Vec::new(), Instant::now());
         let founding_delay = Duration::ZERO;
-        Candidate { member, founders, started, earlier_leases: None, founding_delay }.check_founding()
+        Candidate { member, initial_members, started, earlier_leases: None, founding_delay }.check_bootstrap()
     };
     assert_eq!(check(1), Ok(()));
     assert!(check(0).unwrap_err().contains("its clock is wrong"));
 }
 
 /// Returns a TLS configuration with a certificate for `host`, issued by `authority`.
-fn certified(authority: &CertifiedIssuer<'_, KeyPair>, host: &str) -> PeerTls {
+fn peer_tls(authority: &CertifiedIssuer<'_, KeyPair>, host: &str) -> PeerTls {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, authority).unwrap();
     PeerTls::from_pem(
@@ -301,32 +306,32 @@ fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
 /// Returns whether the TLS handshake succeeds and a byte is echoed.
 async fn secure(dialler: &PeerTls, address: &str, acceptor: &PeerTls) -> bool {
     let (here, there) = duplex(64 << 10);
-    let ask = async {
+    let call = async {
         let mut stream: Stream = dialler.connect(address, Box::new(here)).await?;
         stream.write_u8(7).await?;
         stream.flush().await?;
         stream.read_u8().await
     };
-    let answer = async {
+    let response = async {
         let mut stream = acceptor.accept(Box::new(there)).await?;
         let byte = stream.read_u8().await?;
         stream.write_u8(byte).await?;
         stream.flush().await
     };
-    let (asked, answered) = tokio::join!(ask, answer);
+    let (asked, answered) = tokio::join!(call, response);
     asked.is_ok() && answered.is_ok()
 }
 
 #[tokio::test]
-async fn both_ends_prove_by_a_certificate_that_they_belong_there() {
+async fn tls_verifies_the_certificates_of_both_sides() {
     let (ours, theirs) = (authority("shop"), authority("mill"));
-    let (one, two) = (certified(&ours, "one.example"), certified(&ours, "127.0.0.2"));
+    let (one, two) = (peer_tls(&ours, "one.example"), peer_tls(&ours, "127.0.0.2"));
     assert!(secure(&one, "127.0.0.2:5301", &two).await);
     assert!(secure(&two, "one.example:5301", &one).await);
     assert!(!secure(&one, "127.0.0.3:5301", &two).await, "another node's certificate");
-    let stranger = certified(&theirs, "127.0.0.2");
-    assert!(!secure(&one, "127.0.0.2:5301", &stranger).await, "a server of another authority");
-    assert!(!secure(&stranger, "one.example:5301", &one).await, "a client of another authority");
+    let stranger = peer_tls(&theirs, "127.0.0.2");
+    assert!(!secure(&one, "127.0.0.2:5301", &stranger).await, "a server with another CA");
+    assert!(!secure(&stranger, "one.example:5301", &one).await, "a client with another CA");
     assert!(
         PeerTls::from_pem(b"", b"", b"").is_err_and(|error| error.to_string().contains("no PEM certificate"))
     );

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::handshake::Frames;
-use super::message::{Answer, Numbered, Request, encode};
+use super::message::{Numbered, Request, Response, encode};
 use super::trunk::{self, Trunk};
 use crate::network::Stream;
 
@@ -83,7 +83,7 @@ impl Tunnels {
 
     /// Responds to request `number`, then carries the tunnel or trunk until it closes.
     pub(super) async fn serve(&self, mut frames: Frames, number: u64, purpose: Purpose) -> io::Result<()> {
-        let accepted = encode(&Numbered { number, body: Answer::Tunnel });
+        let accepted = encode(&Numbered { number, body: Response::Tunnel });
         if purpose == Purpose::Client {
             frames.send(accepted).await?;
             return trunk::serve(frames, || self.connect_locally(purpose)).await;
@@ -96,7 +96,7 @@ impl Tunnels {
                 splice(frames, local).await
             }
             Err(error) => {
-                frames.send(encode(&Numbered { number, body: Answer::Refused(error.to_string()) })).await
+                frames.send(encode(&Numbered { number, body: Response::Refused(error.to_string()) })).await
             }
         }
     }
@@ -155,8 +155,8 @@ pub(super) async fn open(
 async fn request(mut connection: Connection, id: u64, request: Request) -> io::Result<Frames> {
     connection.queue(request);
     match connection.receive().await?.body {
-        Answer::Tunnel => Ok(connection.into_frames()),
-        Answer::Refused(why) => Err(refused(format!("node {id}: {why}"))),
+        Response::Tunnel => Ok(connection.into_frames()),
+        Response::Refused(why) => Err(refused(format!("node {id}: {why}"))),
         _ => Err(io::Error::other(format!("node {id} sent an unexpected response"))),
     }
 }

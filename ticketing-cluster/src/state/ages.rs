@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_hold_ever_counts_as_older_than_it_is_and_memory_is_bounded() {
+    async fn ages_are_never_overestimated_and_memory_is_bounded() {
         let mut ages = Ages::default();
         let steps = 4 * MAX_MARKS as u64;
         for value in 1..=steps {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_no_lease_can_need_is_forgotten() {
+    async fn marks_older_than_the_longest_lease_are_dropped() {
         let mut ages = Ages::starting_with(1);
         pass(1000).await;
         ages.mark(2);

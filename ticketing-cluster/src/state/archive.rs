@@ -21,9 +21,9 @@ pub struct Archive {
     pub(super) environment: Environment,
     /// Held while a snapshot is built or replaced. Reads do not take it, because Raft reads the snapshot
     /// between entries and would stall.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
     /// The entries applied since the latest snapshot, in log order.
-    behind: Mutex<Vec<Applied>>,
+    pending: Mutex<Vec<Applied>>,
 }
 
 /// Consecutive applied entries.
@@ -39,8 +39,8 @@ impl Archive {
         Self {
             latest: Box::new(latest),
             environment: environment.clone(),
-            turn: Mutex::default(),
-            behind: Mutex::default(),
+            write_lock: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 
@@ -49,7 +49,7 @@ impl Archive {
     /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft
     /// thread.
     pub(crate) fn add(&self, records: Vec<Record>, encoded: Option<Bytes>) {
-        self.behind().push(Applied { records, encoded });
+        self.pending().push(Applied { records, encoded });
     }
 
     /// Returns the latest snapshot. Blocks.
@@ -59,9 +59,9 @@ impl Archive {
 
     /// Builds and stores a snapshot that includes all [added](Self::add) entries. Blocks.
     pub(crate) fn update(&self) -> io::Result<Bytes> {
-        let _turn = self.turn();
-        let behind = std::mem::take(&mut *self.behind());
-        if let Some(Applied { encoded: Some(encoded), .. }) = behind.last() {
+        let _guard = self.write_lock();
+        let pending = std::mem::take(&mut *self.pending());
+        if let Some(Applied { encoded: Some(encoded), .. }) = pending.last() {
             self.latest.replace(encoded)?;
             return Ok(encoded.clone());
         }
@@ -72,11 +72,11 @@ impl Archive {
         };
         let snapshot::Header { mut applied, mut members, .. } = header;
         if let Some(base) = base
-            && behind.iter().all(|applied| applied.records.is_empty())
+            && pending.iter().all(|applied| applied.records.is_empty())
         {
             return Ok(base);
         }
-        for Record { place, content } in behind.into_iter().flat_map(|applied| applied.records) {
+        for Record { place, content } in pending.into_iter().flat_map(|applied| applied.records) {
             match content {
                 Content::Blank => {}
                 Content::Members(new) => members = (Some(place), new),
@@ -86,24 +86,24 @@ impl Archive {
             }
             applied = Some(place);
         }
-        let made = snapshot::write(applied, members, &replica);
-        self.latest.replace(&made)?;
-        Ok(made)
+        let built = snapshot::write(applied, members, &replica);
+        self.latest.replace(&built)?;
+        Ok(built)
     }
 
     /// Stores a snapshot from the leader, and discards the added entries. Blocks.
     pub(crate) fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
-        let _turn = self.turn();
-        self.behind().clear();
+        let _guard = self.write_lock();
+        self.pending().clear();
         self.latest.replace(snapshot)
     }
 
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().expect("nothing panics that makes a snapshot")
+    fn write_lock(&self) -> MutexGuard<'_, ()> {
+        self.write_lock.lock().expect("not poisoned")
     }
 
-    fn behind(&self) -> MutexGuard<'_, Vec<Applied>> {
-        self.behind.lock().expect("nothing panics that has it")
+    fn pending(&self) -> MutexGuard<'_, Vec<Applied>> {
+        self.pending.lock().expect("not poisoned")
     }
 }
 
@@ -124,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_snapshot_is_read_while_the_next_one_is_made() {
+    fn the_latest_snapshot_is_readable_while_the_next_is_built() {
         let directory = tempfile::tempdir().unwrap();
         for archive in [Archive::in_memory(), Archive::on_disk(directory.path())] {
             assert_eq!(archive.load().unwrap(), None);
             archive.add(vec![Record { place: Place { term: 1, index: 1 }, content: Content::Blank }], None);
-            let made = archive.update().unwrap();
-            let _turn = archive.turn();
-            assert_eq!(archive.load().unwrap(), Some(made));
+            let built = archive.update().unwrap();
+            let _guard = archive.write_lock();
+            assert_eq!(archive.load().unwrap(), Some(built));
         }
     }
 }

@@ -28,11 +28,11 @@ use self::replica::Replica;
 use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
-use crate::engine::{EngineLogId, EngineMembership, Types, members_of, membership_of};
 use crate::environment::Environment;
+use crate::raft_types::{RaftLogId, RaftMembership, TypeConfig, to_members, to_raft_membership};
 use crate::record::{Content, Place, Record};
 
-type EngineSnapshot = SnapshotOf<Types, Bytes>;
+type RaftSnapshot = SnapshotOf<TypeConfig, Bytes>;
 
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
@@ -47,7 +47,7 @@ const LOG_BYTES_PER_KEY: usize = 700;
 /// The state that results from the applied entries.
 #[derive(Debug)]
 struct State {
-    members: EngineMembership,
+    members: RaftMembership,
     replica: Replica,
 }
 
@@ -70,7 +70,7 @@ struct Progress {
 
 /// A shared handle for reading the applied state.
 #[derive(Clone)]
-pub(crate) struct View {
+pub(crate) struct StateView {
     environment: Environment,
     ages: Arc<Mutex<AgeExchange>>,
     state: Arc<Mutex<State>>,
@@ -78,22 +78,29 @@ pub(crate) struct View {
     features_changed: Arc<Notify>,
     /// Held while entries are applied and during slow inspections, so that neither blocks a thread on
     /// `state`.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    apply_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The state machine. It is the only writer of the state.
-pub(crate) struct Machine {
-    view: View,
+pub(crate) struct StateMachine {
+    view: StateView,
     archive: Arc<Archive>,
     /// The applied entries that have not been passed to the archive yet.
     recent: Vec<Record>,
 }
 
-impl View {
+impl StateView {
     fn new(state: State, progress: Progress, environment: Environment) -> Self {
         let ages = Arc::new(Mutex::new(AgeExchange::new(Ages::starting_with(progress.last_given))));
         let (state, progress) = (Arc::new(Mutex::new(state)), Arc::new(Mutex::new(progress)));
-        Self { environment, ages, state, progress, features_changed: Arc::default(), turn: Arc::default() }
+        Self {
+            environment,
+            ages,
+            state,
+            progress,
+            features_changed: Arc::default(),
+            apply_lock: Arc::default(),
+        }
     }
 
     pub(crate) const fn environment(&self) -> &Environment {
@@ -117,34 +124,34 @@ impl View {
     }
 
     /// Validates a snapshot from a peer. An invalid one would stop the node if it reached Raft.
-    pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<EngineSnapshot> {
+    pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<RaftSnapshot> {
         let hash_seed = self.environment.hash_seed();
         let validate = move || {
             snapshot::read(&snapshot, hash_seed)?;
-            engine_snapshot(snapshot)
+            raft_snapshot(snapshot)
         };
         self.environment.unblock(validate).await
     }
 
-    /// Calls `look` with the holds and their ages. No entry is applied during the call.
-    pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
+    /// Calls `read` with the holds and their ages. No entry is applied during the call.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&Holds, &Ages) -> T) -> T {
         let state = self.state();
         let ages = Arc::clone(self.ages().trusted());
-        look(state.replica.holds(), &ages)
+        read(state.replica.holds(), &ages)
     }
 
     /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
-    pub(crate) async fn study<T: Send + 'static>(
+    pub(crate) async fn inspect_blocking<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
+        read: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
     ) -> T {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let guard = Arc::clone(&self.apply_lock).lock_owned().await;
         let view = self.clone();
-        let studied = self.environment.unblock(move || {
-            let _turn = turn;
-            Ok(view.inspect(look))
+        let result = self.environment.unblock(move || {
+            let _guard = guard;
+            Ok(view.inspect(read))
         });
-        studied.await.expect("failed to inspect the holds")
+        result.await.expect("failed to inspect the holds")
     }
 
     /// Returns whether the last applied entry is from `term` and was applied at most `within` ago.
@@ -175,13 +182,13 @@ impl View {
 
     /// Encodes a snapshot of the live state, unless that would block the Raft thread for too long.
     async fn encode_if_small(&self) -> Option<Bytes> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.apply_lock.lock().await;
         let applied = self.progress().applied;
         let State { members, replica } = &*self.state();
         let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
         let size = replica.holds().len() + replica.holds().finished_len() / FINISHED_IDS_PER_KEY;
         (size <= limit).then(|| {
-            let members = (members.log_id().map(Into::into), members_of(members.membership()));
+            let members = (members.log_id().map(Into::into), to_members(members.membership()));
             snapshot::write(applied, members, replica)
         })
     }
@@ -202,7 +209,7 @@ impl View {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().expect("nothing panics that has it")
+        self.progress.lock().expect("not poisoned")
     }
 
     /// Applies an entry, and returns whether it had an effect.
@@ -235,7 +242,7 @@ impl State {
         let is_effective = match content {
             Content::Blank => true,
             Content::Members(members) => {
-                let membership = membership_of(members.clone()).map_err(io::Error::other)?;
+                let membership = to_raft_membership(members.clone()).map_err(io::Error::other)?;
                 self.members = StoredMembership::new(Some((*place).into()), membership);
                 true
             }
@@ -268,7 +275,7 @@ impl Progress {
     }
 }
 
-impl Machine {
+impl StateMachine {
     /// Loads the latest snapshot. Raft replays the later entries. Blocks.
     pub(crate) fn open(archive: Archive) -> io::Result<Self> {
         let (state, progress) = match archive.load()? {
@@ -279,13 +286,13 @@ impl Machine {
                 (State { members: StoredMembership::default(), replica }, progress)
             }
         };
-        let view = View::new(state, progress, archive.environment.clone());
+        let view = StateView::new(state, progress, archive.environment.clone());
         view.notify_restored();
         Ok(Self { view, archive: Arc::new(archive), recent: Vec::new() })
     }
 
     /// Returns a handle for reading the state.
-    pub(crate) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> StateView {
         self.view.clone()
     }
 
@@ -295,19 +302,19 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<EngineLogId>, EngineMembership)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
         Ok((self.view.progress().applied.map(Into::into), self.view.state().members.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let _turn = self.view.turn.lock().await;
+        let _guard = self.view.apply_lock.lock().await;
         let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             let record = Record::from(entry);
@@ -325,15 +332,15 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let encoded = self.view.encode_if_small().await;
         self.archive.add(std::mem::take(&mut self.recent), encoded);
         let mut progress = self.view.progress();
         (progress.since_snapshot, progress.snapshot_level) = (0, progress.level);
-        Builder { archive: Arc::clone(&self.archive), view: self.view() }
+        SnapshotBuilder { archive: Arc::clone(&self.archive), view: self.view() }
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, snapshot: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, snapshot: Bytes) -> io::Result<()> {
         let archive = Arc::clone(&self.archive);
         let installed = self.view.environment.unblock(move || {
             let read = read(&snapshot, &archive.environment)?;
@@ -342,7 +349,7 @@ impl RaftStateMachine<Types> for Machine {
         });
         let (state, progress) = installed.await?;
         self.recent.clear();
-        let _turn = self.view.turn.lock().await;
+        let _guard = self.view.apply_lock.lock().await;
         *self.view.state() = state;
         // The snapshot extends the same committed history, so the known ages remain valid.
         self.view.ages().mark(progress.last_given);
@@ -352,36 +359,36 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<EngineSnapshot>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let archive = Arc::clone(&self.archive);
-        self.view.environment.unblock(move || archive.load()?.map(engine_snapshot).transpose()).await
+        self.view.environment.unblock(move || archive.load()?.map(raft_snapshot).transpose()).await
     }
 }
 
 /// Builds the next snapshot.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotBuilder {
     archive: Arc<Archive>,
-    view: View,
+    view: StateView,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
-    async fn build_snapshot(&mut self) -> io::Result<EngineSnapshot> {
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let archive = Arc::clone(&self.archive);
         let snapshot = self.view.environment.unblock(move || archive.update()).await?;
         self.view.progress().snapshot_len = snapshot.len();
-        engine_snapshot(snapshot)
+        raft_snapshot(snapshot)
     }
 }
 
-fn engine_snapshot(snapshot: Bytes) -> io::Result<EngineSnapshot> {
-    Ok(EngineSnapshot { meta: meta(&snapshot::header(&snapshot)?)?, snapshot })
+fn raft_snapshot(snapshot: Bytes) -> io::Result<RaftSnapshot> {
+    Ok(RaftSnapshot { meta: meta(&snapshot::header(&snapshot)?)?, snapshot })
 }
 
-fn meta(header: &Header) -> io::Result<SnapshotMetaOf<Types>> {
+fn meta(header: &Header) -> io::Result<SnapshotMetaOf<TypeConfig>> {
     let (at, members) = &header.members;
-    let members = membership_of(members.clone()).map_err(io::Error::other)?;
+    let members = to_raft_membership(members.clone()).map_err(io::Error::other)?;
     Ok(SnapshotMeta {
         last_log_id: header.applied.map(Into::into),
         last_membership: StoredMembership::new(at.map(Into::into), members),

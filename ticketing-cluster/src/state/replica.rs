@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_without_the_one_before_it_or_of_an_earlier_leadership_has_no_effect() {
+    fn a_batch_out_of_sequence_or_from_an_earlier_epoch_has_no_effect() {
         let mut replica = Replica::new([1, 2]);
         let mut index = 0;
         let mut apply = |change| {
@@ -137,15 +137,15 @@ mod tests {
         assert_eq!(apply(batch(2, 0, "a")), (true, 100, 1));
         assert_eq!(apply(batch(2, 2, "b")), (false, 100, 1), "number 1 is missing");
         assert_eq!(apply(batch(2, 1, "b")), (true, 101, 2));
-        assert_eq!(apply(batch(2, 1, "c")), (false, 101, 2), "it was applied");
-        assert_eq!(apply(lead(700, 7)), (true, 101, 2), "tokens begin once");
-        assert_eq!(apply(batch(2, 2, "c")), (false, 101, 2), "that leadership is over");
+        assert_eq!(apply(batch(2, 1, "c")), (false, 101, 2), "a duplicate batch");
+        assert_eq!(apply(lead(700, 7)), (true, 101, 2), "the first token applies only once");
+        assert_eq!(apply(batch(2, 2, "c")), (false, 101, 2), "a batch of an earlier epoch");
         assert_eq!(apply(batch(7, 0, "c")), (true, 102, 3));
-        assert_eq!(apply(lead(700, 500)), (true, 499, 3), "an operator says that more were given");
+        assert_eq!(apply(lead(700, 500)), (true, 499, 3), "`least_token` raises the counter");
     }
 
     #[test]
-    fn commands_that_cannot_be_read_are_an_error_with_their_place() {
+    fn a_malformed_command_is_reported_with_its_log_index() {
         let mut replica = Replica::new([1, 2]);
         replica.apply(1, &Change::Lead { first_token: 1, least_token: 0 }).unwrap();
         let change = Change::Batch { leadership: 1, number: 0, commands: vec![1, b'X'].into() };

@@ -91,7 +91,7 @@ mod tests {
     use crate::record::{Change, Member};
 
     #[test]
-    fn what_was_written_is_read_back_and_damage_is_an_error() {
+    fn snapshots_round_trip_and_corruption_is_detected() {
         round_trip(1);
         round_trip(2);
     }

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use crate::config::{NodeConfig, Storage};
 use crate::environment::Environment;
 use crate::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
-use crate::log::{Disk, Log, Mark, Memory, Owner, Scan, WatermarkFile, segments};
+use crate::log::{Disk, Log, LogHeader, Mark, Memory, Scan, WatermarkFile, segments};
 use crate::opened::{Opened, check_complete, check_synced};
 use crate::record::BASE_LEVEL;
-use crate::state::{Archive, Machine, SnapshotFile, SnapshotInMemory};
+use crate::state::{Archive, SnapshotFile, SnapshotInMemory, StateMachine};
 
 /// The log's subdirectory in the state directory.
 const LOG: &str = "log";
@@ -69,13 +69,13 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
     let position = scan.end.unwrap_or(0);
     scan.repair()?;
     drop(lock);
-    let owner = Owner {
+    let header = LogHeader {
         cluster: config.cluster.name.clone(),
         id: config.id,
         instance: new_instance(&config.environment),
         version: BASE_LEVEL,
     };
-    let (disk, instance) = Disk::open(&log, owner)?;
+    let (disk, instance) = Disk::open(&log, header)?;
     // The segments were synced above.
     let watermark = WatermarkFile::create(directory.join(WATERMARK), Mark { instance, position })?;
     let (log, closed) = Log::new(disk, Some(Arc::new(watermark)));
@@ -87,7 +87,7 @@ fn new_instance(environment: &Environment) -> u128 {
 }
 
 /// Reads and validates a state directory, and adds the remedy to errors about lost data.
-fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
+fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMachine)> {
     read(directory, config).map_err(|error| {
         if error.kind() != ErrorKind::InvalidData {
             return error;
@@ -103,20 +103,20 @@ fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)
     })
 }
 
-fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, Machine)> {
+fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMachine)> {
     // The order matters if the node is running. It writes the log before it raises the watermark, and saves a
     // snapshot before it purges the entries that the snapshot covers.
     let mark = Mark::read(&directory.join(WATERMARK))?;
     let scan = Scan::of(&directory.join(LOG))?;
-    if let Some(owner) = &scan.owner {
-        owner.check(directory, &config.cluster.name, config.id)?;
+    if let Some(header) = &scan.header {
+        header.check(directory, &config.cluster.name, config.id)?;
     }
     let snapshot = SnapshotFile::new(directory);
     let path = snapshot.path();
-    let machine = Machine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
+    let machine = StateMachine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
     check_complete(scan.is_used, scan.purged, &machine).map_err(at(directory))?;
     // After a rollback, a release that ignores the watermark may have created another log here.
-    let is_for_log = |mark: &Mark| scan.owner.as_ref().is_none_or(|owner| owner.instance == mark.instance);
+    let is_for_log = |mark: &Mark| scan.header.as_ref().is_none_or(|header| header.instance == mark.instance);
     let synced = mark.filter(is_for_log).map_or(0, |mark| mark.position);
     check_synced(scan.end.unwrap_or(0), synced).map_err(at(directory))?;
     Ok((scan, machine))

@@ -17,9 +17,9 @@ use ticketing_proto::wire::auth::Secret;
 
 use super::*;
 use crate::config::{ClusterConfig, Security};
-use crate::engine::{Types, entry_of};
 use crate::log::Journal as _;
 use crate::log::tests::Scripted;
+use crate::raft_types::{TypeConfig, to_raft_entry};
 use crate::record::{Ballot, Change, Content, MAX_LEVEL, Place, Record};
 
 const FIRST_SEGMENT: &str = "log/r-00_000_000_000_000_000_000.wal";
@@ -31,16 +31,16 @@ fn config(directory: &Path) -> NodeConfig {
 
 struct InMemory;
 
-impl StoreBuilder<Types, Log, Machine> for InMemory {
-    async fn build(&self) -> Result<((), Log, Machine), StorageError<Types>> {
-        Ok(((), Log::new(Memory::default(), None).0, Machine::open(Archive::in_memory()).unwrap()))
+impl StoreBuilder<TypeConfig, Log, StateMachine> for InMemory {
+    async fn build(&self) -> Result<((), Log, StateMachine), StorageError<TypeConfig>> {
+        Ok(((), Log::new(Memory::default(), None).0, StateMachine::open(Archive::in_memory()).unwrap()))
     }
 }
 
 struct OnDisk;
 
-impl StoreBuilder<Types, Log, Machine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<Types>> {
+impl StoreBuilder<TypeConfig, Log, StateMachine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let Opened { log, machine, .. } = open(&config(directory.path())).await.unwrap();
         Ok((directory, log, machine))
@@ -48,12 +48,12 @@ impl StoreBuilder<Types, Log, Machine, TempDir> for OnDisk {
 }
 
 #[tokio::test]
-async fn memory_is_a_store_as_the_engine_wants_it() {
+async fn the_memory_store_passes_the_openraft_suite() {
     Suite::test_all(InMemory).await.unwrap();
 }
 
 #[tokio::test]
-async fn disk_is_a_store_as_the_engine_wants_it() {
+async fn the_disk_store_passes_the_openraft_suite() {
     Suite::test_all(OnDisk).await.unwrap();
 }
 
@@ -70,8 +70,8 @@ fn records() -> Vec<Record> {
 /// Opens the log directly. Dropping it syncs it.
 fn disk(directory: &Path, version: u16) -> Disk {
     fs::create_dir_all(directory.join(LOG)).unwrap();
-    let owner = Owner { cluster: "fixture".to_owned(), id: 3, instance: 7, version };
-    Disk::open(&directory.join(LOG), owner).unwrap().0
+    let header = LogHeader { cluster: "fixture".to_owned(), id: 3, instance: 7, version };
+    Disk::open(&directory.join(LOG), header).unwrap().0
 }
 
 /// Returns a segment with a vote and the first `count` of [`records`].
@@ -250,7 +250,7 @@ fn the_log_and_the_snapshot_must_both_be_intact() {
 #[test]
 fn the_log_version_follows_the_feature_level() {
     let directory = directory_with(&[(0, &segment(10))]);
-    let version = || Scan::of(&directory.path().join(LOG)).unwrap().owner.unwrap().version;
+    let version = || Scan::of(&directory.path().join(LOG)).unwrap().header.unwrap().version;
     let raise = |level| {
         let content = Content::Change(Change::Level { level });
         disk(directory.path(), BASE_LEVEL)
@@ -287,7 +287,7 @@ fn fixture(name: &str) -> TempDir {
 async fn replay(opened: &mut Opened) {
     let applied = opened.machine.applied();
     let entries = entries(opened).into_iter().filter(|record| Some(record.place) > applied);
-    let entries = entries.map(|record| Ok((entry_of(record).unwrap(), None)));
+    let entries = entries.map(|record| Ok((to_raft_entry(record).unwrap(), None)));
     opened.machine.apply(futures_util::stream::iter(entries)).await.unwrap();
 }
 

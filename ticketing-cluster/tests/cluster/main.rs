@@ -1,7 +1,7 @@
 //! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
 mod members;
-mod switchboard;
+mod network;
 mod world;
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use world::{World, authority, client, grant, peer};
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_commit_what_the_leader_proposes_and_go_on_when_it_is_gone() {
+async fn three_nodes_commit_before_and_after_a_failover() {
     let mut world = World::new(3).await;
     let (first, leadership) = world.leader(&[1, 2, 3]).await;
     let proposals = ["a", "b", "c"].map(|key| world.nodes[&first].propose(leadership, grant(key)));
@@ -22,13 +22,13 @@ async fn three_nodes_commit_what_the_leader_proposes_and_go_on_when_it_is_gone()
         assert_eq!(proposal.await, Proposal::Committed);
     }
     assert_eq!(world.agreed(&[1, 2, 3]).await, 3);
-    assert_eq!(world.token_of(1, "c"), Some(3002), "tokens begin where the one wants it who knows of most");
+    assert_eq!(world.token_of(1, "c"), Some(3002), "the highest proposed first token is used");
 
     world.stop(first).await;
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|&id| id != first).collect();
     let second = world.grant(&rest, "d").await;
     let follower = rest.into_iter().find(|&id| id != second).unwrap();
-    assert_eq!(world.token_of(second, "d"), Some(3003), "tokens rise over leaders");
+    assert_eq!(world.token_of(second, "d"), Some(3003), "tokens increase across leaders");
     let follows = |role: &Role| matches!(role, Role::Following { leader } if *leader == client(second));
     world.role(follower, follows).await;
 
@@ -52,19 +52,19 @@ async fn successor(before: impl AsyncFn(&World, u64, &[u64])) -> (u64, Vec<u64>)
             return (next, rest);
         }
     }
-    panic!("nobody leads within {SOON:?}");
+    panic!("no leader within {SOON:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_has_ended_is_replaced_long_before_the_election_timeout() {
+async fn a_leader_that_exits_is_replaced_before_the_election_timeout() {
     successor(async |_, _, _| ()).await;
 }
 
 /// The lagging follower has the first turn to campaign, and must not keep the other one from being elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_most_follows_a_leader_whose_process_has_ended() {
+async fn the_follower_with_the_longest_log_replaces_a_leader_that_exits() {
     let (next, rest) = successor(async |world, leader, rest| {
-        world.board.cut(&peer(leader), &peer(rest[0]));
+        world.network.cut(&peer(leader), &peer(rest[0]));
         world.grant(&[leader], "b").await;
     })
     .await;
@@ -72,7 +72,7 @@ async fn who_has_most_follows_a_leader_whose_process_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_restarts_knows_its_holds_and_its_tokens() {
+async fn holds_and_tokens_survive_a_full_restart() {
     let mut world = World::new(3).await;
     world.grant(&[1, 2, 3], "a").await;
     for id in 1..=3 {
@@ -88,13 +88,13 @@ async fn a_cluster_that_restarts_knows_its_holds_and_its_tokens() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "waits for a 20 s proposal timeout: .ci/full slow-tests"]
-async fn a_leader_that_is_cut_off_commits_nothing_and_stops_leading() {
+async fn an_isolated_leader_commits_nothing_and_steps_down() {
     let world = World::new(3).await;
     let (old, leadership) = world.leader(&[1, 2, 3]).await;
     let others: Vec<u64> = [1, 2, 3].into_iter().filter(|&id| id != old).collect();
     for &other in &others {
-        world.board.cut(&peer(old), &peer(other));
-        world.board.cut(&peer(other), &peer(old));
+        world.network.cut(&peer(old), &peer(other));
+        world.network.cut(&peer(other), &peer(old));
     }
     let lost = world.nodes[&old].propose(leadership, grant("lost"));
     let void = world.nodes[&old].propose(leadership, grant("void"));
@@ -105,29 +105,29 @@ async fn a_leader_that_is_cut_off_commits_nothing_and_stops_leading() {
     let late = world.nodes[&old].propose(leadership, grant("late")).await;
     assert_eq!(late, Proposal::NotProposed { leader: None });
 
-    world.board.mend();
+    world.network.heal();
     world.role(old, |role| matches!(role, Role::Following { leader } if *leader == client(new))).await;
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
 }
 
 /// The followers still receive its heartbeats, which must not keep them from electing another leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_nobody_is_replaced() {
+async fn a_leader_that_cannot_receive_is_replaced() {
     let world = World::new(3).await;
     let (deaf, _) = world.leader(&[1, 2, 3]).await;
     let others: Vec<u64> = [1, 2, 3].into_iter().filter(|&id| id != deaf).collect();
     for &other in &others {
-        world.board.cut(&peer(other), &peer(deaf));
+        world.network.cut(&peer(other), &peer(deaf));
     }
     world.role(deaf, |role| *role == Role::NoLeader).await;
     world.grant(&others, "a").await;
-    world.board.mend();
+    world.network.heal();
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
 }
 
 /// A follower that returns with a shorter log must not disrupt the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_changes_no_leader() {
+async fn a_returning_follower_causes_no_election() {
     let mut world = World::empty(3);
     // With this timeout, only the returning follower could cause an election.
     world.election_timeout = Duration::from_secs(600);
@@ -140,22 +140,22 @@ async fn a_follower_that_comes_back_changes_no_leader() {
     world.start(away).await;
     world.role(away, |role| matches!(role, Role::Following { .. })).await;
     for id in [1, 2, 3] {
-        world.board.cut(&peer(away), &peer(id));
-        world.board.cut(&peer(id), &peer(away));
+        world.network.cut(&peer(away), &peer(id));
+        world.network.cut(&peer(id), &peer(away));
     }
     world.role(away, |role| *role == Role::NoLeader).await;
     assert_eq!(world.nodes[&away].status().leader, None);
     world.grant(&[leader], "a").await;
     // Give the isolated follower time to campaign.
     tokio::time::sleep(world.election_timeout).await;
-    world.board.mend();
+    world.network.heal();
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
-    assert_eq!(world.nodes[&leader].status().term, term, "nobody else was elected");
+    assert_eq!(world.nodes[&leader].status().term, term, "an election took place");
 }
 
 /// Readiness requires recent entries (`CL-13`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_clients_adds_entries_however_long_it_may_be_silent() {
+async fn an_idle_leader_appends_entries_despite_a_long_election_timeout() {
     let mut world = World::empty(1);
     world.election_timeout = Duration::from_secs(600);
     let world = world.started().await;
@@ -165,7 +165,7 @@ async fn a_leader_without_clients_adds_entries_however_long_it_may_be_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_dropped_lets_go_of_its_log() {
+async fn dropping_a_node_unlocks_its_log() {
     let mut world = World::new(1).await;
     world.grant(&[1], "a").await;
     drop(world.nodes.remove(&1));
@@ -175,7 +175,7 @@ async fn a_node_that_is_dropped_lets_go_of_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn inside_tls_a_node_with_another_authority_s_certificate_has_no_part() {
+async fn a_node_with_a_certificate_from_another_ca_is_excluded() {
     let mut world = World::empty(3);
     world.authority = Some(authority());
     let mut world = world.started().await;

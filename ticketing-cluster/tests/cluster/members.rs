@@ -59,7 +59,7 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over() {
+async fn leadership_is_transferred() {
     let mut world = World::new(3).await;
     let (old, leadership) = world.leader(&[1, 2, 3]).await;
     assert_eq!(world.nodes[&old].propose(leadership, grant("a")).await, Proposal::Committed);
@@ -71,7 +71,7 @@ async fn leadership_is_handed_over() {
     let Role::Leading { leadership: later } =
         world.role(new, |role| matches!(role, Role::Leading { .. })).await
     else {
-        unreachable!("that was waited for")
+        unreachable!("the role matched above")
     };
     assert!(later > leadership);
     assert_eq!(world.nodes[&new].propose(later, grant("b")).await, Proposal::Committed);
@@ -97,7 +97,7 @@ async fn leadership_is_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_the_state_that_it_had_is_not_taken_for_itself() {
+async fn a_wiped_node_cannot_resume_its_identity() {
     let mut world = World::new(3).await;
     let (leader, _) = world.leader(&[1, 2, 3]).await;
     let [wiped, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
@@ -110,7 +110,7 @@ async fn a_node_without_the_state_that_it_had_is_not_taken_for_itself() {
     world.stop(other).await;
     world.role(leader, |role| *role == Role::NoLeader).await;
     let ended = world.role(wiped, |role| matches!(role, Role::WithoutState { .. })).await;
-    let Role::WithoutState { why } = ended else { unreachable!("that was waited for") };
+    let Role::WithoutState { why } = ended else { unreachable!("the role matched above") };
     assert!(why.contains(&format!("ticketing cluster replace {wiped} NEW-ID")), "{why}");
     assert_eq!(world.nodes[&wiped].status().last_entry, 0);
 
@@ -125,7 +125,7 @@ async fn a_node_without_the_state_that_it_had_is_not_taken_for_itself() {
 
 /// The node's cluster file predates the other members, so it has no peer to ask.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_without_its_state_founds_no_second_cluster() {
+async fn a_wiped_initial_member_does_not_bootstrap_a_second_cluster() {
     let mut world = World::empty(1).started().await;
     for id in [2, 3] {
         world.start(id).await;
@@ -144,7 +144,7 @@ async fn a_founder_without_its_state_founds_no_second_cluster() {
 
 /// If the node could vote, entries that it had acknowledged might be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
+async fn a_node_restored_from_a_backup_stops_and_the_leader_continues() {
     let mut world = World::empty(3);
     // Avoid elections: only the leader that received the acknowledgements can detect the loss.
     world.election_timeout = Duration::from_secs(30);
@@ -175,7 +175,7 @@ async fn a_node_with_its_state_of_yesterday_ends_and_the_leader_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
+async fn a_lagging_node_installs_a_snapshot_and_tokens_keep_increasing() {
     let mut world = World::empty(1);
     world.proposal_timeout = Duration::from_secs(60);
     world.start(1).await;
@@ -200,7 +200,7 @@ async fn who_comes_late_gets_a_snapshot_and_tokens_go_on_rising() {
     world.until(|world| world.nodes[&1].status().dropped.is_some()).await;
     world.start(2).await;
     assert_eq!(world.agreed(&[1, 2]).await, given);
-    assert!(world.nodes[&2].status().snapshot.is_some(), "the log's beginning is gone");
+    assert!(world.nodes[&2].status().snapshot.is_some(), "node 2 needs a snapshot after the purge");
 
     // Simulate a crash of node 2 after it saved the snapshot but before it updated its log.
     for id in [1, 2] {

@@ -17,15 +17,15 @@ use ticketing_proto::lock::{Command, Keys};
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::{sleep, timeout};
 
-use crate::switchboard::Switchboard;
+use crate::network::TestNetwork;
 
 /// The timeout that detects a hung test.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct World {
-    pub(crate) board: Switchboard,
+    pub(crate) network: TestNetwork,
     directory: TempDir,
-    founders: Vec<NodeAddresses>,
+    initial_members: Vec<NodeAddresses>,
     pub(crate) nodes: BTreeMap<u64, Node>,
     /// The CA that issues the nodes' certificates, if they use TLS.
     pub(crate) authority: Option<Authority>,
@@ -44,7 +44,7 @@ pub(crate) fn authority() -> Authority {
 }
 
 /// Returns a TLS configuration with a certificate for the host of node `id`.
-fn certified(authority: &Authority, id: u64) -> PeerTls {
+fn peer_tls(authority: &Authority, id: u64) -> PeerTls {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new([format!("node-{id}")]).unwrap();
     let certificate = params.signed_by(&key, authority).unwrap().pem();
@@ -74,9 +74,9 @@ pub(crate) fn token(value: u64) -> Token {
 /// Encodes a grant of one key.
 pub(crate) fn grant(key: &str) -> Vec<u8> {
     let keys = Keys::one(KeyRef::new(key.as_bytes()).unwrap());
-    let mut written = Vec::new();
-    Command::Grant { keys, lease: LeaseSecs::new(30).unwrap() }.write(&mut written);
-    written
+    let mut encoded = Vec::new();
+    Command::Grant { keys, lease: LeaseSecs::new(30).unwrap() }.write(&mut encoded);
+    encoded
 }
 
 /// Encodes `count` grants of about 100 bytes each.
@@ -92,7 +92,7 @@ impl World {
 
     /// Starts all initial members.
     pub(crate) async fn started(mut self) -> Self {
-        for id in 1..=self.founders.len() as u64 {
+        for id in 1..=self.initial_members.len() as u64 {
             self.start(id).await;
         }
         self
@@ -101,9 +101,9 @@ impl World {
     /// Configures a cluster of `count` nodes without starting them.
     pub(crate) fn empty(count: u64) -> Self {
         Self {
-            board: Switchboard::default(),
+            network: TestNetwork::default(),
             directory: tempfile::tempdir().unwrap(),
-            founders: (1..=count).map(addresses).collect(),
+            initial_members: (1..=count).map(addresses).collect(),
             nodes: BTreeMap::new(),
             authority: None,
             election_timeout: Duration::from_secs(10),
@@ -131,24 +131,24 @@ impl World {
                 }
             }
         };
-        let node = timeout(PATIENCE, starts).await.expect("it lets go of its log");
+        let node = timeout(TIMEOUT, starts).await.expect("the log is still locked");
         self.nodes.insert(id, node);
     }
 
     pub(crate) fn config(&self, id: u64) -> NodeConfig {
-        let mut nodes = self.founders.clone();
+        let mut nodes = self.initial_members.clone();
         if !nodes.iter().any(|node| node.id == id) {
             nodes.push(addresses(id));
         }
         let security = match &self.authority {
-            Some(authority) => Security::Tls(certified(authority, id)),
+            Some(authority) => Security::Tls(peer_tls(authority, id)),
             None => Security::Secret(Secret::new(*b"correct horse battery staple")),
         };
         let mut cluster = ClusterConfig::new("test".to_owned(), nodes, security);
         cluster.election_timeout = self.election_timeout;
         let storage = Storage::Directory(self.directory(id));
         let mut config = NodeConfig::new(cluster, id, storage, token(1000 * id));
-        config.network = self.board.port(&peer(id));
+        config.network = self.network.interface(&peer(id));
         config.founding_delay = self.founding_delay;
         config.proposal_timeout = self.proposal_timeout;
         config
@@ -160,18 +160,18 @@ impl World {
     }
 
     /// Waits until a condition holds.
-    pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) {
-        let comes = async {
-            while !is_so(self) {
+    pub(crate) async fn until(&self, condition: impl Fn(&Self) -> bool) {
+        let wait = async {
+            while !condition(self) {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, comes).await.expect("it comes");
+        timeout(TIMEOUT, wait).await.expect("timed out");
     }
 
     /// Submits an order through node `id`.
     pub(crate) async fn order(&self, id: u64, order: Order) -> Result<(), MembersError> {
-        let seen_to = async {
+        let retry = async {
             loop {
                 match self.nodes[&id].handle().order(order.clone()).await {
                     // A status query timed out on a busy machine. Nothing has changed, so retry.
@@ -180,7 +180,7 @@ impl World {
                 }
             }
         };
-        timeout(PATIENCE, seen_to).await.expect("all say how they are")
+        timeout(TIMEOUT, retry).await.expect("status queries keep timing out")
     }
 
     /// Submits an order that must be refused, and returns the reason.
@@ -209,13 +209,13 @@ impl World {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, leading).await.expect("one of them leads")
+        timeout(TIMEOUT, leading).await.expect("no leader was elected")
     }
 
     /// Waits until a node's role matches a predicate.
-    pub(crate) async fn role(&self, id: u64, is_it: impl FnMut(&Role) -> bool) -> Role {
+    pub(crate) async fn role(&self, id: u64, predicate: impl FnMut(&Role) -> bool) -> Role {
         let mut role = self.nodes[&id].role();
-        timeout(PATIENCE, role.wait_for(is_it)).await.expect("it comes").unwrap().clone()
+        timeout(TIMEOUT, role.wait_for(predicate)).await.expect("timed out").unwrap().clone()
     }
 
     /// Commits a grant of `key` on whichever of these nodes is the leader, and returns that node.
@@ -238,11 +238,11 @@ impl World {
     /// Waits until these nodes have applied the same entries, checks that their holds are equal, and returns
     /// the number of holds.
     pub(crate) async fn agreed(&self, among: &[u64]) -> usize {
-        let written = |id: &u64| {
+        let encoded = |id: &u64| {
             self.nodes[id].inspect(|holds, _| {
-                let mut written = Vec::new();
-                holds.write(&mut written);
-                (holds.len(), written)
+                let mut encoded = Vec::new();
+                holds.write(&mut encoded);
+                (holds.len(), encoded)
             })
         };
         let applied = || {
@@ -253,12 +253,12 @@ impl World {
             loop {
                 let before = applied();
                 if before.iter().all(|&(applied, last)| applied == last && applied == before[0].0) {
-                    let states: Vec<_> = among.iter().map(written).collect();
+                    let states: Vec<_> = among.iter().map(encoded).collect();
                     // Compare only if no node has applied an entry meanwhile.
                     if applied() == before {
                         assert!(
                             states.iter().all(|state| *state == states[0]),
-                            "the same entries, other holds"
+                            "the nodes applied the same entries but have different holds"
                         );
                         return states[0].0;
                     }
@@ -266,6 +266,6 @@ impl World {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, agreed).await.expect("they agree")
+        timeout(TIMEOUT, agreed).await.expect("the nodes did not converge")
     }
 }

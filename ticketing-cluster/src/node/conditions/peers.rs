@@ -23,7 +23,7 @@ impl Cluster {
     async fn assert_connected(&self) {
         for (&from, node) in &self.nodes {
             for to in (1..=3).filter(|&to| to != from) {
-                node.steward.ask_how_it_is(to, &peer(to)).await.unwrap();
+                node.context.query_report(to, &peer(to)).await.unwrap();
             }
         }
     }
@@ -131,8 +131,8 @@ async fn a_node_is_not_stopped_for_a_conflict_that_its_clone_reported() {
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
     cluster.serves().await;
     let (leader, _) = cluster.leader().await;
-    let (id, link) = leader.steward.links().pop_last().unwrap();
-    link.ask(crate::peer::Request::Relapsed).await.unwrap();
+    let (id, link) = leader.context.links().pop_last().unwrap();
+    link.call(crate::peer::Request::LogLost).await.unwrap();
     cluster.serves().await;
     assert!(cluster.nodes[&id].status().is_ready);
 }

@@ -21,7 +21,7 @@ async fn write(cluster: &Cluster, entries: usize) -> usize {
         // The state machine ignores a batch of another epoch.
         let batch =
             crate::record::Change::Batch { leadership: u64::MAX, number: 0, commands: grants(0, 10).into() };
-        leader.steward.proposals.commit(leader.status().term, batch).await.unwrap();
+        leader.context.proposals.commit(leader.status().term, batch).await.unwrap();
         peak = peak.max(leader.status().log_len);
         sleep(100 * MS).await;
     }

@@ -29,19 +29,16 @@ fn find(capture: &str, name: &str) -> [BytesMut; 2] {
 }
 
 /// Decodes an exchange, and checks that this version encodes it identically.
-fn decoded(exchange: [BytesMut; 2]) -> (Request, Answer) {
+fn decoded(exchange: [BytesMut; 2]) -> (Request, Response) {
     decoded_in(1, exchange)
 }
 
-fn decoded_in(protocol: u16, [request, response]: [BytesMut; 2]) -> (Request, Answer) {
+fn decoded_in(protocol: u16, [request, response]: [BytesMut; 2]) -> (Request, Response) {
     let asked: Numbered<Request> = decode(&request).unwrap();
-    let answer = decode::<Numbered<Answer>>(&response).unwrap().body.upgrade();
+    let body = decode::<Numbered<Response>>(&response).unwrap().body.upgrade();
     assert_eq!(encode(&asked), request);
-    assert_eq!(
-        encode(&Numbered { number: asked.number, body: answer.clone().downgrade(protocol) }),
-        response
-    );
-    (asked.body, answer)
+    assert_eq!(encode(&Numbered { number: asked.number, body: body.clone().downgrade(protocol) }), response);
+    (asked.body, body)
 }
 
 macro_rules! assert_exchange {
@@ -58,28 +55,31 @@ fn elections_keep_their_encoding() {
     assert_exchange!(
         "vote",
         (
-            Request::Vote { ballot: VOTE, is_transfer: false, is_trial: false, .. },
-            Answer::Vote { ballot: VOTE, last: None, is_granted: true }
+            Request::Vote { ballot: VOTE, is_transfer: false, is_pre_vote: false, .. },
+            Response::Vote { ballot: VOTE, last: None, is_granted: true }
         )
     );
     assert_exchange!(
         "transfer",
-        (Request::Transfer { ballot: BALLOT, to: 2, last: LAST }, Answer::Transfer(None))
+        (Request::Transfer { ballot: BALLOT, to: 2, last: LAST }, Response::Transfer(None))
     );
     assert_exchange!(
         "transfer_vote",
-        (Request::Vote { last: LAST, is_transfer: true, is_trial: false, .. }, _)
+        (Request::Vote { last: LAST, is_transfer: true, is_pre_vote: false, .. }, _)
     );
     assert_exchange!(
         "miss",
-        (Request::Miss { leader: 2, last: Some(Place { term: 2, index: 8 }) }, Answer::Missed(true))
+        (
+            Request::LeaderLost { leader: 2, last: Some(Place { term: 2, index: 8 }) },
+            Response::LeaderLost(true)
+        )
     );
 }
 
 #[test]
 fn appends_keep_their_encoding() {
     let contents = |name| match decoded(captured(name)) {
-        (Request::Append { ballot: BALLOT, records, .. }, Answer::Append(Appended::All)) => {
+        (Request::Append { ballot: BALLOT, records, .. }, Response::Append(AppendResult::All)) => {
             records.into_iter().map(|record| record.content).collect::<Vec<_>>()
         }
         other => panic!("{other:?}"),
@@ -100,22 +100,22 @@ fn appends_keep_their_encoding() {
 
 #[test]
 fn membership_messages_keep_their_encoding() {
-    assert_exchange!("refused", (_, Answer::Refused(why)) if why.starts_with("it has just started"));
-    assert_exchange!("bootstrap", (Request::Found { nodes }, Answer::Willing(_)) if nodes[2].1 == "127.77.0.1:7303");
-    assert_exchange!("member", (Request::Found { .. }, Answer::Member));
-    assert_exchange!("join", (Request::Join, Answer::Willing(it)) if it.peer_address == "127.77.0.1:7304");
-    assert_exchange!("add", (Request::Order(Order::Add { id: 4, .. }), Answer::Order(Ok(()))));
-    assert_exchange!("order", (Request::Order(Order::Transfer { to: Some(2) }), Answer::Order(Ok(()))));
+    assert_exchange!("refused", (_, Response::Refused(why)) if why.starts_with("it has just started"));
+    assert_exchange!("bootstrap", (Request::Bootstrap { nodes }, Response::Ready(_)) if nodes[2].1 == "127.77.0.1:7303");
+    assert_exchange!("member", (Request::Bootstrap { .. }, Response::Member));
+    assert_exchange!("join", (Request::Join, Response::Ready(it)) if it.peer_address == "127.77.0.1:7304");
+    assert_exchange!("add", (Request::Order(Order::Add { id: 4, .. }), Response::Order(Ok(()))));
+    assert_exchange!("order", (Request::Order(Order::Transfer { to: Some(2) }), Response::Order(Ok(()))));
 }
 
 #[test]
 fn reports_keep_their_encoding_and_imply_feature_level_1() {
-    let (Request::Report, Answer::Report(report)) = decoded(captured("report")) else {
+    let (Request::Report, Response::Report(report)) = decoded(captured("report")) else {
         panic!("not a report")
     };
     assert_eq!((&*report.version, report.leader, report.applied, report.log_len), ("0.1.0", Some(1), 4, 618));
     assert_eq!((report.feature_level, report.max_feature_level), (1, 1));
-    let (Request::Survey, Answer::Survey(survey)) = decoded(captured("survey")) else {
+    let (Request::Survey, Response::Survey(survey)) = decoded(captured("survey")) else {
         panic!("not a survey")
     };
     assert_eq!((&*survey.cluster, survey.by, survey.members.len()), ("shop", 1, 3));
@@ -127,7 +127,7 @@ fn reports_keep_their_encoding_and_imply_feature_level_1() {
 #[test]
 fn snapshot_parts_keep_their_encoding() {
     let exchange = decoded([&[0, 4, 1, 1, 1, 9, 1, b'x', 1][..], &[0, 4, 1, 1, 1, 1]].map(BytesMut::from));
-    let (Request::Snapshot { ballot, at, part, is_last }, Answer::Snapshot(vote)) = exchange else {
+    let (Request::Snapshot { ballot, at, part, is_last }, Response::Snapshot(vote)) = exchange else {
         panic!("{exchange:?}")
     };
     assert_eq!((ballot, at, &part[..], is_last, vote), (BALLOT, 9, &b"x"[..], true, Some(BALLOT)));
@@ -152,7 +152,7 @@ async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
 
     let (here, there) = duplex(4096);
     let mut release = frames(Box::new(there));
-    let (accepted, ()) = tokio::join!(current.receive(Box::new(here)), async {
+    let (accepted, ()) = tokio::join!(current.accept(Box::new(here)), async {
         release.send(hello.clone()).await.unwrap();
         let welcome = release.next().await.unwrap().unwrap();
         drop(release.send(proof("dialler", &hello, &welcome)).await);
@@ -160,7 +160,7 @@ async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
 
     let (here, there) = duplex(4096);
     let mut release = frames(Box::new(there));
-    let (dialled, ()) = tokio::join!(current.greet(Box::new(here), None, primary(&current)), async {
+    let (dialled, ()) = tokio::join!(current.initiate(Box::new(here), None, primary(&current)), async {
         let hello = release.next().await.unwrap().unwrap();
         assert!(hello.starts_with(b"ticketing peer\0\x01\x04shop"));
         release.send(welcome.clone()).await.unwrap();
@@ -185,7 +185,9 @@ async fn the_release_is_accepted_until_the_feature_level_rises() {
 fn protocol_3_keeps_its_encoding() {
     let exchange = |name| decoded_in(3, captured_b4c5df6(name));
     let change = |name| match exchange(name) {
-        (Request::Append { mut records, .. }, Answer::Append(Appended::All)) => records.remove(0).content,
+        (Request::Append { mut records, .. }, Response::Append(AppendResult::All)) => {
+            records.remove(0).content
+        }
         other => panic!("{other:?}"),
     };
     assert_eq!(change("level"), Content::Change(Change::Level { level: 3 }));
@@ -200,12 +202,12 @@ fn protocol_3_keeps_its_encoding() {
     let snapshot = include_bytes!("../../../tests/fixtures/b4c5df6/with-snapshot/snapshot");
     assert!(matches!(
         exchange("snapshot"),
-        (Request::Snapshot { at: 0, part, is_last: true, .. }, Answer::Snapshot(Some(_))) if part == snapshot[..]
+        (Request::Snapshot { at: 0, part, is_last: true, .. }, Response::Snapshot(Some(_))) if part == snapshot[..]
     ));
-    assert!(matches!(exchange("report"), (Request::Report, Answer::Report(it)) if it.feature_level == 3));
-    assert!(matches!(exchange("survey"), (Request::Survey, Answer::Survey(it)) if it.members.len() == 3));
-    assert!(matches!(exchange("ages"), (Request::Ages, Answer::Ages(_))));
-    assert!(matches!(exchange("tunnel"), (Request::Tunnel, Answer::Tunnel)));
+    assert!(matches!(exchange("report"), (Request::Report, Response::Report(it)) if it.feature_level == 3));
+    assert!(matches!(exchange("survey"), (Request::Survey, Response::Survey(it)) if it.members.len() == 3));
+    assert!(matches!(exchange("ages"), (Request::Ages, Response::Ages(_))));
+    assert!(matches!(exchange("tunnel"), (Request::Tunnel, Response::Tunnel)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,11 +217,11 @@ async fn b4c5df6_is_accepted_at_feature_level_3() {
     // The captured greeting expects node 1 with this instance.
     let instance = 0xf120_2ed4_c8b0_6967_125c_73fe_f547_701d;
     let current =
-        Acquaintance::new("fixture".to_owned(), Identity { id: 1, instance }, vec![Secret::new(SECRET)]);
+        HandshakeContext::new("fixture".to_owned(), Identity { id: 1, instance }, vec![Secret::new(SECRET)]);
     current.require_level(3);
     let (here, there) = duplex(4096);
     let mut release = frames(Box::new(there));
-    let (accepted, ()) = tokio::join!(current.receive(Box::new(here)), async {
+    let (accepted, ()) = tokio::join!(current.accept(Box::new(here)), async {
         release.send(hello.clone().freeze()).await.unwrap();
         let welcome = release.next().await.unwrap().unwrap();
         release.send(proof("dialler", &hello, &welcome)).await.unwrap();

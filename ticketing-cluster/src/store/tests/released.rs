@@ -67,7 +67,7 @@ fn assert_rewrites_identically(name: &str) {
     let segment = &released[Path::new(FIRST_SEGMENT)];
     let (mut rest, mut encoded) = (&segment[..], Vec::new());
     while !rest.is_empty() {
-        raft_log::RaftLogRecord::<crate::log::tests::Form>::decode(&mut rest)
+        raft_log::RaftLogRecord::<crate::log::tests::LogTypes>::decode(&mut rest)
             .unwrap()
             .encode(&mut encoded)
             .unwrap();

@@ -13,35 +13,35 @@ use tokio::sync::mpsc;
 
 /// The network between all nodes.
 #[derive(Clone, Default)]
-pub(crate) struct Switchboard(Arc<Mutex<Wires>>);
+pub(crate) struct TestNetwork(Arc<Mutex<State>>);
 
 #[derive(Default)]
-struct Wires {
+struct State {
     listening: BTreeMap<String, mpsc::UnboundedSender<(Stream, String)>>,
     /// The cut links, as (from, to).
     cut: BTreeSet<(String, String)>,
 }
 
 /// One node's interface to the network.
-pub(crate) struct Port {
-    board: Switchboard,
+pub(crate) struct Interface {
+    network: TestNetwork,
     address: String,
 }
 
-struct Calls(mpsc::UnboundedReceiver<(Stream, String)>);
+struct Incoming(mpsc::UnboundedReceiver<(Stream, String)>);
 
 /// One end of a connection. After a write on a cut link, it discards that write and all later ones.
 struct End {
     stream: DuplexStream,
-    board: Switchboard,
-    way: (String, String),
+    network: TestNetwork,
+    link: (String, String),
     is_broken: bool,
 }
 
-impl Switchboard {
+impl TestNetwork {
     /// Returns the interface of the node at `address`.
-    pub(crate) fn port(&self, address: &str) -> Arc<Port> {
-        Arc::new(Port { board: self.clone(), address: address.to_owned() })
+    pub(crate) fn interface(&self, address: &str) -> Arc<Interface> {
+        Arc::new(Interface { network: self.clone(), address: address.to_owned() })
     }
 
     /// Discards all further traffic from one address to the other.
@@ -50,44 +50,44 @@ impl Switchboard {
     }
 
     /// Heals all links. Connections that have lost data stay broken.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn heal(&self) {
         self.0.lock().unwrap().cut.clear();
     }
 
-    fn is_cut(&self, way: &(String, String)) -> bool {
-        self.0.lock().unwrap().cut.contains(way)
+    fn is_cut(&self, link: &(String, String)) -> bool {
+        self.0.lock().unwrap().cut.contains(link)
     }
 
     fn end(&self, stream: DuplexStream, from: &str, to: &str) -> Stream {
-        let way = (from.to_owned(), to.to_owned());
-        Box::new(End { stream, board: self.clone(), way, is_broken: false })
+        let link = (from.to_owned(), to.to_owned());
+        Box::new(End { stream, network: self.clone(), link, is_broken: false })
     }
 }
 
-impl Network for Port {
+impl Network for Interface {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let (here, there) = duplex(1 << 20);
             let caller = self.address.clone();
-            let there = self.board.end(there, address, &caller);
-            let wires = self.board.0.lock().unwrap();
-            let listener = wires.listening.get(address).ok_or(ErrorKind::ConnectionRefused)?;
+            let there = self.network.end(there, address, &caller);
+            let state = self.network.0.lock().unwrap();
+            let listener = state.listening.get(address).ok_or(ErrorKind::ConnectionRefused)?;
             listener.send((there, caller)).map_err(|_| ErrorKind::ConnectionRefused)?;
-            drop(wires);
-            Ok(self.board.end(here, &self.address, address))
+            drop(state);
+            Ok(self.network.end(here, &self.address, address))
         })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let (listening, calls) = mpsc::unbounded_channel();
-            self.board.0.lock().unwrap().listening.insert(address.to_owned(), listening);
-            Ok(Box::new(Calls(calls)) as Box<dyn Listener>)
+            let (listening, incoming) = mpsc::unbounded_channel();
+            self.network.0.lock().unwrap().listening.insert(address.to_owned(), listening);
+            Ok(Box::new(Incoming(incoming)) as Box<dyn Listener>)
         })
     }
 }
 
-impl Listener for Calls {
+impl Listener for Incoming {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Stream, String)>> {
         Box::pin(async move { self.0.recv().await.ok_or_else(|| ErrorKind::NotConnected.into()) })
     }
@@ -105,7 +105,7 @@ impl AsyncRead for End {
 
 impl AsyncWrite for End {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.is_broken |= self.board.is_cut(&self.way);
+        self.is_broken |= self.network.is_cut(&self.link);
         if self.is_broken {
             return Poll::Ready(Ok(bytes.len()));
         }

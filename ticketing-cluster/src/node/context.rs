@@ -16,35 +16,37 @@ use super::proposals::Proposals;
 use super::timers::Timing;
 use super::{MemberStatus, Role, Status};
 use crate::config::{ClusterConfig, ClusterConfigError, Security};
-use crate::engine::Types;
 use crate::log::Log;
 use crate::order::{MembersError, Order, Report, Survey, Surveyed};
-use crate::peer::{Answer, CONNECT_ROUND_TRIPS, Desk, HandshakeError, Outside, Request, late};
-use crate::state::{Machine, View};
+use crate::peer::{
+    AdminHandler, CONNECT_ROUND_TRIPS, HandshakeError, PeerConnector, Request, Response, timeout_error,
+};
+use crate::raft_types::TypeConfig;
+use crate::state::{StateMachine, StateView};
 
 /// The timeout for a node's status report, in addition to the network round trips.
-const LOOK: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a survey by another node, in addition to the timeout of that node's own queries.
-const SURVEY: Duration = Duration::from_secs(3);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for an order that is forwarded to the leader.
-const ORDER: Duration = Duration::from_secs(12);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long an order waits for a leader to be elected.
-const ELECTION: Duration = Duration::from_secs(5);
+const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// The interval between attempts while there is no leader.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state shared by a node's background tasks and handles.
-pub(super) struct Steward {
-    pub(super) raft: Raft<Types, Machine>,
-    pub(super) state: View,
+pub(super) struct NodeContext {
+    pub(super) raft: Raft<TypeConfig, StateMachine>,
+    pub(super) state: StateView,
     /// Whether the node started without a log.
     pub(super) started_empty: bool,
-    pub(super) outside: Arc<Outside>,
+    pub(super) connector: Arc<PeerConnector>,
     /// The peer addresses of the other nodes in the cluster file.
     pub(super) peers: Vec<String>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) role: watch::Receiver<Role>,
-    pub(super) limit: Duration,
+    pub(super) proposal_timeout: Duration,
     pub(super) log: Log,
     pub(super) timing: Timing,
     pub(super) drifts: Drifts,
@@ -54,26 +56,26 @@ pub(super) struct Steward {
     pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,
     /// Sends leadership transfers to `drive`.
-    pub(super) handovers: mpsc::Sender<Handover>,
+    pub(super) transfer_requests: mpsc::Sender<TransferRequest>,
     /// Serializes orders and changes of the feature level.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) membership_lock: tokio::sync::Mutex<()>,
 }
 
 /// A request to transfer leadership.
-pub(crate) struct Handover {
+pub(crate) struct TransferRequest {
     pub(crate) to: MemberStatus,
     pub(crate) done: oneshot::Sender<Result<(), MembersError>>,
 }
 
 /// The receiver of transfer requests.
-pub(crate) struct Handovers(pub(super) mpsc::Receiver<Handover>);
+pub(crate) struct TransferRequests(pub(super) mpsc::Receiver<TransferRequest>);
 
-impl Handovers {
+impl TransferRequests {
     /// Waits for the next request, skipping those whose sender has stopped waiting.
-    pub(crate) async fn next(&mut self) -> Handover {
-        while let Some(handover) = self.0.recv().await {
-            if !handover.done.is_closed() {
-                return handover;
+    pub(crate) async fn next(&mut self) -> TransferRequest {
+        while let Some(request) = self.0.recv().await {
+            if !request.done.is_closed() {
+                return request;
             }
         }
         std::future::pending().await
@@ -84,19 +86,19 @@ impl Handovers {
 /// and may outlive the node.
 #[derive(Clone)]
 pub struct NodeHandle {
-    pub(super) steward: Weak<Steward>,
+    pub(super) context: Weak<NodeContext>,
     role: watch::Receiver<Role>,
 }
 
 impl NodeHandle {
-    pub(super) fn new(steward: &Arc<Steward>) -> Self {
-        Self { steward: Arc::downgrade(steward), role: steward.role.clone() }
+    pub(super) fn new(context: &Arc<NodeContext>) -> Self {
+        Self { context: Arc::downgrade(context), role: context.role.clone() }
     }
 
     /// Returns this node's view of the cluster, or `None` if the node has stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.steward.upgrade().map(|steward| steward.status())
+        self.context.upgrade().map(|context| context.status())
     }
 
     /// Collects the status of all members through the leader, or directly if the leader is unreachable.
@@ -105,7 +107,7 @@ impl NodeHandle {
     /// # Errors
     /// Returns the reason if this node has stopped.
     pub async fn survey(&self) -> Result<Survey, String> {
-        self.unless_stopped(async |steward| steward.ask_leader_for_survey().await).await
+        self.unless_stopped(async |context| context.survey_via_leader().await).await
     }
 
     /// Executes an order on the leader (`CL-16`).
@@ -116,7 +118,7 @@ impl NodeHandle {
     /// # Errors
     /// Fails if the order is rejected or its outcome is unknown.
     pub async fn order(&self, order: Order) -> Result<(), MembersError> {
-        self.unless_stopped(async |steward| steward.pass_on(order).await).await.unwrap_or_else(|why| {
+        self.unless_stopped(async |context| context.submit(order).await).await.unwrap_or_else(|why| {
             Err(MembersError::Unknown(format!("the node handling the request has stopped: {why}")))
         })
     }
@@ -130,23 +132,26 @@ impl NodeHandle {
     /// Fails without changing anything if a secret is invalid, or if the node or `cluster` uses TLS.
     pub fn reload_secrets(&self, cluster: &ClusterConfig) -> Result<(), ClusterConfigError> {
         cluster.check_secrets()?;
-        let Some(steward) = self.steward.upgrade() else { return Ok(()) };
-        if steward.outside.tls.is_some() || matches!(cluster.security, Security::Tls(_)) {
+        let Some(context) = self.context.upgrade() else { return Ok(()) };
+        if context.connector.tls.is_some() || matches!(cluster.security, Security::Tls(_)) {
             return Err(ClusterConfigError::Invalid(
                 "[tls] cannot be changed by a reload; restart the node".to_owned(),
             ));
         }
-        steward.outside.acquaintance.secrets.replace(cluster.secrets());
+        context.connector.handshake.secrets.replace(cluster.secrets());
         Ok(())
     }
 
     /// Runs `work`, and cancels it if the node stops.
-    pub(super) async fn unless_stopped<T>(&self, work: impl AsyncFnOnce(&Steward) -> T) -> Result<T, String> {
-        if let Some(steward) = self.steward.upgrade() {
+    pub(super) async fn unless_stopped<T>(
+        &self,
+        work: impl AsyncFnOnce(&NodeContext) -> T,
+    ) -> Result<T, String> {
+        if let Some(context) = self.context.upgrade() {
             tokio::select! {
                 biased;
-                () = steward.stopped.cancelled() => {}
-                done = work(&steward) => return Ok(done),
+                () = context.stopped.cancelled() => {}
+                done = work(&context) => return Ok(done),
             }
         }
         Err(match &*self.role.borrow() {
@@ -162,7 +167,7 @@ impl std::fmt::Debug for NodeHandle {
     }
 }
 
-impl Desk for Steward {
+impl AdminHandler for NodeContext {
     fn report(&self) -> Report {
         let Status {
             is_ready,
@@ -196,14 +201,14 @@ impl Desk for Steward {
                 let MemberStatus { id, member, is_voter, lag, silent_for } = member;
                 let report = match id == status.id {
                     true => Ok(self.report()),
-                    false => self.ask_how_it_is(id, &member.peer_address).await,
+                    false => self.query_report(id, &member.peer_address).await,
                 };
                 let silent_millis =
                     silent_for.map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX));
                 Surveyed { id, member, is_voter, lag, silent_millis, report }
             });
             Survey {
-                cluster: self.outside.acquaintance.cluster.clone(),
+                cluster: self.connector.handshake.cluster.clone(),
                 by: status.id,
                 is_led: matches!(status.role, Role::Leading { .. }),
                 term: status.term,
@@ -213,44 +218,46 @@ impl Desk for Steward {
         .boxed()
     }
 
-    fn carry_out(&self, order: Order) -> BoxFuture<'_, Result<(), MembersError>> {
+    fn execute(&self, order: Order) -> BoxFuture<'_, Result<(), MembersError>> {
         async {
-            let _turn = self.turn.lock().await;
-            let me = self.outside.acquaintance.me.id;
+            let _guard = self.membership_lock.lock().await;
+            let me = self.connector.handshake.me.id;
             match order {
                 Order::Add { id, peer } => self.add(id, &peer).await,
                 Order::Promote { id } => self.promote(id).await,
                 // A leader does not remove itself. The order is retried on the next leader.
-                Order::Remove { id: old } | Order::Replace { old, .. } if old == me && self.has_others() => {
-                    self.hand_over(None).await?;
+                Order::Remove { id: old } | Order::Replace { old, .. }
+                    if old == me && self.has_other_voters() =>
+                {
+                    self.request_transfer(None).await?;
                     Err(MembersError::NotLeading { leader: None })
                 }
                 Order::Remove { id } => self.remove(id).await,
                 Order::Replace { old, new } => self.replace(old, new).await,
                 Order::Transfer { to } if to == Some(me) => self.check_leading(),
-                Order::Transfer { to } => self.hand_over(to).await,
+                Order::Transfer { to } => self.request_transfer(to).await,
             }
         }
         .boxed()
     }
 }
 
-impl Steward {
+impl NodeContext {
     /// Returns the time allowed for connecting to a peer and receiving its report.
     pub(super) fn query_timeout(&self) -> Duration {
-        LOOK + (CONNECT_ROUND_TRIPS + 1) * self.outside.longest_round_trip()
+        REPORT_TIMEOUT + (CONNECT_ROUND_TRIPS + 1) * self.connector.longest_round_trip()
     }
 
     /// Returns the time allowed for a leadership transfer, during which votes are synced four times in a row.
     pub(super) fn transfer_timeout(&self) -> Duration {
-        self.limit.saturating_add(4 * self.log.sync_latency().min(self.timing.lease()))
+        self.proposal_timeout.saturating_add(4 * self.log.sync_latency().min(self.timing.lease()))
     }
 
     /// Returns the leader's id and peer address, unless the leader is unknown or is this node.
     async fn leader(&self) -> Option<(u64, String)> {
         let Status { id, leader, members, role, .. } = self.status();
         if members.is_empty() {
-            return self.leader_of_others().await;
+            return self.discover_leader().await;
         }
         let leader = leader.filter(|&leader| leader != id && matches!(role, Role::Following { .. }))?;
         let leader = members.into_iter().find(|member| member.id == leader)?;
@@ -258,10 +265,10 @@ impl Steward {
     }
 
     /// Asks the nodes in the cluster file for the leader. This serves a node that is not a member yet.
-    async fn leader_of_others(&self) -> Option<(u64, String)> {
+    async fn discover_leader(&self) -> Option<(u64, String)> {
         for address in &self.peers {
-            if let Ok((_, Answer::Survey(survey))) =
-                self.outside.ask(address, Request::Survey, SURVEY + self.query_timeout()).await
+            if let Ok((_, Response::Survey(survey))) =
+                self.connector.call(address, Request::Survey, SURVEY_TIMEOUT + self.query_timeout()).await
                 && let Some(leader) =
                     survey.members.iter().find_map(|member| member.report.as_ref().ok()?.leader)
                 && let Some(leader) = survey.members.into_iter().find(|member| member.id == leader)
@@ -272,36 +279,36 @@ impl Steward {
         None
     }
 
-    async fn ask_leader_for_survey(&self) -> Survey {
+    async fn survey_via_leader(&self) -> Survey {
         if let Some((_, address)) = self.leader().await
-            && let Ok((_, Answer::Survey(survey))) =
-                self.outside.ask(&address, Request::Survey, SURVEY + self.query_timeout()).await
+            && let Ok((_, Response::Survey(survey))) =
+                self.connector.call(&address, Request::Survey, SURVEY_TIMEOUT + self.query_timeout()).await
         {
             return survey;
         }
         self.survey().await
     }
 
-    pub(super) async fn ask_how_it_is(&self, id: u64, address: &str) -> Result<Report, String> {
+    pub(super) async fn query_report(&self, id: u64, address: &str) -> Result<Report, String> {
         let within = self.query_timeout();
-        match timeout(within, self.outside.ask(address, Request::Report, within)).await {
-            Ok(Ok((found, Answer::Report(report)))) if found.id == id => Ok(report),
+        match timeout(within, self.connector.call(address, Request::Report, within)).await {
+            Ok(Ok((found, Response::Report(report)))) if found.id == id => Ok(report),
             Ok(Ok((found, _))) => Err(format!("found node {} at {address} instead", found.id)),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(late(address, within).to_string()),
+            Err(_) => Err(timeout_error(address, within).to_string()),
         }
     }
 
     /// Executes an order locally or forwards it to the leader. Retries during an election.
-    async fn pass_on(&self, order: Order) -> Result<(), MembersError> {
-        let until = Instant::now() + ELECTION;
+    async fn submit(&self, order: Order) -> Result<(), MembersError> {
+        let until = Instant::now() + LEADER_WAIT;
         loop {
-            let mut out_of_reach = None;
+            let mut unreachable = None;
             let outcome = match self.leader().await {
-                None => self.carry_out(order.clone()).await,
+                None => self.execute(order.clone()).await,
                 Some((id, address)) => {
-                    match self.outside.ask(&address, Request::Order(order.clone()), ORDER).await {
-                        Ok((_, Answer::Order(outcome))) => outcome,
+                    match self.connector.call(&address, Request::Order(order.clone()), ORDER_TIMEOUT).await {
+                        Ok((_, Response::Order(outcome))) => outcome,
                         Ok(_) => Err(MembersError::Unknown(format!(
                             "the leader (node {id}) sent an unexpected response"
                         ))),
@@ -310,7 +317,7 @@ impl Steward {
                         ))),
                         // Retry, because another leader may be elected soon.
                         Err(error) => {
-                            out_of_reach = Some(format!(
+                            unreachable = Some(format!(
                                 "the leader (node {id}) is unreachable from this node: {error}"
                             ));
                             Err(MembersError::NotLeading { leader: None })
@@ -319,9 +326,9 @@ impl Steward {
                 }
             };
             match outcome {
-                Err(MembersError::NotLeading { .. }) if Instant::now() < until => sleep(PAUSE).await,
+                Err(MembersError::NotLeading { .. }) if Instant::now() < until => sleep(RETRY_INTERVAL).await,
                 Err(MembersError::NotLeading { .. }) => {
-                    return Err(MembersError::Refused(out_of_reach.unwrap_or_else(|| {
+                    return Err(MembersError::Refused(unreachable.unwrap_or_else(|| {
                         "this node knows no leader; try another node, or check that a majority of the \
                          voters is running"
                             .to_owned()
@@ -332,12 +339,12 @@ impl Steward {
         }
     }
 
-    fn has_others(&self) -> bool {
+    fn has_other_voters(&self) -> bool {
         self.status().members.iter().filter(|member| member.is_voter).count() > 1
     }
 
     /// Asks `drive` to drain the proposals in flight and then transfer leadership.
-    async fn hand_over(&self, to: Option<u64>) -> Result<(), MembersError> {
+    async fn request_transfer(&self, to: Option<u64>) -> Result<(), MembersError> {
         self.check_leading()?;
         let status = self.status();
         let to = match to {
@@ -350,17 +357,17 @@ impl Steward {
             )
         };
         let to = to.ok_or_else(refused)?;
-        self.check_able(to.id).await?;
+        self.check_healthy(to.id).await?;
         let (done, outcome) = oneshot::channel();
-        let nobody = || {
+        let incomplete = || {
             MembersError::Unknown(
                 "the leader did not complete the transfer; check `ticketing cluster status`".to_owned(),
             )
         };
-        self.handovers.try_send(Handover { to, done }).map_err(|_| nobody())?;
-        timeout(self.limit.saturating_add(self.transfer_timeout()), outcome)
+        self.transfer_requests.try_send(TransferRequest { to, done }).map_err(|_| incomplete())?;
+        timeout(self.proposal_timeout.saturating_add(self.transfer_timeout()), outcome)
             .await
-            .map_err(|_| nobody())?
-            .map_err(|_| nobody())?
+            .map_err(|_| incomplete())?
+            .map_err(|_| incomplete())?
     }
 }

@@ -8,17 +8,17 @@ use openraft::Raft;
 use tokio::time::sleep;
 
 use crate::config::NodeAddresses;
-use crate::engine::Types;
-use crate::peer::{Answer, Candidate, HandshakeError, Outside, Request};
+use crate::peer::{Candidate, HandshakeError, PeerConnector, Request, Response};
+use crate::raft_types::TypeConfig;
 use crate::record::Member;
-use crate::state::Machine;
+use crate::state::StateMachine;
 
 /// The interval between attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// After this many attempts that find an existing cluster, the node logs that it needs to be added.
-const PATIENCE: u32 = 8;
+const JOIN_HINT_AFTER: u32 = 8;
 /// The timeout for a peer's response.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until this node belongs to a cluster. Returns an error message if the node turns out to have lost its
 /// state.
@@ -27,33 +27,33 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// list the same nodes. A cluster is therefore bootstrapped only once: a member that later starts without
 /// state is recognized by its peers. An outdated cluster file may omit those peers, so each node first waits
 /// briefly for an existing cluster to contact it.
-pub(super) async fn found(
-    raft: Raft<Types, Machine>,
-    outside: Arc<Outside>,
+pub(super) async fn run(
+    raft: Raft<TypeConfig, StateMachine>,
+    connector: Arc<PeerConnector>,
     candidate: Arc<Candidate>,
 ) -> Option<String> {
-    let me = outside.acquaintance.me.id;
-    let is_founder = candidate.founders.first().is_some_and(|&(first, ..)| first == me);
-    let mut told = String::new();
+    let me = connector.handshake.me.id;
+    let is_first_node = candidate.initial_members.first().is_some_and(|&(first, ..)| first == me);
+    let mut logged = String::new();
     // During a bootstrap, other nodes may become members just before this one does.
-    let mut uninvited = 0;
+    let mut attempts = 0;
     while let Ok(false) = raft.is_initialized().await {
-        let missing = match gather(&outside, &candidate, is_founder).await {
+        let blocker = match collect_members(&connector, &candidate, is_first_node).await {
             Ok(members) => match raft.initialize(members).await {
                 Ok(()) => {
-                    tracing::info!(cluster = %outside.acquaintance.cluster, "bootstrapped the cluster");
+                    tracing::info!(cluster = %connector.handshake.cluster, "bootstrapped the cluster");
                     return None;
                 }
                 Err(error) => error.to_string(),
             },
-            Err(Missing::Another(why)) => why,
-            Err(Missing::State) => return Some(without_state(&outside)),
-            Err(Missing::Invitation) if uninvited < PATIENCE => {
-                uninvited += 1;
-                sleep(PAUSE).await;
+            Err(Blocker::NotReady(why)) => why,
+            Err(Blocker::LostState) => return Some(lost_state_message(&connector)),
+            Err(Blocker::ClusterExists) if attempts < JOIN_HINT_AFTER => {
+                attempts += 1;
+                sleep(RETRY_INTERVAL).await;
                 continue;
             }
-            Err(Missing::Invitation) => {
+            Err(Blocker::ClusterExists) => {
                 let peer = &candidate.member.peer_address;
                 format!(
                     "the cluster already exists; to add this node: ticketing cluster add {me} {peer}; to \
@@ -61,28 +61,28 @@ pub(super) async fn found(
                 )
             }
         };
-        if missing != told {
-            tracing::info!(waiting_for = %missing, "this node has not joined a cluster yet");
-            told = missing;
+        if blocker != logged {
+            tracing::info!(waiting_for = %blocker, "this node has not joined a cluster yet");
+            logged = blocker;
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
     None
 }
 
 /// The reason why a node cannot bootstrap a cluster.
-enum Missing {
+enum Blocker {
     /// A node is unreachable or not ready.
-    Another(String),
+    NotReady(String),
     /// This node has lost the state with which it joined.
-    State,
+    LostState,
     /// The cluster already exists and must add this node.
-    Invitation,
+    ClusterExists,
 }
 
 /// Returns the recovery instructions for a node that has lost its state.
-pub(super) fn without_state(outside: &Outside) -> String {
-    let (me, cluster) = (outside.acquaintance.me.id, &outside.acquaintance.cluster);
+pub(super) fn lost_state_message(connector: &PeerConnector) -> String {
+    let (me, cluster) = (connector.handshake.me.id, &connector.handshake.cluster);
     format!(
         "node {me} of cluster {cluster:?} does not have the state with which it joined; check the state \
          directory. If the state is lost, give the node a new id in the cluster file, start it with that \
@@ -91,48 +91,48 @@ pub(super) fn without_state(outside: &Outside) -> String {
 }
 
 /// Returns the initial members, if all are ready and this node is the one that bootstraps.
-async fn gather(
-    outside: &Outside,
+async fn collect_members(
+    connector: &PeerConnector,
     candidate: &Candidate,
-    is_founder: bool,
-) -> Result<BTreeMap<u64, Member>, Missing> {
-    let Candidate { member, founders, .. } = candidate;
-    let me = outside.acquaintance.me.id;
+    is_first_node: bool,
+) -> Result<BTreeMap<u64, Member>, Blocker> {
+    let Candidate { member, initial_members, .. } = candidate;
+    let me = connector.handshake.me.id;
     let mut members = BTreeMap::new();
-    let mut missing = candidate.check_founding().map_err(|why| format!("this node: {why}"));
-    for (id, peer, _) in founders {
+    let mut blocker = candidate.check_bootstrap().map_err(|why| format!("this node: {why}"));
+    for (id, peer, _) in initial_members {
         if *id == me {
             members.insert(me, member.clone());
             continue;
         }
-        let ask = Request::Found { nodes: founders.clone() };
-        let fault = match outside.ask(peer, ask, ANSWER).await {
-            Ok((found, Answer::Willing(member))) if found.id == *id => {
+        let call = Request::Bootstrap { nodes: initial_members.clone() };
+        let reason = match connector.call(peer, call, RESPONSE_TIMEOUT).await {
+            Ok((found, Response::Ready(member))) if found.id == *id => {
                 members.insert(*id, member);
                 continue;
             }
-            Ok((found, Answer::Willing(_))) => format!("found node {} at that address instead", found.id),
-            Ok((_, Answer::Member)) => return Err(Missing::Invitation),
-            Ok((_, Answer::Refused(why))) => why,
+            Ok((found, Response::Ready(_))) => format!("found node {} at that address instead", found.id),
+            Ok((_, Response::Member)) => return Err(Blocker::ClusterExists),
+            Ok((_, Response::Refused(why))) => why,
             Ok(_) => "unexpected response".to_owned(),
-            Err(HandshakeError::WithoutState(_)) => return Err(Missing::State),
+            Err(HandshakeError::WithoutState(_)) => return Err(Blocker::LostState),
             Err(error) => error.to_string(),
         };
-        missing = missing.and(Err(format!("node {id} at {peer}: {fault}")));
+        blocker = blocker.and(Err(format!("node {id} at {peer}: {reason}")));
     }
-    missing.map_err(Missing::Another)?;
-    match founders.first() {
-        Some((first, ..)) if !is_founder => {
-            Err(Missing::Another(format!("node {first} to bootstrap the cluster")))
+    blocker.map_err(Blocker::NotReady)?;
+    match initial_members.first() {
+        Some((first, ..)) if !is_first_node => {
+            Err(Blocker::NotReady(format!("node {first} to bootstrap the cluster")))
         }
         _ => Ok(members),
     }
 }
 
 /// Returns each node's id, peer address and client address, sorted so that peers can compare their lists.
-pub(super) fn founders(nodes: &[NodeAddresses]) -> Vec<(u64, String, String)> {
-    let mut founders: Vec<_> =
+pub(super) fn initial_members(nodes: &[NodeAddresses]) -> Vec<(u64, String, String)> {
+    let mut initial_members: Vec<_> =
         nodes.iter().map(|node| (node.id, node.peer.clone(), node.client.clone())).collect();
-    founders.sort_unstable();
-    founders
+    initial_members.sort_unstable();
+    initial_members
 }

@@ -13,11 +13,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{sleep, timeout};
 
-use super::link::{CONNECT_ROUND_TRIPS, Outside};
-use super::message::{Answer, Request};
-use crate::engine::Types;
+use super::link::{CONNECT_ROUND_TRIPS, PeerConnector};
+use super::message::{Request, Response};
+use crate::raft_types::TypeConfig;
 use crate::record::Place;
-use crate::state::Machine;
+use crate::state::StateMachine;
 
 /// How long the first follower waits after losing the leader's connections. Each further follower waits this
 /// much longer, because simultaneous candidates would split the vote.
@@ -29,15 +29,15 @@ const ROUNDS: u32 = 4;
 
 /// The number of incoming connections from each peer. A running leader is connected to every member.
 #[derive(Debug, Default)]
-pub(super) struct Callers(Mutex<BTreeMap<u64, usize>>);
+pub(super) struct IncomingPeers(Mutex<BTreeMap<u64, usize>>);
 
-impl Callers {
-    pub(super) fn come(&self, id: u64) {
-        *self.0.lock().expect("nothing panics that has it").entry(id).or_default() += 1;
+impl IncomingPeers {
+    pub(super) fn add(&self, id: u64) {
+        *self.0.lock().expect("not poisoned").entry(id).or_default() += 1;
     }
 
-    pub(super) fn go(&self, id: u64) {
-        let mut callers = self.0.lock().expect("nothing panics that has it");
+    pub(super) fn remove(&self, id: u64) {
+        let mut callers = self.0.lock().expect("not poisoned");
         if let Some(count) = callers.get_mut(&id) {
             *count -= 1;
             if *count == 0 {
@@ -46,13 +46,13 @@ impl Callers {
         }
     }
 
-    pub(super) fn has(&self, id: u64) -> bool {
-        self.0.lock().expect("nothing panics that has it").contains_key(&id)
+    pub(super) fn contains(&self, id: u64) -> bool {
+        self.0.lock().expect("not poisoned").contains_key(&id)
     }
 }
 
 /// Returns the last entry in this node's log.
-pub(super) fn last_entry(raft: &Raft<Types, Machine>) -> Option<Place> {
+pub(super) fn last_entry(raft: &Raft<TypeConfig, StateMachine>) -> Option<Place> {
     raft.data_metrics().borrow_watched().last_log.map(Into::into)
 }
 
@@ -61,41 +61,42 @@ pub(super) fn last_entry(raft: &Raft<Types, Machine>) -> Option<Place> {
 ///
 /// Followers take turns, and one campaigns only if a quorum would vote for it: a failed campaign would waste
 /// the term and delay a better candidate. A leader that only a minority has lost stays in place.
-pub(super) async fn succeed(
-    raft: &Raft<Types, Machine>,
-    outside: &Arc<Outside>,
-    callers: &Callers,
+pub(super) async fn handle_disconnect(
+    raft: &Raft<TypeConfig, StateMachine>,
+    connector: &Arc<PeerConnector>,
+    callers: &IncomingPeers,
     leader: u64,
 ) {
     let seen = raft.server_metrics().borrow_watched().clone();
-    let is_missed = || {
+    let is_leader_lost = || {
         let leads = raft.server_metrics().borrow_watched().current_leader;
-        leads == Some(leader) && !callers.has(leader)
+        leads == Some(leader) && !callers.contains(leader)
     };
     let members = seen.membership_config.membership();
     let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
-    let Some(turn) = voters.iter().position(|&id| id == seen.id).filter(|_| is_missed()) else { return };
-    let turn = turn + if outside.resignation.is_recent() { voters.len() } else { 0 };
+    let Some(turn) = voters.iter().position(|&id| id == seen.id).filter(|_| is_leader_lost()) else { return };
+    let turn = turn + if connector.resignation.is_recent() { voters.len() } else { 0 };
     // A leader that is still running needs time to reconnect.
-    let round_trip = outside.longest_round_trip();
+    let round_trip = connector.longest_round_trip();
     let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + u32::try_from(turn).unwrap_or(u32::MAX - 1));
     let mut pause = turn;
-    for patience in 1..=ROUNDS {
+    for round in 1..=ROUNDS {
         sleep(pause).await;
         pause = 10 * turn;
-        if !is_missed() {
+        if !is_leader_lost() {
             return;
         }
         let others = voters.iter().filter(|&&id| id != seen.id).filter_map(|id| members.get_node(id));
         let last = last_entry(raft);
-        let within = patience * TURN + (CONNECT_ROUND_TRIPS + 2) * round_trip;
-        let asked = others.map(|other| {
-            timeout(within, outside.ask(&other.peer_address, Request::Miss { leader, last }, within))
+        let within = round * TURN + (CONNECT_ROUND_TRIPS + 2) * round_trip;
+        let queries = others.map(|other| {
+            timeout(within, connector.call(&other.peer_address, Request::LeaderLost { leader, last }, within))
         });
-        let asked: FuturesUnordered<_> = asked.collect();
-        let missing = asked.filter(|answer| ready(matches!(answer, Ok(Ok((_, Answer::Missed(true)))))));
-        let most = members.voter_ids().count() / 2;
-        if missing.take(most).count().await == most && is_missed() {
+        let queries: FuturesUnordered<_> = queries.collect();
+        let confirmations =
+            queries.filter(|response| ready(matches!(response, Ok(Ok((_, Response::LeaderLost(true)))))));
+        let needed = members.voter_ids().count() / 2;
+        if confirmations.take(needed).count().await == needed && is_leader_lost() {
             tracing::info!(leader, "the leader disconnected from a quorum; starting an election");
             // Treat this as a leadership transfer, so that voters do not wait for the leader lease to expire.
             let request = TransferLeaderRequest::new(seen.vote, seen.id, None);
