@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Role;
 use super::context::NodeContext;
 use super::drift::Drift;
+use super::role::Role;
 use crate::peer::{Link, Request, Response};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);

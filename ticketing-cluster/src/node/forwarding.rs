@@ -8,7 +8,8 @@ use tokio::io::{AsyncReadExt as _, copy_bidirectional_with_sizes};
 use tokio::time::timeout;
 
 use super::context::NodeContext;
-use super::{NodeHandle, Role};
+use super::handle::NodeHandle;
+use super::role::Role;
 use crate::network::Stream;
 use crate::peer::{CHUNK, Purpose};
 
@@ -22,7 +23,7 @@ impl NodeHandle {
     /// `connect` must not block. It typically opens an in-process connection to the lock server. A node
     /// accepts up to 512 tunnels from its peers, and closes them when it stops.
     pub fn accept_tunnels(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
-        if let Some(context) = self.context.upgrade() {
+        if let Some(context) = self.context() {
             context.connector.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
         }
     }
@@ -32,7 +33,7 @@ impl NodeHandle {
     /// `connect` must not block. The node does not limit these connections, so the target must close excess
     /// ones.
     pub fn accept_forwarded(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
-        if let Some(context) = self.context.upgrade() {
+        if let Some(context) = self.context() {
             context.connector.tunnels.set_target(Purpose::Client, Arc::new(connect));
         }
     }
@@ -45,7 +46,7 @@ impl NodeHandle {
     pub async fn forward_client(&self, mut client: Stream) {
         let opened = tokio::select! {
             biased;
-            opened = self.unless_stopped(async |context| context.open_client_tunnel().await) => opened,
+            opened = self.unless_stopped(async |admin| admin.context.open_client_tunnel().await) => opened,
             // A client sends nothing before the leader's challenge, so this one has left or is faulty.
             _ = client.read_u8() => return,
         };
@@ -63,7 +64,7 @@ impl NodeHandle {
     /// Fails if this node has stopped, or the leader is unreachable or rejects the tunnel. The error kind is
     /// [`Unsupported`](io::ErrorKind::Unsupported) if the leader runs a release without tunnels.
     pub async fn connect_to_leader(&self) -> io::Result<Stream> {
-        self.unless_stopped(async |context| context.connect_to_leader(Purpose::Gateway).await)
+        self.unless_stopped(async |admin| admin.context.connect_to_leader(Purpose::Gateway).await)
             .await
             .map_err(io::Error::other)?
     }

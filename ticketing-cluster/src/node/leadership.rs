@@ -13,39 +13,11 @@ use tokio_util::sync::DropGuard;
 
 use super::context::NodeContext;
 use super::proposals::{Leadership, Proposals};
+use super::role::Role;
 use crate::peer::{HandshakeContext, LeaderContact};
 use crate::raft_types::TypeConfig;
 use crate::record::{Change, Member};
 use crate::state::StateMachine;
-
-/// A node's role in the cluster.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum Role {
-    /// This node is the leader. All committed entries are applied, and proposals from earlier epochs can no
-    /// longer take effect, so only its own proposals change the holds.
-    Leading {
-        /// The current leader epoch.
-        leadership: Leadership,
-    },
-    /// Another node is the leader.
-    Following {
-        /// The leader's client address.
-        leader: String,
-    },
-    /// No leader is in contact with this node, or this node was the leader and has lost its quorum.
-    NoLeader,
-    /// The node was shut down or hit a fatal error. It does not recover by itself.
-    Stopped {
-        /// The reason.
-        why: String,
-    },
-    /// The node stopped because it has lost the state with which it joined. Restarting does not help.
-    WithoutState {
-        /// The explanation and the recovery steps.
-        why: String,
-    },
-}
 
 /// An idle leader appends an empty entry at this interval. Readiness depends on these commits (`CL-13`).
 pub(super) const IDLE_ENTRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -11,7 +11,8 @@ use ticketing_host::input::check_address;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::context::NodeContext;
-use super::{MemberStatus, Role};
+use super::role::Role;
+use super::status::MemberStatus;
 use crate::order::MembersError;
 use crate::peer::{Request, Response};
 use crate::raft_types::TypeConfig;

@@ -1,5 +1,6 @@
 //! A cluster node: startup, background tasks and shutdown.
 
+mod admin;
 mod bootstrap;
 mod clock;
 #[cfg(test)]
@@ -7,17 +8,20 @@ mod conditions;
 mod context;
 mod drift;
 mod forwarding;
+mod handle;
 mod leadership;
 mod members;
 mod monitor;
 mod proposals;
 mod reachability;
 mod retention;
+mod role;
 mod stall;
 mod status;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod transfer;
 mod upgrade;
 
 use std::io;
@@ -32,16 +36,17 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::admin::NodeAdmin;
 use self::context::NodeContext;
-pub use self::context::NodeHandle;
-pub(crate) use self::context::{TransferRequest, TransferRequests};
-pub use self::leadership::Role;
+pub use self::handle::NodeHandle;
 use self::leadership::RoleTracker;
 pub use self::members::MAX_LAG;
 use self::proposals::Proposals;
 pub use self::proposals::{Leadership, MAX_ENTRY, Proposal};
+pub use self::role::Role;
 pub use self::status::{MemberStatus, Status};
 use self::timers::Timing;
+pub(crate) use self::transfer::{TransferRequest, TransferRequests};
 use crate::config::{ClusterConfigError, NodeConfig, Security};
 use crate::environment::Environment;
 use crate::log::Closed;
@@ -59,6 +64,7 @@ use crate::store;
 /// A running cluster node. It stops when [`stop`](Self::stop) is called or it is dropped.
 pub struct Node {
     context: Arc<NodeContext>,
+    admin: Arc<NodeAdmin>,
     /// Locked by the running `drive` call.
     transfer_requests: tokio::sync::Mutex<TransferRequests>,
     closed: Closed,
@@ -167,7 +173,6 @@ impl Node {
             raft: raft.clone(),
             state: state.clone(),
             connector: Arc::clone(&connector),
-            peers,
             started_empty: members.nodes().next().is_none(),
             proposals: Arc::clone(&proposals),
             role: role_receiver,
@@ -176,11 +181,12 @@ impl Node {
             timing,
             stopped: CancellationToken::new(),
             leaders_seen: Arc::clone(&leaders_seen),
-            transfer_requests: transfer_sender,
             drifts: Default::default(),
             connect_failure: Default::default(),
             membership_lock: tokio::sync::Mutex::new(()),
         });
+        let admin =
+            Arc::new(NodeAdmin { context: Arc::clone(&context), peers, transfer_requests: transfer_sender });
         let candidate = Arc::new(Candidate {
             member: Member {
                 instance,
@@ -202,7 +208,7 @@ impl Node {
             log: log.clone(),
             confirmed: Confirmed::default(),
             has_conflict: false.into(),
-            admin: Arc::clone(&context) as Arc<dyn AdminHandler>,
+            admin: Arc::clone(&admin) as Arc<dyn AdminHandler>,
             state_lost: Arc::clone(&state_lost),
             state: state.clone(),
             rejection_log: Limiter::default(),
@@ -251,6 +257,7 @@ impl Node {
         tasks.spawn(tracker.run(Arc::clone(&context)));
         Ok(Self {
             context,
+            admin,
             transfer_requests: tokio::sync::Mutex::new(TransferRequests(transfer_requests)),
             closed,
             tasks,
@@ -267,7 +274,7 @@ impl Node {
     /// Returns a handle for status queries and membership changes.
     #[must_use]
     pub fn handle(&self) -> NodeHandle {
-        NodeHandle::new(&self.context)
+        NodeHandle::new(&self.admin)
     }
 
     /// Returns this node's view of the cluster.
@@ -329,12 +336,12 @@ impl Node {
     /// Stops the node and waits for its log to close, after which it can be restarted. Pending proposals may
     /// still commit.
     pub async fn stop(self) {
-        let Self { context, closed, mut tasks, .. } = self;
+        let Self { context, admin, closed, mut tasks, .. } = self;
         if let Err(error) = context.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         tasks.shutdown().await;
-        drop(context);
+        drop((context, admin));
         closed.wait().await;
     }
 }

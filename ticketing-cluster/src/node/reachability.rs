@@ -8,8 +8,8 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::sleep;
 
-use super::Role;
 use super::context::NodeContext;
+use super::role::Role;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

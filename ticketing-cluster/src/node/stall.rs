@@ -12,9 +12,9 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
-use super::Role;
 use super::context::NodeContext;
 use super::leadership::IDLE_ENTRY_INTERVAL;
+use super::role::Role;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -8,8 +8,8 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use ticketing_proto::histogram::Histogram;
 
-use super::Role;
 use super::context::NodeContext;
+use super::role::Role;
 use crate::record::{MAX_LEVEL, Member};
 
 /// A node is not ready if it has applied no entry of the current term for this long.

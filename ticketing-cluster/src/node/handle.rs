@@ -1,0 +1,102 @@
+//! The public handle to a running node.
+
+use std::sync::{Arc, Weak};
+
+use tokio::sync::watch;
+
+use super::admin::NodeAdmin;
+use super::context::NodeContext;
+use super::role::Role;
+use super::status::Status;
+use crate::config::{ClusterConfig, ClusterConfigError, Security};
+use crate::order::{MembersError, Order, Survey};
+
+/// A cloneable handle for status queries and membership changes. It works from any thread or tokio runtime,
+/// and may outlive the node.
+#[derive(Clone)]
+pub struct NodeHandle {
+    admin: Weak<NodeAdmin>,
+    role: watch::Receiver<Role>,
+}
+
+impl NodeHandle {
+    pub(super) fn new(admin: &Arc<NodeAdmin>) -> Self {
+        Self { admin: Arc::downgrade(admin), role: admin.context.role.clone() }
+    }
+
+    /// Returns the node's shared state, unless the node has been dropped.
+    pub(super) fn context(&self) -> Option<Arc<NodeContext>> {
+        self.admin.upgrade().map(|admin| Arc::clone(&admin.context))
+    }
+
+    /// Returns this node's view of the cluster, or `None` if the node has stopped.
+    #[must_use]
+    pub fn status(&self) -> Option<Status> {
+        self.context().map(|context| context.status())
+    }
+
+    /// Collects the status of all members through the leader, or directly if the leader is unreachable.
+    /// Queries to unresponsive nodes time out after a few seconds.
+    ///
+    /// # Errors
+    /// Returns the reason if this node has stopped.
+    pub async fn survey(&self) -> Result<Survey, String> {
+        self.unless_stopped(async |admin| admin.survey_via_leader().await).await
+    }
+
+    /// Executes an order on the leader (`CL-16`).
+    ///
+    /// The order is rejected if it would leave no quorum of responsive, up-to-date voters. A leadership
+    /// transfer requires [`drive`](crate::drive) to be running.
+    ///
+    /// # Errors
+    /// Fails if the order is rejected or its outcome is unknown.
+    pub async fn order(&self, order: Order) -> Result<(), MembersError> {
+        self.unless_stopped(async |admin| admin.submit(order).await).await.unwrap_or_else(|why| {
+            Err(MembersError::Unknown(format!("the node handling the request has stopped: {why}")))
+        })
+    }
+
+    /// Replaces this node's peer secrets with those of `cluster`, and ignores its other settings.
+    ///
+    /// The node closes incoming connections whose secret was removed. The call does nothing if the node has
+    /// stopped.
+    ///
+    /// # Errors
+    /// Fails without changing anything if a secret is invalid, or if the node or `cluster` uses TLS.
+    pub fn reload_secrets(&self, cluster: &ClusterConfig) -> Result<(), ClusterConfigError> {
+        cluster.check_secrets()?;
+        let Some(context) = self.context() else { return Ok(()) };
+        if context.connector.tls.is_some() || matches!(cluster.security, Security::Tls(_)) {
+            return Err(ClusterConfigError::Invalid(
+                "[tls] cannot be changed by a reload; restart the node".to_owned(),
+            ));
+        }
+        context.connector.handshake.secrets.replace(cluster.secrets());
+        Ok(())
+    }
+
+    /// Runs `work`, and cancels it if the node stops.
+    pub(super) async fn unless_stopped<T>(
+        &self,
+        work: impl AsyncFnOnce(&NodeAdmin) -> T,
+    ) -> Result<T, String> {
+        if let Some(admin) = self.admin.upgrade() {
+            tokio::select! {
+                biased;
+                () = admin.context.stopped.cancelled() => {}
+                done = work(&admin) => return Ok(done),
+            }
+        }
+        Err(match &*self.role.borrow() {
+            Role::Stopped { why } | Role::WithoutState { why } => why.clone(),
+            _ => "the node was shut down".to_owned(),
+        })
+    }
+}
+
+impl std::fmt::Debug for NodeHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeHandle").field("role", &*self.role.borrow()).finish_non_exhaustive()
+    }
+}
