@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from test_extension import POSITION, Network
 
 from ticketing_client import Auth, Unavailable
-from ticketing_client._link import Link
+from ticketing_client._requests import Link
 from ticketing_client._sessions import Do
 
 LEADER, FOLLOWER = (b"sha256 " + offer.ljust(43, b"A") + b"\n" for offer in (b"Tkt-Ext_AB", b"Tkt-Ext_AD"))

@@ -23,8 +23,7 @@ from ticketing_client._broker import Broker
 from ticketing_client._config import Config
 from ticketing_client._frames import GRANT, encode
 from ticketing_client._holds import Hold
-from ticketing_client._link import Link
-from ticketing_client._requests import Acquire
+from ticketing_client._requests import Acquire, Link
 from ticketing_client._sessions import Do
 from ticketing_client._terms import Terms
 

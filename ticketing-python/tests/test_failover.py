@@ -9,10 +9,10 @@ from unittest import mock
 
 from ticketing_client import Client, Indeterminate, Timeout
 from ticketing_client._broker import Broker
+from ticketing_client._channel import State
 from ticketing_client._config import Config
 from ticketing_client._holds import Hold
-from ticketing_client._link import Link, State
-from ticketing_client._requests import Acquire, AcquireOutcome
+from ticketing_client._requests import Acquire, AcquireOutcome, Link
 from ticketing_client._sessions import Action, Do
 from ticketing_client._terms import Terms
 

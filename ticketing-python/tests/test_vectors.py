@@ -9,7 +9,7 @@ from support import PACKAGE
 
 from ticketing_client._config import Config, Secret
 from ticketing_client._frames import GRANT, Frame, acquire_payload, encode, release_payload, renew_payload, take_frame
-from ticketing_client._link import Link
+from ticketing_client._requests import Link
 from ticketing_client._wire import ProtocolError
 
 NAMES = "acquired queued timed_out busy finished superseded stale released renewed not_held cancelled pong unknown"

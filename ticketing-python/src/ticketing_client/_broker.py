@@ -11,16 +11,16 @@ import random
 from collections import deque
 from typing import Callable, NamedTuple
 
+from ._channel import Failure, Kind, State
 from ._config import Config
 from ._extension import Extension
 from ._frames import release_payload, take_frame
 from ._holds import Hold, Holds
-from ._link import Failure, Kind, Link, State
 from ._links import Links
 from ._outages import Outages
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, AcquireOutcome, Release, ReleaseOutcome, Renewal, Tell
+from ._requests import Acquire, AcquireOutcome, Link, Release, ReleaseOutcome, Renewal, Tell
 from ._results import (
     AcquireError,
     Busy,

@@ -15,11 +15,11 @@ from collections import deque
 from contextlib import suppress
 
 from ._broker import Broker
+from ._channel import State
 from ._driver import Driver
 from ._frames import GRANT, Frame, encode, release_payload, take_frame
 from ._holds import Hold
-from ._link import Link, State
-from ._requests import Acquire, ReleaseOutcome, Tell
+from ._requests import Acquire, Link, ReleaseOutcome, Tell
 from ._results import Busy, Indeterminate, Released, Timeout
 from ._runtime import ForkGuard, active_gevent, now, original, start_thread
 from ._sockets import NO_SIGPIPE, reach, reraise_if_interrupt

@@ -15,8 +15,8 @@ from typing import Callable, TypeVar
 
 from ._broker import CLOSE_TIMEOUT, Broker
 from ._callbacks import finish_callbacks
-from ._link import Link, State
-from ._requests import Tell
+from ._channel import State
+from ._requests import Link, Tell
 from ._runtime import (
     ForkGuard,
     Mailbox,

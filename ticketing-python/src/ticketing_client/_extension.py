@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from ._frames import Frame
-from ._link import Link, Sent
 from ._links import Links
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, Release, Renewal
+from ._requests import Acquire, Link, Release, Renewal, Sent
 from ._results import AcquireError, AcquireStorageFailed, Forbidden, Rejected, StorageFailed
 from ._resuming import Resuming
 from ._wire import ProtocolError

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Callable
+from typing import Callable
 
+from ._channel import Channel
 from ._results import AcquireError, LockLost, Loss
-
-if TYPE_CHECKING:
-    from ._link import Link
-    from ._terms import Terms
+from ._terms import Terms
 
 DRIFT = 0.001  # CD-3
 
@@ -30,7 +28,7 @@ class Hold:
         self.is_released = False
         self.is_entered = False  # a `with` block is running
         self.owner: object = None  # the thread, greenlet or task that uses the ticket
-        self.origin: tuple[Link, int] | None = None  # the base connection that granted it, and its session (CR-2)
+        self.origin: tuple[Channel, int] | None = None  # the granting base connection and its session (CR-2)
         self.renew_at = math.inf
         self.renewal_error: AcquireError | None = None  # the latest refusal since the last confirmed renewal
         self.check_at = -math.inf  # the pending expiry timer for `watchers`

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator
 
+from ._channel import NO_CHALLENGE, Failure, Kind, State
 from ._config import Config, secret_hint
-from ._link import NO_CHALLENGE, Failure, Kind, Link, State
-from ._requests import Acquire
+from ._requests import Acquire, Link
 from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable, Unsupported
 from ._timers import Timers
 

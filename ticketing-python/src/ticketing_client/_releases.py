@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 
+from ._channel import Channel, State
 from ._holds import Hold
-from ._link import Link, State
 from ._links import Links
-from ._requests import RELEASE_TIMEOUT, Release, ReleaseOutcome, Tell
+from ._requests import RELEASE_TIMEOUT, Link, Release, ReleaseOutcome, Tell
 from ._results import AcquireError, Released
 from ._timers import Timers
 
@@ -51,7 +51,7 @@ class Releases:
         now: float,
         key: bytes,
         token: int,
-        origin: tuple[Link, int] | None,
+        origin: tuple[Channel, int] | None,
         is_dropped: bool = False,
         is_extended: bool = False,
     ) -> None:
@@ -108,7 +108,12 @@ class Releases:
     def _route(self, release: Release) -> Link | None:
         """The one that granted, else any that was not tried (CR-2)."""
         link, session = release.origin or (None, None)
-        if link and link.state is State.READY and link.session == session and link not in release.links:
+        if (
+            isinstance(link, Link)
+            and link.state is State.READY
+            and link.session == session
+            and link not in release.links
+        ):
             return link if link.takes_frames else None
         return self._links.route(release.links)
 

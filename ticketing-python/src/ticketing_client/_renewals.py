@@ -8,10 +8,9 @@ from collections import deque
 
 from ._frames import Frame, renew_payload
 from ._holds import DRIFT, Hold
-from ._link import PING_TIMEOUT, Sent
 from ._links import Links
 from ._releases import SECOND_TRY, retry_pause
-from ._requests import Renewal, Tell
+from ._requests import PING_TIMEOUT, Renewal, Sent, Tell
 from ._results import AcquireError, Busy, Loss, RenewalStorageFailed, StorageFailed, TicketingError, Unconfirmed
 from ._timers import Timers
 

@@ -1,25 +1,25 @@
-"""The state of each request, from the call until its result."""
+"""The state of each request, from the call until its result, and the links that carry requests."""
 
 from __future__ import annotations
 
 import math
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Callable, TypeVar, Union
+from typing import Callable, TypeVar, Union
 
-from ._frames import MAX_ATTEMPT, acquire_payload
+from ._channel import Channel
+from ._frames import MAX_ATTEMPT, acquire_payload, encode
 from ._holds import DRIFT, Hold
 from ._results import AcquireError, Released, TicketingError
 from ._terms import Terms
-
-if TYPE_CHECKING:
-    from ._link import Link, Sent
 
 T = TypeVar("T")
 Tell = Callable[[T], object]
 """Brings an outcome to who waits for it, on whatever thread that is. The first one counts."""
 
 RELEASE_TIMEOUT = 5.0  # CR-1
+PING_DELAY = 2.0  # XF-4
+PING_TIMEOUT = 3.0
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
@@ -114,7 +114,7 @@ class Acquire:
 class Release:
     """A release, until its answer. Without anybody who waits for it, it compensates (CR-3)."""
 
-    def __init__(self, key: bytes, token: int, origin: tuple[Link, int] | None, now: float) -> None:
+    def __init__(self, key: bytes, token: int, origin: tuple[Channel, int] | None, now: float) -> None:
         self.key, self.token = key, token
         self.origin = origin  # the link that granted, and its session then: the first choice (CR-2)
         self.deadline = now + RELEASE_TIMEOUT
@@ -153,3 +153,84 @@ class Renewal:
         self.is_over = False
         self.pauses = 0
         self.pauses_until = 0.0
+
+
+class Sent:
+    """An unanswered frame on an extended connection."""
+
+    def __init__(self, link: Link, request: Acquire | Release | Renewal, op: bytes, at: float) -> None:
+        self.link, self.id, self.request, self.op, self.at = link, link.last_id, request, op, at
+        self.request_id: bytes = getattr(request, "request_id", b"")
+
+    def forget(self) -> None:
+        self.link.pending.pop(self.id, None)
+
+
+class Link(Channel):
+    """A channel with its requests in flight."""
+
+    def __init__(self, address: str, host: str, port: int, now: float) -> None:
+        super().__init__(address, host, port, now)
+        self.acquires: dict[int, Acquire] = {}  # those that may have been sent on it, by owner
+        self.releases: dict[Release, float] = {}  # the unanswered ones, and when each was sent
+        self.last_id = 0  # not reset, so that ids are unique across sessions
+
+    def clear(self) -> None:
+        super().clear()
+        self.pending: dict[int, Sent] = {}
+        self.heard_at = self.sent_at = 0.0
+        self.pong_due: float | None = None
+        self.check_at: float | None = None  # the pending timer for `check_liveness`
+
+    @property
+    def is_waited_for(self) -> bool:
+        return bool(self.acquires or self.releases or self.pending)
+
+    def successor(self, at: float) -> Link:
+        """Returns a link that connects at `at` and tries this one's resolved address last."""
+        link = Link(self.address, self.host, self.port, at)
+        link.tried, link.unreached, link.was_moved = list(self.tried), dict(self.unreached), self.was_moved
+        link._first_byte_timeouts, link.wants_forwarding = dict(self._first_byte_timeouts), self.wants_forwarding
+        return link
+
+    def sibling(self, at: float) -> Link:
+        """Returns a link that tries this one's resolved address first."""
+        link = self.successor(at)
+        link.tried = [address for address in self.resolved if address != self._peer]
+        return link
+
+    def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
+        """Buffers an extended frame, which counts as sent from now on."""
+        if not self.pending:
+            self.heard_at = now
+        self._send(now, op, payload)
+        sent = self.pending[self.last_id] = Sent(self, request, op, now)
+        return sent
+
+    def _send(self, now: float, op: bytes, payload: bytes = b"") -> None:
+        self.last_id += 1
+        self.sent_at = now
+        self.write(encode(op, self.last_id, payload))
+
+    def check_liveness(self, now: float) -> bool:
+        """Pings a connection on which either side is silent. Returns false if the ping has timed out (XF-4)."""
+        if self.check_at is None or now < self.check_at:
+            return True
+        self.check_at = None
+        if self.pong_due is not None:
+            return now < self.next_check()
+        if self.pending and now >= self.next_check():
+            self.ping(now, PING_TIMEOUT)
+        elif self.pending and now >= self.sent_at + PING_DELAY:
+            self._send(now, b"P")  # only the server has been sending, so it would take this client for dead (XF-5)
+        return True
+
+    def ping(self, now: float, timeout: float) -> None:
+        """Requires a sign of life within `timeout`, unless an earlier ping is due sooner."""
+        if self.pong_due is None:
+            self._send(now, b"P")
+        if self.pong_due is None or now + timeout < self.pong_due:
+            self.pong_due, self.check_at = now + timeout, None
+
+    def next_check(self) -> float:
+        return self.heard_at + PING_DELAY if self.pong_due is None else self.pong_due

@@ -6,10 +6,9 @@ from typing import Callable
 
 from ._frames import GRANT, Frame
 from ._holds import DRIFT, Hold
-from ._link import Sent
 from ._links import Links
 from ._releases import BACKGROUND_TIMEOUT, SECOND_TRY, Releases, retry_pause
-from ._requests import Acquire
+from ._requests import Acquire, Sent
 from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout
 from ._timers import Timers
 

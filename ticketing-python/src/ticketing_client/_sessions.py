@@ -6,9 +6,10 @@ import enum
 from collections import deque
 from typing import Callable, NamedTuple
 
+from ._channel import NO_CHALLENGE, Failure, Kind, State
 from ._config import Config
-from ._link import NO_CHALLENGE, Failure, Kind, Link, State
 from ._links import Links
+from ._requests import Link
 from ._timers import Timers
 from ._wire import ProtocolError
 

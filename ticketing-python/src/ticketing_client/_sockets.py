@@ -9,7 +9,7 @@ import struct
 from contextlib import suppress
 from typing import Any
 
-from ._link import Link
+from ._requests import Link
 from ._runtime import ForkGuard, now, open_socket, original
 
 # Without this flag, a write to a closed connection kills a program that has restored the default action of SIGPIPE.

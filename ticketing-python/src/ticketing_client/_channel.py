@@ -1,25 +1,20 @@
-"""One of a client's connections, through all its sessions: what stands between the transport and the frames."""
+"""The state of one connection across reconnects: its addresses, TLS, handshake and buffers."""
 
 from __future__ import annotations
 
 import enum
 import ssl
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ._config import Config
-from ._frames import FORWARDED, FORWARDING_SELECTION, SELECTION, encode, is_offered
+from ._frames import FORWARDED, FORWARDING_SELECTION, SELECTION, is_offered
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
-
-if TYPE_CHECKING:
-    from ._requests import Acquire, Release, Renewal
 
 # How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
 UNREACHED = 30.0
 FIRST_BYTE_TIMEOUT = 0.5  # CC-4
-PING_DELAY = 2.0  # XF-4
-PING_TIMEOUT = 3.0
 MAX_BATCH = 16384  # buffered bytes at which an extended connection stops accepting frames
 NO_CHALLENGE = "connected but received no challenge; if the server requires TLS, set tls or tls_ca"
 
@@ -49,17 +44,6 @@ class Failure(NamedTuple):
 
     kind: Kind
     text: str
-
-
-class Sent:
-    """An unanswered frame on an extended connection."""
-
-    def __init__(self, link: Link, request: Acquire | Release | Renewal, op: bytes, at: float) -> None:
-        self.link, self.id, self.request, self.op, self.at = link, link.last_id, request, op, at
-        self.request_id: bytes = getattr(request, "request_id", b"")
-
-    def forget(self) -> None:
-        self.link.pending.pop(self.id, None)
 
 
 class _Tls:
@@ -102,8 +86,8 @@ class _Tls:
         return self._outgoing.read()
 
 
-class Link:
-    """Bytes of the transport on one side, plain ones on the other."""
+class Channel:
+    """Converts between transport bytes and plain text. It knows nothing about requests."""
 
     def __init__(self, address: str, host: str, port: int, now: float) -> None:
         self.address, self.host, self.port = address, host, port
@@ -121,16 +105,13 @@ class Link:
         self._first_byte_timeouts: dict[tuple[Any, ...], float] = {}  # doubled for addresses that stayed silent
         self._peer: tuple[Any, ...] = ()  # the resolved address in use
         self.was_moved = False  # whether the latest redirect was an M
-        self.acquires: dict[int, Acquire] = {}  # that it may have carried, by owner
-        self.releases: dict[Release, float] = {}  # that it owes an answer, and since when
         self._tls: _Tls | None = None
-        self.last_id = 0  # not reset, so that ids are unique across sessions
         self.wants_forwarding = False  # XP-4
         self.is_retired = False  # replaced; closes once its requests are answered
         self.clear()
 
     def clear(self) -> None:
-        """Nothing of an earlier session is left."""
+        """Resets the state that belongs to one session."""
         self.input, self.output = bytearray(), bytearray()
         self.is_full = False  # the transport has taken less than it was given
         self.is_ended = False  # by TLS, perhaps before the transport is
@@ -143,23 +124,6 @@ class Link:
         self.step_started_at = 0.0  # of the handshake
         self.is_follower = False  # it redirected a request, or another node was named as the leader
         self.stamp = 0
-        self.pending: dict[int, Sent] = {}
-        self.heard_at = self.sent_at = 0.0
-        self.pong_due: float | None = None
-        self.check_at: float | None = None  # the pending timer for `check_liveness`
-
-    def successor(self, at: float) -> Link:
-        """Returns a link that connects at `at` and tries this one's resolved address last."""
-        link = Link(self.address, self.host, self.port, at)
-        link.tried, link.unreached, link.was_moved = list(self.tried), dict(self.unreached), self.was_moved
-        link._first_byte_timeouts, link.wants_forwarding = dict(self._first_byte_timeouts), self.wants_forwarding
-        return link
-
-    def sibling(self, at: float) -> Link:
-        """Returns a link that tries this one's resolved address first."""
-        link = self.successor(at)
-        link.tried = [address for address in self.resolved if address != self._peer]
-        return link
 
     def greet(self, now: float, config: Config) -> str | None:
         """Responds to each complete challenge (XN-2, XP-2). Returns the reason if a follower refuses to forward."""
@@ -176,42 +140,6 @@ class Link:
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
             break
         return None
-
-    def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
-        """Buffers an extended frame, which counts as sent from now on."""
-        if not self.pending:
-            self.heard_at = now
-        self._send(now, op, payload)
-        sent = self.pending[self.last_id] = Sent(self, request, op, now)
-        return sent
-
-    def _send(self, now: float, op: bytes, payload: bytes = b"") -> None:
-        self.last_id += 1
-        self.sent_at = now
-        self.write(encode(op, self.last_id, payload))
-
-    def check_liveness(self, now: float) -> bool:
-        """Pings a connection on which either side is silent. Returns false if the ping has timed out (XF-4)."""
-        if self.check_at is None or now < self.check_at:
-            return True
-        self.check_at = None
-        if self.pong_due is not None:
-            return now < self.next_check()
-        if self.pending and now >= self.next_check():
-            self.ping(now, PING_TIMEOUT)
-        elif self.pending and now >= self.sent_at + PING_DELAY:
-            self._send(now, b"P")  # only the server has been sending, so it would take this client for dead (XF-5)
-        return True
-
-    def ping(self, now: float, timeout: float) -> None:
-        """Requires a sign of life within `timeout`, unless an earlier ping is due sooner."""
-        if self.pong_due is None:
-            self._send(now, b"P")
-        if self.pong_due is None or now + timeout < self.pong_due:
-            self.pong_due, self.check_at = now + timeout, None
-
-    def next_check(self) -> float:
-        return self.heard_at + PING_DELAY if self.pong_due is None else self.pong_due
 
     def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
         return address in self.unreached and now < self.unreached[address] + UNREACHED
@@ -251,10 +179,6 @@ class Link:
         """Only once what is before them has been taken: so the wait in them is fresh (CA-3)."""
         has_capacity = len(self.output) < MAX_BATCH if self.is_extended else not self.output
         return self.state is State.READY and has_capacity and not self.is_full
-
-    @property
-    def is_waited_for(self) -> bool:
-        return bool(self.acquires or self.releases or self.pending)
 
     def receive(self, data: bytes) -> None:
         if data and self.state is State.GREETING:
