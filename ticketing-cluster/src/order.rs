@@ -1,5 +1,4 @@
-//! What operators ask of a cluster, and what nodes tell of themselves for it: plain values, which travel
-//! between nodes.
+//! Operators' commands and the status reports of nodes. These types are also sent between peers.
 
 use serde::{Deserialize, Serialize};
 

@@ -109,8 +109,8 @@ impl codeq::Decode for Content {
     }
 }
 
-/// Encodes exactly [`HEADER_LEN`] bytes: the instance, the id, the length of the cluster name (u8), the padded
-/// name, and the version.
+/// Encodes exactly [`HEADER_LEN`] bytes: the instance, the id, the length of the cluster name (u8), the
+/// padded name, and the version.
 ///
 /// The header is part of a segment's first record, and a segment whose first record is incomplete is deleted
 /// as a torn write. A corrupt length field could look the same, so that record has a fixed size. One corrupt

@@ -12,8 +12,8 @@ pub(super) const MAX_PROTOCOL: u16 = 4;
 /// The protocol of the first release that supports the extension.
 pub(super) const EXTENSION_PROTOCOL: u16 = 3;
 
-/// What a node supports. It follows `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore it
-/// but include it in their proofs. Later versions can append fields in the same way.
+/// A node's versions. They follow `Hello` and `Welcome` in the same frame, where protocol 1 nodes ignore them
+/// but include them in their proofs. Later versions can append fields in the same way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
     pub(super) min_protocol: u16,
