@@ -132,7 +132,7 @@ pub(crate) async fn sleep<R: Runtime>(duration: Duration) {
 }
 
 /// Awaits a future, or returns `None` if it does not complete within `duration`.
-pub(crate) async fn within<R: Runtime, T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn timeout<R: Runtime, T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);
     let mut timer = R::Timer::at(Instant::now() + duration);
     poll_fn(|cx| match future.as_mut().poll(cx) {

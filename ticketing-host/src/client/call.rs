@@ -46,7 +46,7 @@ impl<T> Future for Call<T> {
 impl<T> Drop for Call<T> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.handle.leave(Wait::Call(id));
+            self.handle.cancel_wait(Wait::Call(id));
         }
     }
 }

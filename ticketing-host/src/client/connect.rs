@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::transport::{Connecting, Connector, Tcp};
 use crate::names::{CONNECT_TIMEOUT, MAX_LOOKUPS, Turn, Turns};
-use crate::runtime::{Runtime, Stream as _, Threads, within};
+use crate::runtime::{Runtime, Stream as _, Threads, timeout};
 use crate::socket;
 
 /// The addresses of a name, under way.
@@ -54,7 +54,7 @@ async fn connect<R: Runtime>(lookup: Lookup, turns: Turns) -> io::Result<(Tcp<R:
     let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no addresses");
     for address in addresses {
         let turn = turns.begin(address);
-        match within::<R, _>(CONNECT_TIMEOUT, connect_to::<R>(address)).await {
+        match timeout::<R, _>(CONNECT_TIMEOUT, connect_to::<R>(address)).await {
             Some(Ok(stream)) => return Ok((Tcp(stream), Some(turn.reached()))),
             Some(Err(refusal)) => error = refusal,
             None => error = io::ErrorKind::TimedOut.into(),
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_hang_keep_no_other_name_waiting() {
+    fn hung_lookups_do_not_block_other_names() {
         let look_up = |address: &str| {
             if address == "hanging:1" {
                 loop {

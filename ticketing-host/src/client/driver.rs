@@ -34,7 +34,7 @@ pub(super) struct Driver<R: Runtime, C: Connector> {
     alarm: Alarm<R::Timer>,
     /// This task's, as it is registered.
     waker: Waker,
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// One connection of the broker's.
@@ -50,7 +50,7 @@ enum State<T> {
     Connecting(Connecting<T>),
     Open(Open<T>),
     /// The broker knows that it is over, and will say so.
-    Over,
+    Closed,
 }
 
 struct Open<T> {
@@ -72,14 +72,14 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             output: Vec::new(),
             alarm: Alarm::new(),
             waker: Waker::noop().clone(),
-            is_over: false,
+            is_closed: false,
         }
     }
 
     pub(super) async fn run(mut self) {
         loop {
             let next_timeout = self.turn();
-            if self.is_over {
+            if self.is_closed {
                 return;
             }
             poll_fn(|cx| self.poll_work(cx, next_timeout)).await;
@@ -96,10 +96,10 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             self.shared.register_driver(cx.waker().clone());
         }
         let has_input = self.poll_input(cx);
-        let has_room = self.poll_room(cx);
-        let is_called = self.shared.take_call();
+        let is_writable = self.poll_writable(cx);
+        let is_notified = self.shared.take_call();
         let is_due = next_timeout.is_some_and(|at| self.alarm.poll(cx, clock::now, at).is_ready());
-        if has_input || has_room || is_called || is_due { Poll::Ready(()) } else { Poll::Pending }
+        if has_input || is_writable || is_notified || is_due { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Connects and reads; whether anything came.
@@ -109,18 +109,18 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             match &mut self.peers[at].state {
                 State::Connecting(connecting) => {
                     if let Poll::Ready(outcome) = connecting.as_mut().poll(cx) {
-                        self.connected(at, outcome);
+                        self.handle_connect_result(at, outcome);
                         has_input = true;
                     }
                 }
                 State::Open(_) => has_input |= self.read(cx, at),
-                State::Over => {}
+                State::Closed => {}
             }
         }
         has_input
     }
 
-    fn connected(&mut self, at: usize, outcome: io::Result<(C::Transport, Option<Turn>)>) {
+    fn handle_connect_result(&mut self, at: usize, outcome: io::Result<(C::Transport, Option<Turn>)>) {
         let Peer { id, address, .. } = self.peers[at];
         match outcome {
             Ok((stream, turn)) => {
@@ -132,7 +132,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
             Err(error) => {
-                self.peers[at].state = State::Over;
+                self.peers[at].state = State::Closed;
                 self.addresses.failed(address, &error, &self.shared);
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
             }
@@ -144,24 +144,24 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             let State::Open(open) = &mut self.peers[at].state else { return reads > 0 };
             let reading = open.stream.poll_read(cx, &mut self.input[..]);
             let Poll::Ready(outcome) = reading else { return reads > 0 };
-            self.has_read(at, &outcome);
+            self.handle_read(at, &outcome);
         }
         true
     }
 
     /// Reads what has come over each connection, of which the runtime may not have heard since a pause of this process.
-    fn read_once_more(&mut self) {
+    fn read_available(&mut self) {
         for at in 0..self.peers.len() {
             for _ in 0..READS_PER_TURN {
                 let State::Open(open) = &mut self.peers[at].state else { break };
                 let cx = &mut Context::from_waker(&self.waker);
                 let Poll::Ready(outcome) = open.stream.read_now(cx, &mut self.input[..]) else { break };
-                self.has_read(at, &outcome);
+                self.handle_read(at, &outcome);
             }
         }
     }
 
-    fn has_read(&mut self, at: usize, outcome: &io::Result<usize>) {
+    fn handle_read(&mut self, at: usize, outcome: &io::Result<usize>) {
         let Peer { id, address, ref mut turn, .. } = self.peers[at];
         if turn.as_mut().is_some_and(Turn::received) {
             self.addresses.connected(address, &self.shared);
@@ -172,19 +172,19 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             Err(_) => broker.handle_disconnected(now, id),
         });
         if matches!(outcome, Ok(0) | Err(_)) {
-            self.peers[at].state = State::Over;
+            self.peers[at].state = State::Closed;
         }
     }
 
     /// Whether a connection that was full takes bytes again.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut has_room = false;
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut is_writable = false;
         for (_, open) in open(&mut self.peers).filter(|(_, open)| !open.outgoing.can_write()) {
             let is_ready = open.stream.poll_write_ready(cx).is_ready();
             open.outgoing.set_can_write(is_ready);
-            has_room |= is_ready;
+            is_writable |= is_ready;
         }
-        has_room
+        is_writable
     }
 
     fn greeting_deadline(&self) -> Option<Instant> {
@@ -198,10 +198,10 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         if now < deadline {
             return;
         }
-        self.read_once_more();
+        self.read_available();
         for at in 0..self.peers.len() {
             if let Some(error) = self.peers[at].turn.as_ref().and_then(|turn| turn.greeting_error(now)) {
-                self.connected(at, Err(error));
+                self.handle_connect_result(at, Err(error));
             }
         }
     }
@@ -211,14 +211,14 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         self.close_silent_connections();
         let mut due = self.shared.due();
         if due.is_some() {
-            self.read_once_more();
+            self.read_available();
         }
         let mut round = 0;
         loop {
             self.output.clear();
             let (has_offer, next_timeout) =
                 self.shared.exchange(&mut self.events, &mut self.peers, due.take(), round, &mut self.output);
-            self.carry_out_events();
+            self.handle_events();
             if !has_offer {
                 if round == WRITES_PER_TURN {
                     self.shared.call_again();
@@ -233,17 +233,17 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
 
     /// What was given back just before is released, if that takes no waiting; a client that is closed asks for nothing. Then
     /// each connection is over, and the broker says how it is to end.
-    fn take_last_turn(&mut self) {
+    fn flush_and_close(&mut self) {
         self.shared.close();
-        self.read_once_more();
+        self.read_available();
         self.turn();
         for (id, _) in open(&mut self.peers) {
             self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
         }
-        self.carry_out_events();
+        self.handle_events();
     }
 
-    fn carry_out_events(&mut self) {
+    fn handle_events(&mut self) {
         let mut events = mem::take(&mut self.events);
         for event in events.drain(..) {
             match event {
@@ -276,7 +276,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
                 }
                 Event::SecretRefused => self.shared.reload_secret(),
                 Event::RenewalRefused { error, .. } => self.shared.log_refused_renewal(error),
-                Event::Closed => self.is_over = true,
+                Event::Closed => self.is_closed = true,
                 _ => {}
             }
         }
@@ -287,8 +287,8 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
 impl<R: Runtime, C: Connector> Drop for Driver<R, C> {
     /// Also when the runtime ends, or after a panic: nobody is to wait for this task then.
     fn drop(&mut self) {
-        if !self.is_over && self.shared.has_last_turn() {
-            self.take_last_turn();
+        if !self.is_closed && self.shared.has_last_turn() {
+            self.flush_and_close();
         }
         self.peers.clear();
         self.shared.abandon();
@@ -312,7 +312,7 @@ impl<T> Connections for Vec<Peer<T>> {
 /// The connections that are made.
 fn open<T>(peers: &mut [Peer<T>]) -> impl Iterator<Item = (ConnectionId, &mut Open<T>)> {
     peers.iter_mut().filter_map(|peer| match &mut peer.state {
-        State::Connecting(_) | State::Over => None,
+        State::Connecting(_) | State::Closed => None,
         State::Open(open) => Some((peer.id, open)),
     })
 }

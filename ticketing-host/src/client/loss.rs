@@ -32,7 +32,7 @@ impl LossWatch {
                 broker.watch(now, &lease.key, ticket.0);
             }
         });
-        Self { number: shared.number(), shared, ticket }
+        Self { number: shared.next_wait_number(), shared, ticket }
     }
 
     /// Starts a thread that reports expiry, because tickets can outlive the driver and its timers.
@@ -64,7 +64,7 @@ impl Future for LossWatch {
 
 impl Drop for LossWatch {
     fn drop(&mut self) {
-        self.shared.leave(Wait::Loss(self.ticket, self.number));
+        self.shared.cancel_wait(Wait::Loss(self.ticket, self.number));
     }
 }
 

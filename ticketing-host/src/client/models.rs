@@ -15,12 +15,12 @@ use super::shared::{Handle, Shared};
 use super::start;
 use super::ticket::Acquiring;
 use super::watch::ended;
-use crate::runtime::models::{Model, Script, check, connects_to, poll_beside, run, spawn};
+use crate::runtime::models::{Model, Script, check, poll_concurrently, run, set_server_script, spawn};
 
 const ADDRESS: &str = "127.0.0.1:1";
 
 fn shared() -> Arc<Shared> {
-    start(BrokerConfig::new([ADDRESS], 0)).expect("a good configuration")
+    start(BrokerConfig::new([ADDRESS], 0)).expect("valid configuration")
 }
 
 fn driver(shared: &Arc<Shared>) -> Driver<Model> {
@@ -62,32 +62,32 @@ fn server() -> Script {
 }
 
 #[test]
-fn a_lock_is_taken_and_given_back_and_the_client_ends() {
+fn client_acquires_releases_and_closes() {
     check(2, || {
         let shared = shared();
         let handle = Arc::new(Handle::new(Arc::clone(&shared)));
-        connects_to(server());
+        set_server_script(server());
         let driver = driver(&shared);
         let driving = spawn(|| run(driver.run()));
-        let ticket = block_on(acquire(&handle)).expect("it is free");
+        let ticket = block_on(acquire(&handle)).expect("the lock is free");
         assert_eq!(block_on(ticket.release()), Ok(Released::Released));
         drop(handle);
-        driving.join().expect("it does not panic");
+        driving.join().expect("the thread does not panic");
     });
 }
 
 /// CR-3, CC-6
 #[test]
-fn a_ticket_that_is_dropped_is_released_before_the_client_ends() {
+fn dropped_ticket_is_released_before_the_client_closes() {
     check(2, || {
         let shared = shared();
         let handle = Arc::new(Handle::new(Arc::clone(&shared)));
-        connects_to(server());
+        set_server_script(server());
         let driver = driver(&shared);
         let driving = spawn(|| run(driver.run()));
-        drop(block_on(acquire(&handle)).expect("it is free"));
+        drop(block_on(acquire(&handle)).expect("the lock is free"));
         drop(handle);
-        driving.join().expect("it does not panic");
+        driving.join().expect("the thread does not panic");
         assert_eq!(
             shared.look(|broker| (broker.outstanding(), broker.stats().compensations_expired)),
             (0, 0)
@@ -96,39 +96,39 @@ fn a_ticket_that_is_dropped_is_released_before_the_client_ends() {
 }
 
 #[test]
-fn whoever_waits_for_a_driver_that_goes_is_told() {
+fn dropping_the_driver_wakes_pending_futures() {
     check(3, || {
         let shared = shared();
         let handle = Arc::new(Handle::new(Arc::clone(&shared)));
         let driver = driver(&shared);
-        let going = spawn(move || drop(driver));
-        let error = block_on(acquire(&handle)).expect_err("nothing is sent any more");
+        let dropping = spawn(move || drop(driver));
+        let error = block_on(acquire(&handle)).expect_err("the driver has stopped");
         assert!(matches!(error, AcquireError::Closed), "{error}");
         block_on(ended(handle));
-        going.join().expect("it does not panic");
+        dropping.join().expect("the thread does not panic");
     });
 }
 
 /// A driver as short as can be, which ends with the client.
-fn drive(is_call_taken_first: bool) {
+fn drive(clears_first: bool) {
     check(3, move || {
         let shared = shared();
         let handle = Handle::new(Arc::clone(&shared));
         let closing = spawn(move || handle.close());
         let is_registered = Cell::new(false);
-        poll_beside(closing, |context| {
+        poll_concurrently(closing, |context| {
             if !is_registered.replace(true) {
                 shared.register_driver(context.waker().clone());
             }
             let take_call = || {
                 let _ = shared.take_call();
             };
-            if is_call_taken_first {
+            if clears_first {
                 take_call();
             }
             let mut events = Vec::new();
             shared.drive(&mut events, |_, _| {});
-            if !is_call_taken_first {
+            if !clears_first {
                 take_call();
             }
             match events.contains(&Event::Closed) {
@@ -140,12 +140,12 @@ fn drive(is_call_taken_first: bool) {
 }
 
 #[test]
-fn a_driver_that_takes_the_call_before_it_looks_hears_of_the_close() {
+fn clearing_the_notification_before_polling_sees_the_close() {
     drive(true);
 }
 
 #[test]
-#[should_panic(expected = "nobody has woken it")]
-fn a_driver_that_takes_the_call_after_it_looked_may_miss_the_close() {
+#[should_panic(expected = "lost wakeup")]
+fn clearing_the_notification_after_polling_can_miss_the_close() {
     drive(false);
 }

@@ -25,7 +25,7 @@ pub struct Outgoing {
 
 #[derive(Clone, Copy, Debug)]
 enum Written {
-    Took(usize),
+    Accepted(usize),
     Failed,
 }
 
@@ -70,12 +70,12 @@ impl Outgoing {
     /// How the write went.
     pub fn wrote(&mut self, result: io::Result<usize>) {
         self.written = Some(match result {
-            Ok(len) => Written::Took(len),
+            Ok(len) => Written::Accepted(len),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.can_write = false;
-                Written::Took(0)
+                Written::Accepted(0)
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Written::Took(0),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Written::Accepted(0),
             Err(_) => Written::Failed,
         });
     }
@@ -84,7 +84,7 @@ impl Outgoing {
     pub fn report(&mut self, broker: &mut Broker, now: Instant, id: ConnectionId) {
         match self.written.take() {
             None => {}
-            Some(Written::Took(len)) => broker.handle_transmitted(now, id, len),
+            Some(Written::Accepted(len)) => broker.handle_transmitted(now, id, len),
             Some(Written::Failed) => {
                 broker.handle_transmitted(now, id, 0);
                 broker.handle_write_failed(now, id);
@@ -145,19 +145,19 @@ mod tests {
 
     use super::*;
 
-    struct Nobody;
+    struct NoConnections;
 
-    impl Connections for Nobody {
+    impl Connections for NoConnections {
         fn visit(&mut self, _: impl FnMut(ConnectionId, &mut Outgoing)) {}
     }
 
     /// CD-5, CA-4: a timer may stand still while the host sleeps.
     #[test]
-    fn a_driver_with_a_deadline_looks_at_the_clock_each_second() {
-        let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("a good configuration");
-        let deadline = shared.next_timeout().expect("connecting has 10 s");
-        let (_, wakes) = shared.exchange(&mut Vec::new(), &mut Nobody, None, 0, &mut Vec::new());
-        let wakes = wakes.expect("there is a deadline");
+    fn driver_with_a_deadline_wakes_every_second() {
+        let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
+        let deadline = shared.next_timeout().expect("the connect timeout is set");
+        let (_, wakes) = shared.exchange(&mut Vec::new(), &mut NoConnections, None, 0, &mut Vec::new());
+        let wakes = wakes.expect("a timer is set");
         assert!(wakes <= clock::now() + LONGEST_SLEEP && wakes < deadline);
     }
 }

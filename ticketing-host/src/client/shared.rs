@@ -30,7 +30,7 @@ pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError
 pub struct Shared {
     state: Mutex<State>,
     /// The driver has something to look at. Outside of the lock, as most who set it find it set.
-    is_called: AtomicBool,
+    is_notified: AtomicBool,
     /// Whose client it is: a process that was forked off has a copy.
     process: u32,
     secret_loader: OnceLock<SecretLoader>,
@@ -42,10 +42,10 @@ struct State {
     broker: Broker,
     leases: Leases,
     has_fallback_timer: bool,
-    waiting: BTreeMap<Wait, Waker>,
+    wakers: BTreeMap<Wait, Waker>,
     next_number: u64,
     /// What only the driver can do, in its order.
-    for_driver: VecDeque<Event>,
+    driver_events: VecDeque<Event>,
     driver: Driver,
     is_closed: bool,
 }
@@ -55,7 +55,7 @@ enum Driver {
     Starting,
     Running(Waker),
     /// Nothing is sent or received any more.
-    Gone,
+    Stopped,
 }
 
 /// What a future waits for.
@@ -95,15 +95,15 @@ impl Shared {
             broker,
             leases: Leases::default(),
             has_fallback_timer: false,
-            waiting: BTreeMap::new(),
+            wakers: BTreeMap::new(),
             next_number: 0,
-            for_driver: VecDeque::new(),
+            driver_events: VecDeque::new(),
             driver: Driver::Starting,
             is_closed: false,
         };
         Self {
             state: Mutex::new(state),
-            is_called: AtomicBool::new(true),
+            is_notified: AtomicBool::new(true),
             process: process::id(),
             secret_loader: OnceLock::new(),
             warnings: Warnings::default(),
@@ -117,16 +117,16 @@ impl Shared {
 
     /// One section; it says whether the driver is wanted. Wakers are called when the lock is free, and whatever the
     /// section returns is dropped then too.
-    fn section<R>(&self, section: impl FnOnce(&mut State, Instant) -> (R, bool)) -> R {
+    fn with_state<R>(&self, with_state: impl FnOnce(&mut State, Instant) -> (R, bool)) -> R {
         let mut state = self.lock();
         let now = clock::now();
-        let (result, is_driver_wanted) = section(&mut state, now);
+        let (result, wakes_driver) = with_state(&mut state, now);
         let woken = state.take_events(now);
         let driver = match &state.driver {
-            Driver::Running(waker) if is_driver_wanted || !state.for_driver.is_empty() => {
-                (!self.is_called.swap(true, Ordering::AcqRel)).then(|| waker.clone())
+            Driver::Running(waker) if wakes_driver || !state.driver_events.is_empty() => {
+                (!self.is_notified.swap(true, Ordering::AcqRel)).then(|| waker.clone())
             }
-            Driver::Starting | Driver::Running(_) | Driver::Gone => None,
+            Driver::Starting | Driver::Running(_) | Driver::Stopped => None,
         };
         drop(state);
         woken.into_iter().chain(driver).for_each(Waker::wake);
@@ -135,17 +135,17 @@ impl Shared {
 
     /// What the application wants of the broker.
     pub fn call<R>(&self, call: impl FnOnce(&mut Broker, Instant) -> R) -> R {
-        self.section(|state, now| (call(&mut state.broker, now), true))
+        self.with_state(|state, now| (call(&mut state.broker, now), true))
     }
 
     /// What the application wants to know of it.
     pub fn look<R>(&self, look: impl FnOnce(&Broker) -> R) -> R {
-        self.section(|state, _| (look(&state.broker), false))
+        self.with_state(|state, _| (look(&state.broker), false))
     }
 
     /// Like [`call`](Self::call), with access to the tickets' leases.
     pub(super) fn with_leases<R>(&self, call: impl FnOnce(&mut Broker, &mut Leases, Instant) -> R) -> R {
-        self.section(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
+        self.with_state(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
     }
 
     /// Returns when a ticket expires, how long it has left, and why it was lost.
@@ -185,13 +185,13 @@ impl Shared {
     /// Returns whether the caller must start a timer in place of the stopped driver.
     pub(super) fn claim_fallback_timer(&self) -> bool {
         let mut state = self.lock();
-        state.is_alone() && !mem::replace(&mut state.has_fallback_timer, true)
+        state.is_driver_stopped() && !mem::replace(&mut state.has_fallback_timer, true)
     }
 
     /// Expires the watched tickets with at most `margin` left, and returns the time until the next expiry.
     pub(super) fn expire_watched(&self, margin: Duration) -> Option<Duration> {
-        self.section(|state, now| {
-            let left = state.waiting.keys().filter_map(|&wait| {
+        self.with_state(|state, now| {
+            let left = state.wakers.keys().filter_map(|&wait| {
                 let Wait::Loss(ticket, _) = wait else { return None };
                 let left = state.leases.get(ticket)?.expires_at.saturating_since(now);
                 if left <= margin {
@@ -208,7 +208,7 @@ impl Shared {
     /// Whether some connection can carry requests, and the client is not closed.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.section(|state, _| (!state.is_closed && state.broker.is_ready(), false))
+        self.with_state(|state, _| (!state.is_closed && state.broker.is_ready(), false))
     }
 
     /// What the system said when a connection could not be made; `None` once one could.
@@ -218,7 +218,7 @@ impl Shared {
     }
 
     /// A number that no other [`Wait`] has.
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn next_wait_number(&self) -> u64 {
         let mut state = self.lock();
         state.next_number += 1;
         state.next_number
@@ -240,9 +240,10 @@ impl Shared {
             // A refused grant must be released, and a ticket may have set an earlier timer.
             let has_earlier_timer =
                 state.broker.poll_timeout().is_some_and(|next| timeout.is_none_or(|before| next < before));
-            let is_driver_wanted = has_earlier_timer || matches!(&outcome, Some(Err(_)));
-            let outcome = outcome.or_else(|| state.is_alone().then_some(Err(AcquireError::Indeterminate)));
-            (outcome, is_driver_wanted)
+            let wakes_driver = has_earlier_timer || matches!(&outcome, Some(Err(_)));
+            let outcome =
+                outcome.or_else(|| state.is_driver_stopped().then_some(Err(AcquireError::Indeterminate)));
+            (outcome, wakes_driver)
         })
     }
 
@@ -254,7 +255,7 @@ impl Shared {
     ) -> Poll<Result<Released, ReleaseError>> {
         self.poll(cx, Wait::Release(id), |state, now| {
             let outcome = state.broker.claim_release(id).or_else(|| {
-                state.is_alone().then(|| {
+                state.is_driver_stopped().then(|| {
                     state.broker.forget_release(now, id);
                     Err(ReleaseError::Unconfirmed)
                 })
@@ -271,7 +272,7 @@ impl Shared {
     ) -> Poll<Result<T, CallError>> {
         self.poll(cx, Wait::Call(id), |state, now| {
             let outcome = claim(&mut state.broker, id).or_else(|| {
-                state.is_alone().then(|| {
+                state.is_driver_stopped().then(|| {
                     state.broker.forget_call(now, id);
                     Err(CallError::Unconfirmed)
                 })
@@ -293,16 +294,16 @@ impl Shared {
     ) -> Poll<R> {
         self.poll(cx, Wait::ended_by(event).expect("the event completes a request"), |state, now| {
             let outcome = claim(&mut state.broker, now);
-            let is_driver_wanted = outcome.is_some();
-            (outcome, is_driver_wanted)
+            let wakes_driver = outcome.is_some();
+            (outcome, wakes_driver)
         })
     }
 
     /// Ends a [`poll_request`](Self::poll_request) that has no result. `abandon` must give the request up.
     pub fn abandon_request(&self, event: Event, abandon: impl FnOnce(&mut Broker, Instant)) {
-        let _waker = self.section(|state, now| {
+        let _waker = self.with_state(|state, now| {
             abandon(&mut state.broker, now);
-            (Wait::ended_by(event).and_then(|wait| state.waiting.remove(&wait)), true)
+            (Wait::ended_by(event).and_then(|wait| state.wakers.remove(&wait)), true)
         });
     }
 
@@ -323,7 +324,7 @@ impl Shared {
 
     /// Ready when the driver is gone, and its sockets with it.
     pub(super) fn poll_end(&self, cx: &Context<'_>, number: u64) -> Poll<()> {
-        self.poll(cx, Wait::End(number), |state, _| (state.is_alone().then_some(()), false))
+        self.poll(cx, Wait::End(number), |state, _| (state.is_driver_stopped().then_some(()), false))
     }
 
     fn poll<R>(
@@ -333,33 +334,33 @@ impl Shared {
         claim: impl FnOnce(&mut State, Instant) -> (Option<R>, bool),
     ) -> Poll<R> {
         let waker = cx.waker().clone();
-        let (outcome, _old) = self.section(|state, now| {
-            let (outcome, is_driver_wanted) = claim(state, now);
+        let (outcome, _old) = self.with_state(|state, now| {
+            let (outcome, wakes_driver) = claim(state, now);
             let old = match outcome {
-                Some(_) => state.waiting.remove(&wait),
-                None => state.waiting.insert(wait, waker),
+                Some(_) => state.wakers.remove(&wait),
+                None => state.wakers.insert(wait, waker),
             };
-            ((outcome, old), is_driver_wanted)
+            ((outcome, old), wakes_driver)
         });
         outcome.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Nobody waits any more.
-    pub(super) fn leave(&self, wait: Wait) {
-        let _old = self.section(|state, now| {
+    pub(super) fn cancel_wait(&self, wait: Wait) {
+        let _old = self.with_state(|state, now| {
             match wait {
                 Wait::Acquire(id) => state.broker.cancel(now, id),
                 Wait::Release(id) => state.broker.forget_release(now, id),
                 Wait::Call(id) => state.broker.forget_call(now, id),
                 Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
             }
-            (state.waiting.remove(&wait), matches!(wait, Wait::Acquire(_)))
+            (state.wakers.remove(&wait), matches!(wait, Wait::Acquire(_)))
         });
     }
 
     /// Begins the end (`CC-6`).
     pub fn close(&self) {
-        self.section(|state, now| {
+        self.with_state(|state, now| {
             state.close(now);
             ((), true)
         });
@@ -371,7 +372,7 @@ impl Shared {
         let now = clock::now();
         let result = drive(&mut state.broker, now);
         let woken = state.take_events(now);
-        events.extend(state.for_driver.drain(..));
+        events.extend(state.driver_events.drain(..));
         drop(state);
         woken.into_iter().for_each(Waker::wake);
         result
@@ -384,12 +385,12 @@ impl Shared {
     /// For the driver: whether it was called since it last asked.
     #[must_use]
     pub fn take_call(&self) -> bool {
-        self.is_called.swap(false, Ordering::AcqRel)
+        self.is_notified.swap(false, Ordering::AcqRel)
     }
 
     /// For the driver: it has not done all that there is.
     pub fn call_again(&self) {
-        self.is_called.store(true, Ordering::Release);
+        self.is_notified.store(true, Ordering::Release);
     }
 
     /// For the driver: who is woken by calls from now on.
@@ -412,24 +413,24 @@ impl Shared {
     /// The driver is gone, and with it all that could be sent or received. To be called however it ends: nobody
     /// is to wait for it then.
     pub fn abandon(&self) {
-        let (driver, waiting, tickets) = self.section(|state, now| {
+        let (driver, wakers, tickets) = self.with_state(|state, now| {
             state.close(now);
-            let driver = mem::replace(&mut state.driver, Driver::Gone);
-            ((driver, mem::take(&mut state.waiting), state.leases.count_valid(now)), false)
+            let driver = mem::replace(&mut state.driver, Driver::Stopped);
+            ((driver, mem::take(&mut state.wakers), state.leases.count_valid(now)), false)
         });
-        if tickets > 0 && !matches!(driver, Driver::Gone) && self.has_last_turn() {
+        if tickets > 0 && !matches!(driver, Driver::Stopped) && self.has_last_turn() {
             warn!(
                 tickets,
                 "client stopped while holding locks; they cannot be renewed or released, and will expire"
             );
         }
-        waiting.into_values().for_each(Waker::wake);
+        wakers.into_values().for_each(Waker::wake);
     }
 }
 
 impl State {
-    fn is_alone(&self) -> bool {
-        matches!(self.driver, Driver::Gone)
+    fn is_driver_stopped(&self) -> bool {
+        matches!(self.driver, Driver::Stopped)
     }
 
     fn close(&mut self, now: Instant) {
@@ -440,14 +441,14 @@ impl State {
     /// Who waits for something that has come is to be woken; the rest of what has come is the driver's.
     fn take_events(&mut self, now: Instant) -> Vec<Waker> {
         let mut woken = Vec::new();
-        if self.is_alone() {
+        if self.is_driver_stopped() {
             // Nobody else calls it when something is due: what can't be sent any more is to be counted.
             self.broker.handle_timeout(now);
         }
-        let mut is_anybody_ready = self.is_closed;
+        let mut wakes_ready_waiters = self.is_closed;
         while let Some(event) = self.broker.poll_event() {
             if let Some(wait) = Wait::ended_by(event) {
-                woken.extend(self.waiting.remove(&wait));
+                woken.extend(self.wakers.remove(&wait));
                 continue;
             }
             match event {
@@ -455,16 +456,16 @@ impl State {
                     self.leases.extend(now, (token, ticket), valid_until);
                 }
                 Event::Lost { ticket, token, reason } => self.leases.lose(now, (token, ticket), reason),
-                Event::RenewalRefused { ticket, token, error } if !self.is_alone() => {
+                Event::RenewalRefused { ticket, token, error } if !self.is_driver_stopped() => {
                     self.leases.refuse(now, (token, ticket), error);
-                    self.for_driver.push_back(event);
+                    self.driver_events.push_back(event);
                 }
-                Event::Ready => is_anybody_ready = true,
-                _ if self.is_alone() => {}
-                event => self.for_driver.push_back(event),
+                Event::Ready => wakes_ready_waiters = true,
+                _ if self.is_driver_stopped() => {}
+                event => self.driver_events.push_back(event),
             }
         }
-        if is_anybody_ready {
+        if wakes_ready_waiters {
             self.take_wakers(&Wait::READY, &mut woken);
         }
         while let Some(ticket) = self.leases.ended.pop() {
@@ -474,8 +475,8 @@ impl State {
     }
 
     fn take_wakers(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
-        while let Some((&wait, _)) = self.waiting.range(range.clone()).next() {
-            woken.extend(self.waiting.remove(&wait));
+        while let Some((&wait, _)) = self.wakers.range(range.clone()).next() {
+            woken.extend(self.wakers.remove(&wait));
         }
     }
 }
@@ -515,15 +516,15 @@ mod tests {
     use super::*;
 
     fn shared() -> Arc<Shared> {
-        crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("a good configuration")
+        crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration")
     }
 
     /// C03: a panic elsewhere does not become one in a destructor.
     #[test]
-    fn a_panic_inside_the_lock_leaves_it_usable() {
+    fn poisoned_mutex_stays_usable() {
         let shared = shared();
         let panicking = || shared.call(|_, _| std::panic::resume_unwind(Box::new("a fault")));
-        catch_unwind(AssertUnwindSafe(panicking)).expect_err("it panics");
+        catch_unwind(AssertUnwindSafe(panicking)).expect_err("the closure panics");
         assert!(shared.state.is_poisoned());
         assert!(!shared.is_ready());
         drop(Handle::new(Arc::clone(&shared)));
@@ -532,16 +533,16 @@ mod tests {
 
     /// A future that was dropped leaves no waker behind, and one that is polled again leaves one.
     #[test]
-    fn nothing_is_kept_of_those_who_left() {
+    fn each_pending_future_keeps_one_waker() {
         let shared = shared();
         let cx = Context::from_waker(Waker::noop());
         for number in [1, 2, 1] {
             assert_eq!(shared.poll_ready(&cx, number), Poll::Pending);
         }
-        assert_eq!(shared.lock().waiting.len(), 2);
-        shared.leave(Wait::Ready(1));
+        assert_eq!(shared.lock().wakers.len(), 2);
+        shared.cancel_wait(Wait::Ready(1));
         shared.close();
-        assert!(shared.lock().waiting.is_empty(), "the other one was woken");
+        assert!(shared.lock().wakers.is_empty(), "closing wakes the remaining future");
         assert_eq!(shared.poll_ready(&cx, 2), Poll::Ready(false));
     }
 }

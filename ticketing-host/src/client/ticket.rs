@@ -207,7 +207,7 @@ enum State {
     /// Nothing was sent.
     Refused(AcquireError),
     Waiting(AcquireId),
-    Over,
+    Done,
 }
 
 impl Acquiring {
@@ -229,7 +229,7 @@ impl Future for Acquiring {
     /// # Panics
     /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outcome = match std::mem::replace(&mut self.state, State::Over) {
+        let outcome = match std::mem::replace(&mut self.state, State::Done) {
             State::Refused(error) => Err(error),
             State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
                 Poll::Ready(outcome) => outcome.map(|grant| ((grant.token, id), grant)),
@@ -238,7 +238,7 @@ impl Future for Acquiring {
                     return Poll::Pending;
                 }
             },
-            State::Over => panic!("acquire polled after completion"),
+            State::Done => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
         Poll::Ready(outcome.map(|(id, grant)| Ticket {
@@ -254,7 +254,7 @@ impl Future for Acquiring {
 impl Drop for Acquiring {
     fn drop(&mut self) {
         if let State::Waiting(id) = self.state {
-            self.handle.leave(Wait::Acquire(id));
+            self.handle.cancel_wait(Wait::Acquire(id));
         }
     }
 }
@@ -300,7 +300,7 @@ impl Future for Releasing {
 impl Drop for Releasing {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.handle.leave(Wait::Release(id));
+            self.handle.cancel_wait(Wait::Release(id));
         }
     }
 }

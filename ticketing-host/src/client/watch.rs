@@ -34,10 +34,10 @@ async fn watch<R>(
     struct Watch(Arc<Handle>, Wait);
     impl Drop for Watch {
         fn drop(&mut self) {
-            self.0.leave(self.1);
+            self.0.cancel_wait(self.1);
         }
     }
-    let number = handle.number();
+    let number = handle.next_wait_number();
     let watch = Watch(handle, wait(number));
     poll_fn(|cx| poll(&watch.0, cx, number)).await
 }

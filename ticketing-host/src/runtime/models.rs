@@ -60,7 +60,7 @@ pub(crate) fn run(task: impl Future<Output = ()>) {
 ///
 /// # Panics
 /// Panics if the task was not woken before the second poll, or is still pending after it.
-pub(crate) fn poll_beside(others: JoinHandle<()>, mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>) {
+pub(crate) fn poll_concurrently(others: JoinHandle<()>, mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>) {
     struct Flag(AtomicBool);
     impl Wake for Flag {
         fn wake(self: Arc<Self>) {
@@ -73,7 +73,7 @@ pub(crate) fn poll_beside(others: JoinHandle<()>, mut poll: impl FnMut(&mut Cont
     let is_ready = poll(&mut context).is_ready();
     others.join().expect("the thread does not panic");
     if !is_ready {
-        assert!(flag.0.load(Ordering::Relaxed), "nobody has woken it");
+        assert!(flag.0.load(Ordering::Relaxed), "lost wakeup");
         assert!(poll(&mut context).is_ready(), "still pending after the wakeup");
     }
 }
@@ -126,7 +126,7 @@ thread_local! {
 }
 
 /// Sets the stream for the client's first connection. All other connection attempts stay pending.
-pub(crate) fn connects_to(script: Script) {
+pub(crate) fn set_server_script(script: Script) {
     CONNECTS_TO.set(Some(script));
 }
 

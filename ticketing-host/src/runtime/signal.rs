@@ -53,7 +53,7 @@ mod models {
     use std::task::ready;
 
     use super::*;
-    use crate::runtime::models::{check, poll_beside, spawn};
+    use crate::runtime::models::{check, poll_concurrently, spawn};
     use crate::sync::AtomicBool;
 
     /// One thread sets a flag and notifies, in the given order. The other waits until the flag is set.
@@ -72,7 +72,7 @@ mod models {
                     }
                 })
             };
-            poll_beside(notifying, |context| {
+            poll_concurrently(notifying, |context| {
                 while !shared.1.load(Ordering::Acquire) {
                     ready!(shared.0.poll(context));
                 }
@@ -87,7 +87,7 @@ mod models {
     }
 
     #[test]
-    #[should_panic(expected = "nobody has woken it")]
+    #[should_panic(expected = "lost wakeup")]
     fn notify_before_store_can_lose_the_wakeup() {
         race_notify(false);
     }

@@ -19,7 +19,7 @@ use super::background::run_timer;
 use super::peer::Task;
 use super::serve::wait_until;
 use super::shared::{Clock, Shared};
-use crate::runtime::models::{Model, Script, armed, check, poll_beside, run, spawn};
+use crate::runtime::models::{Model, Script, armed, check, poll_concurrently, run, spawn};
 
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 /// The token of the only hold.
@@ -112,7 +112,7 @@ fn release_to_waiter(order: Order) {
         let holder = task(&shared, holder, Script::new([release(), Vec::new()], |_| Vec::new()));
         let releasing = spawn(|| run(holder));
         let is_registered = std::cell::Cell::new(false);
-        poll_beside(releasing, |context| {
+        poll_concurrently(releasing, |context| {
             let register = || {
                 if !is_registered.replace(true) {
                     shared.register(id, context.waker().clone());
@@ -140,7 +140,7 @@ fn registering_before_the_update_delivers_the_grant() {
 }
 
 #[test]
-#[should_panic(expected = "nobody has woken it")]
+#[should_panic(expected = "lost wakeup")]
 fn updating_before_registering_can_miss_the_grant() {
     release_to_waiter(Order::UpdateFirst);
 }
@@ -162,7 +162,7 @@ fn abort_stops_a_task_that_is_starting() {
 }
 
 #[test]
-#[should_panic(expected = "nobody has woken it")]
+#[should_panic(expected = "lost wakeup")]
 fn checking_before_registering_can_miss_the_abort() {
     check(3, || {
         let shared = shared();
@@ -171,7 +171,7 @@ fn checking_before_registering_can_miss_the_abort() {
             let shared = Arc::clone(&shared);
             spawn(move || shared.abort())
         };
-        poll_beside(aborting, |context| {
+        poll_concurrently(aborting, |context| {
             if shared.is_aborted() {
                 return Poll::Ready(());
             }

@@ -77,8 +77,8 @@ pub const BUGS: &[Bug] = &[
         20,
         &[edit(
             "client/acquires/once.rs",
-            "if fate.may_be_executed() ||",
-            "if fate.may_be_executed() && !PLANTED ||",
+            "if send_outcome.may_be_executed() ||",
+            "if send_outcome.may_be_executed() && !PLANTED ||",
         )],
     ),
     bug(
@@ -90,7 +90,7 @@ pub const BUGS: &[Bug] = &[
         for offered",
             "        self.is_shut = true;
         if PLANTED {
-            self.take_offer_back();
+            self.requeue_offered();
         }
         for offered",
         )],
@@ -99,7 +99,7 @@ pub const BUGS: &[Bug] = &[
         "a grant that came too late is not released",
         20,
         &[edit(
-            "client/machines.rs",
+            "client/state.rs",
             "            self.releases.compensate(now, key, token, from);",
             "            if !PLANTED {
                 self.releases.compensate(now, key, token, from);
@@ -120,8 +120,8 @@ pub const BUGS: &[Bug] = &[
         50,
         &[edit(
             "client/releases.rs",
-            "State::PendingFrom(now + SECOND_TRY_AFTER)",
-            "State::PendingFrom(now + if PLANTED { RELEASE_TIMEOUT } else { SECOND_TRY_AFTER })",
+            "State::PendingFrom(now + HEDGE_DELAY)",
+            "State::PendingFrom(now + if PLANTED { RELEASE_TIMEOUT } else { HEDGE_DELAY })",
         )],
     ),
     bug(

@@ -19,7 +19,7 @@ pub const EXTENDED: &[Bug] = &[
         &[
             edit("client/acquires/replies.rs", "if is_the_ticket {", "if is_the_ticket && !PLANTED {"),
             edit(
-                "client/machines.rs",
+                "client/state.rs",
                 "self.tickets.find_watched(&key, token).is_some()",
                 "self.tickets.find_watched(&key, token).is_some() && !PLANTED",
             ),
@@ -30,8 +30,8 @@ pub const EXTENDED: &[Bug] = &[
         50,
         &[edit(
             "client/acquires/replies.rs",
-            "copies.is_in_doubt |= fate.may_be_executed();",
-            "copies.is_in_doubt |= fate.may_be_executed() && !PLANTED;",
+            "copies.is_in_doubt |= send_outcome.may_be_executed();",
+            "copies.is_in_doubt |= send_outcome.may_be_executed() && !PLANTED;",
         )],
     ),
     bug(

@@ -7,7 +7,7 @@ use super::copies::Copies;
 use super::error::{AcquireError, Failure, Unreached};
 use super::event::CallId;
 use super::frame_id::FrameId;
-use super::link::retry_pause;
+use super::link::retry_delay;
 use super::links::Links;
 use super::terms::{Grant, Terms, less_drift};
 use crate::id::{ConnectionId, Owner};
@@ -208,7 +208,7 @@ impl Acquire {
 
     /// Returns the stage in which to back off after a node did not serve the acquire.
     pub(super) fn back_off(&mut self, now: Instant) -> Stage {
-        let until = now + retry_pause(self.pauses);
+        let until = now + retry_delay(self.pauses);
         self.pauses = self.pauses.saturating_add(1);
         self.has_waited_for_leader = false;
         Stage::Pausing { until }

@@ -370,7 +370,7 @@ impl Acquires {
     /// Chooses the retry rule of a pending acquire, and sends the acquire on `link`.
     fn start(&mut self, owner: Owner, link: usize, cx: &mut Context<'_>) {
         let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        if cx.links.leader_is_coming()
+        if cx.links.is_connecting_to_leader()
             && let Some(stage) = acquire.wait_for_leader(cx.now)
         {
             self.enter(owner, stage);

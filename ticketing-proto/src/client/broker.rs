@@ -6,7 +6,7 @@ use super::config::{AcquireOptions, BrokerConfig, ConfigError};
 use super::error::{AcquireError, Failure, ReleaseError, Released};
 use super::event::{AcquireId, Event, ReleaseId, Stats};
 use super::links::Reload;
-use super::machines::{Machines, Timer};
+use super::state::{BrokerState, Timer};
 use super::terms::{Grant, Terms};
 use super::tickets::Ticket;
 use crate::id::{ConnectionId, Token};
@@ -25,7 +25,7 @@ pub struct Broker {
     now: Instant,
     /// The grace of acquires that don't say their own (`CA-12`).
     response_grace: Duration,
-    machines: Machines,
+    state: BrokerState,
 }
 
 impl Broker {
@@ -36,27 +36,27 @@ impl Broker {
     /// Returns [`ConfigError`] if the configuration is invalid.
     pub fn new(now: Instant, config: BrokerConfig) -> Result<Self, ConfigError> {
         config.check()?;
-        Ok(Self { now, response_grace: config.response_grace, machines: Machines::new(now, config) })
+        Ok(Self { now, response_grace: config.response_grace, state: BrokerState::new(now, config) })
     }
 
     /// Returns the configured address at `index`.
     #[must_use]
     pub fn address(&self, index: usize) -> Option<&str> {
-        self.machines.links.address(index)
+        self.state.links.address(index)
     }
 
     /// Returns whether any connection can send requests. The server may still reject the secret, because it
     /// does not acknowledge successful authentication (`AU-3`).
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.machines.links.is_any_ready()
+        self.state.links.is_any_ready()
     }
 
     /// Returns the failure of a connection that has not recovered, preferring authentication, protocol and
     /// TLS errors.
     #[must_use]
     pub fn last_failure(&self) -> Option<Failure> {
-        self.machines.links.last_failure()
+        self.state.links.last_failure()
     }
 
     /// Returns each connection's address and last failure, or `None` if it is usable or has not failed yet.
@@ -64,13 +64,13 @@ impl Broker {
     /// Successful authentication is not acknowledged (`AU-3`), so [`Failure::Auth`] remains until the server
     /// sends another reply or 1 s passes without a rejection.
     pub fn failures(&self) -> impl Iterator<Item = (&str, Option<Failure>)> {
-        self.machines.links.failures()
+        self.state.links.failures()
     }
 
     /// Returns the last OS connect error, or `None` after a successful connect.
     #[must_use]
     pub const fn connect_error(&self) -> Option<&Arc<str>> {
-        self.machines.links.connect_error.as_ref()
+        self.state.links.connect_error.as_ref()
     }
 
     /// Records an OS connect error, including its address, for [`AcquireError::Timeout`].
@@ -78,13 +78,13 @@ impl Broker {
     /// Pass the error before calling [`handle_disconnected`](Self::handle_disconnected), and `None` before
     /// calling [`handle_connected`](Self::handle_connected).
     pub fn note_connect_error(&mut self, error: Option<Arc<str>>) {
-        self.machines.links.connect_error = error;
+        self.state.links.connect_error = error;
     }
 
     /// Makes the client emit [`Event::SecretRefused`] before it fails any request for a refused secret.
     pub fn enable_secret_reload(&mut self) {
-        if self.machines.links.reload == Reload::Disabled {
-            self.machines.links.reload = Reload::Enabled;
+        if self.state.links.reload == Reload::Disabled {
+            self.state.links.reload = Reload::Enabled;
         }
     }
 
@@ -95,16 +95,16 @@ impl Broker {
     /// connections stay.
     pub fn handle_secret(&mut self, now: Instant, secret: Option<Secret>) {
         let now = self.advance(now);
-        self.machines.links.replace_secret(now, secret);
-        self.machines.handle_refusals(now);
-        self.machines.dispatch(now);
+        self.state.links.replace_secret(now, secret);
+        self.state.handle_refusals(now);
+        self.state.dispatch(now);
     }
 
     /// Returns the client's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
-        let Machines { acquires, releases, links, tickets, renewals, dropped_withdrawals, .. } =
-            &self.machines;
+        let BrokerState { acquires, releases, links, tickets, renewals, dropped_withdrawals, .. } =
+            &self.state;
         Stats {
             sessions: links.sessions,
             failed_sessions: links.failed_sessions,
@@ -121,7 +121,7 @@ impl Broker {
     /// completed release is not counted, even if duplicate replies may still arrive.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        self.machines.acquires.len() + self.machines.releases.len() + self.machines.calls.len()
+        self.state.acquires.len() + self.state.releases.len() + self.state.calls.len()
     }
 
     /// Starts an acquire. The caller must later [`claim`](Self::claim) or [`cancel`](Self::cancel) it.
@@ -173,23 +173,23 @@ impl Broker {
         now: Instant,
         key: &str,
         options: AcquireOptions,
-        is_impatient: bool,
+        fails_if_full: bool,
     ) -> Result<AcquireId, AcquireError> {
         let now = self.advance(now);
         let terms = Terms::new(key, options, self.response_grace)?;
-        self.admit(now, terms, is_impatient)
+        self.admit(now, terms, fails_if_full)
     }
 
     #[inline]
-    fn admit(&mut self, now: Instant, terms: Terms, is_impatient: bool) -> Result<AcquireId, AcquireError> {
-        if self.machines.is_closed() {
+    fn admit(&mut self, now: Instant, terms: Terms, fails_if_full: bool) -> Result<AcquireId, AcquireError> {
+        if self.state.is_closed() {
             return Err(AcquireError::Closed);
         }
-        if self.machines.links.are_refused() {
+        if self.state.links.are_refused() {
             return Err(AcquireError::Auth);
         }
-        let id = self.machines.acquires.begin(now, terms, is_impatient, &self.machines.links)?;
-        self.machines.dispatch(now);
+        let id = self.state.acquires.begin(now, terms, fails_if_full, &self.state.links)?;
+        self.state.dispatch(now);
         Ok(id)
     }
 
@@ -200,9 +200,9 @@ impl Broker {
     /// releases it and returns `InsufficientLease` (`CD-3`).
     pub fn claim(&mut self, now: Instant, id: AcquireId) -> Option<Result<Grant, AcquireError>> {
         let now = self.advance(now);
-        let (acquires, mut cx) = self.machines.acquires(now);
+        let (acquires, mut cx) = self.state.acquires(now);
         let outcome = acquires.claim(id, &mut cx)?;
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
         Some(outcome)
     }
 
@@ -210,9 +210,9 @@ impl Broker {
     /// is released.
     pub fn cancel(&mut self, now: Instant, id: AcquireId) {
         let now = self.advance(now);
-        let (acquires, mut cx) = self.machines.acquires(now);
+        let (acquires, mut cx) = self.state.acquires(now);
         acquires.cancel(id, &mut cx);
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
     }
 
     /// Starts a release, which completes within 5 s (`CR-1`). The caller must later call
@@ -224,37 +224,37 @@ impl Broker {
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
         let (is_started, from) = self.release_ticket(now, key, token);
-        let id = if !is_started && self.machines.tickets.base_key(token).is_some_and(|other| other != key) {
-            self.machines.releases.refuse(token)
+        let id = if !is_started && self.state.tickets.base_key(token).is_some_and(|other| other != key) {
+            self.state.releases.refuse(token)
         } else {
-            self.machines.releases.begin(now, key, token, from)
+            self.state.releases.begin(now, key, token, from)
         };
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
         id
     }
 
     /// Takes the result of a release. Returns `None` if it is pending or was already claimed.
     pub fn claim_release(&mut self, id: ReleaseId) -> Option<Result<Released, ReleaseError>> {
-        self.machines.releases.claim(id)
+        self.state.releases.claim(id)
     }
 
     /// Discards the result of a release, which continues in the background (`CR-3`).
     pub fn forget_release(&mut self, now: Instant, id: ReleaseId) {
         self.advance(now);
-        self.machines.releases.forget(id);
+        self.state.releases.forget(id);
     }
 
     /// Releases a dropped ticket in the background (`CR-3`).
     pub fn discard(&mut self, now: Instant, key: Key, token: Token) {
         let now = self.advance(now);
         if let (false, from) = self.release_ticket(now, &key, token) {
-            self.machines.releases.compensate(now, key, token, from);
+            self.state.releases.compensate(now, key, token, from);
         }
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
     }
 
     fn end_ticket(&mut self, key: &Key, token: Token) -> Option<Ticket> {
-        let Machines { tickets, calls, links, .. } = &mut self.machines;
+        let BrokerState { tickets, calls, links, .. } = &mut self.state;
         tickets.end(key, token, calls, links)
     }
 
@@ -263,7 +263,7 @@ impl Broker {
     fn release_ticket(&mut self, now: Instant, key: &Key, token: Token) -> (bool, Option<ConnectionId>) {
         match self.end_ticket(key, token) {
             Some(Ticket { renewal: Some(_), from, .. }) => {
-                (self.machines.releases.begin_extended(now, key, token, from), None)
+                (self.state.releases.begin_extended(now, key, token, from), None)
             }
             base => (false, base.map(|ticket| ticket.from)),
         }
@@ -276,13 +276,13 @@ impl Broker {
     /// 4 s; after that it is released (`CR-3`) and the result is `Indeterminate`.
     pub fn close(&mut self, now: Instant) {
         let now = self.advance(now);
-        self.machines.close(now);
+        self.state.close(now);
     }
 
     /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
-        let Machines { acquires, releases, links, tickets, results, .. } = &mut self.machines;
+        let BrokerState { acquires, releases, links, tickets, results, .. } = &mut self.state;
         acquires
             .poll_event()
             .or_else(|| releases.poll_event())
@@ -294,13 +294,13 @@ impl Broker {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.machines.next_timer().map(|(at, _)| at)
+        self.state.next_timer().map(|(at, _)| at)
     }
 
     /// Returns the reason for the next [`poll_timeout`](Self::poll_timeout), for logging.
     #[must_use]
     pub fn timeout_reason(&self) -> Option<&'static str> {
-        self.machines.next_timer().map(|(_, timer)| match timer {
+        self.state.next_timer().map(|(_, timer)| match timer {
             Timer::Acquire(_) => "an acquire's deadline or retry",
             Timer::Release(_) => "a release's deadline or retry",
             Timer::Link(_) => "a connection's backoff, handshake or drain",
@@ -321,25 +321,25 @@ impl Broker {
     /// If work remains, [`poll_timeout`](Self::poll_timeout) is due immediately.
     pub fn handle_timeout(&mut self, now: Instant) {
         let latest = self.advance(now);
-        self.machines.do_due(now, latest);
+        self.state.handle_timeout(now, latest);
     }
 
     /// Reports that a connection was established.
     pub fn handle_connected(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
-        let Some(link) = self.machines.links.find(connection) else { return };
-        if let Err(failure) = self.machines.links.greet(now, link) {
-            self.machines.end_session(now, link, failure);
-            self.machines.dispatch(now);
+        let Some(link) = self.state.links.find(connection) else { return };
+        if let Err(failure) = self.state.links.handle_connected(now, link) {
+            self.state.end_session(now, link, failure);
+            self.state.dispatch(now);
         }
     }
 
     /// Processes received bytes, which may be split at any boundary.
     pub fn handle_data(&mut self, now: Instant, connection: ConnectionId, data: &[u8]) {
         let now = self.advance(now);
-        let Some(link) = self.machines.links.find(connection) else { return };
-        self.machines.receive(now, link, connection, data);
-        self.machines.dispatch(now);
+        let Some(link) = self.state.links.find(connection) else { return };
+        self.state.receive(now, link, connection, data);
+        self.state.dispatch(now);
     }
 
     /// Reports that the server closed its side. Pass all earlier input to [`handle_data`](Self::handle_data)
@@ -351,28 +351,28 @@ impl Broker {
     /// Reports a failed connect, a reset or a read error.
     pub fn handle_disconnected(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
-        if let Some(link) = self.machines.links.find(connection) {
-            self.machines.end_session(now, link, Failure::Lost);
-            self.machines.dispatch(now);
+        if let Some(link) = self.state.links.find(connection) {
+            self.state.end_session(now, link, Failure::Lost);
+            self.state.dispatch(now);
         }
     }
 
     /// Reports a write error. Keep reading: the client accepts replies for another 2 s (`CA-9`).
     pub fn handle_write_failed(&mut self, now: Instant, connection: ConnectionId) {
         let now = self.advance(now);
-        let Some(link) = self.machines.links.find(connection) else { return };
-        if self.machines.links.abandon_output(link) {
-            self.machines.drain(now, link, Failure::Lost);
+        let Some(link) = self.state.links.find(connection) else { return };
+        if self.state.links.abandon_output(link) {
+            self.state.drain(now, link, Failure::Lost);
         } else {
-            self.machines.end_session(now, link, Failure::Lost);
+            self.state.end_session(now, link, Failure::Lost);
         }
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
     }
 
     /// Returns whether [`poll_transmit`](Self::poll_transmit) may have output for `connection`.
     #[must_use]
     pub fn wants_transmit(&self, connection: ConnectionId) -> bool {
-        self.machines.links.find(connection).is_some_and(|link| self.machines.links.wants_transmit(link))
+        self.state.links.find(connection).is_some_and(|link| self.state.links.wants_transmit(link))
     }
 
     /// Appends up to 64 requests to `out`, and returns whether it appended anything.
@@ -381,9 +381,9 @@ impl Broker {
     /// [`handle_transmitted`](Self::handle_transmitted) is called. Polling again before that re-encodes them.
     pub fn poll_transmit(&mut self, now: Instant, connection: ConnectionId, out: &mut Vec<u8>) -> bool {
         let now = self.advance(now);
-        let Some(link) = self.machines.links.find(connection) else { return false };
+        let Some(link) = self.state.links.find(connection) else { return false };
         let before = out.len();
-        self.machines.send(now, link, out);
+        self.state.send(now, link, out);
         out.len() > before
     }
 
@@ -391,14 +391,14 @@ impl Broker {
     /// [`poll_transmit`](Self::poll_transmit). Report zero too.
     pub fn handle_transmitted(&mut self, now: Instant, connection: ConnectionId, len: usize) {
         let now = self.advance(now);
-        let Some(link) = self.machines.links.find(connection) else { return };
-        let taken_back = self.machines.links.handle_transmitted(link, len);
-        if let Some(failure) = self.machines.links.flushed(link) {
-            self.machines.end_session(now, link, failure);
-            self.machines.dispatch(now);
-        } else if !taken_back.is_empty() {
-            self.machines.drop_unwanted(now, link, taken_back);
-            self.machines.dispatch(now);
+        let Some(link) = self.state.links.find(connection) else { return };
+        let requeued = self.state.links.handle_transmitted(link, len);
+        if let Some(failure) = self.state.links.flushed(link) {
+            self.state.end_session(now, link, failure);
+            self.state.dispatch(now);
+        } else if !requeued.is_empty() {
+            self.state.drop_unwanted(now, link, requeued);
+            self.state.dispatch(now);
         }
     }
 

@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use super::error::{CallError, ProtocolError};
 use super::event::{CallId, TicketId};
-use super::fate::Fate;
 use super::frame_id::FrameId;
-use super::link::retry_pause;
+use super::link::retry_delay;
 use super::links::{Links, Route};
+use super::send_outcome::SendOutcome;
 use super::sender::Item;
 use super::terms::less_drift;
 use super::timers::Timers;
@@ -317,8 +317,8 @@ impl Calls {
             return if number <= self.last_number { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
         };
         let sent_at = links.sender(link).sent_at(Item::Call(number)).ok_or(ProtocolError::UnknownAnswer)?;
-        if let Some(fate) = Fate::of(reply) {
-            self.handle_fate(now, number, fate, links);
+        if let Some(send_outcome) = SendOutcome::of(reply) {
+            self.handle_send_outcome(now, number, send_outcome, links);
             return Ok(());
         }
         let outcome = match (&call.op, reply) {
@@ -341,18 +341,24 @@ impl Calls {
         Ok(())
     }
 
-    pub(super) fn handle_fate(&mut self, now: Instant, number: u64, fate: Fate, links: &mut Links) {
+    pub(super) fn handle_send_outcome(
+        &mut self,
+        now: Instant,
+        number: u64,
+        send_outcome: SendOutcome,
+        links: &mut Links,
+    ) {
         let Some(&(id, _)) = self.frames.get(&number) else { return };
         self.forget_frame(number, links);
         let Some(call) = self.calls.get_mut(&id) else { return };
         let was_latest = call.attempts.last() == Some(&number);
         call.attempts.retain(|&attempt| attempt != number);
-        call.may_be_done |= fate.may_be_executed();
+        call.may_be_done |= send_outcome.may_be_executed();
         if !call.is_retried() {
             self.end(id, Err(CallError::Unconfirmed), links);
         } else if was_latest {
-            let retry_at = fate.needs_pause().then(|| now + retry_pause(call.pauses));
-            call.pauses = call.pauses.saturating_add(u32::from(fate.needs_pause()));
+            let retry_at = send_outcome.needs_backoff().then(|| now + retry_delay(call.pauses));
+            call.pauses = call.pauses.saturating_add(u32::from(send_outcome.needs_backoff()));
             self.schedule(id, retry_at);
         }
     }

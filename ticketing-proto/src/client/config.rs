@@ -66,7 +66,7 @@ impl BrokerConfig {
             if !is_address(address) {
                 return Err(ConfigError::BadAddress { address: address.clone() });
             }
-            if self.tls.as_ref().is_some_and(|tls| !tls.can_name(address)) {
+            if self.tls.as_ref().is_some_and(|tls| !tls.has_server_name_for(address)) {
                 return Err(ConfigError::NoServerName { address: address.clone() });
             }
             if self.addresses.iter().skip(index + 1).any(|other| other.eq_ignore_ascii_case(address)) {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_configurations_are_named() {
+    fn invalid_configurations_are_rejected() {
         let none: [&str; 0] = [];
         assert_eq!(BrokerConfig::new(none, 0).check(), Err(ConfigError::NoAddress));
         let bad = BrokerConfig::new(["localhost"], 0).check();
@@ -218,8 +218,8 @@ mod tests {
         let idle = BrokerConfig { max_in_flight: 0, ..BrokerConfig::new(["a:1"], 0) };
         assert_eq!(idle.check(), Err(ConfigError::NothingInFlight));
         let given = MAX_RESPONSE_GRACE + Duration::from_nanos(1);
-        let patient = BrokerConfig { response_grace: given, ..BrokerConfig::new(["a:1"], 0) };
+        let long_grace = BrokerConfig { response_grace: given, ..BrokerConfig::new(["a:1"], 0) };
         let too_long = UnsupportedDuration { field: DurationField::ResponseGrace, given };
-        assert_eq!(patient.check(), Err(ConfigError::UnsupportedDuration(too_long)));
+        assert_eq!(long_grace.check(), Err(ConfigError::UnsupportedDuration(too_long)));
     }
 }

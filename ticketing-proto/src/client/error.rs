@@ -32,7 +32,7 @@ pub enum AcquireError {
         granted: Option<Token>,
     },
     /// The deadline passed. The request was not granted and will not be.
-    #[error("timed out{}; nothing is held", Because(unreached.as_ref()))]
+    #[error("timed out{}; nothing is held", TimeoutCause(unreached.as_ref()))]
     Timeout {
         /// The cause, if no server was available. In that case the lock may well be free.
         unreached: Option<Unreached>,
@@ -169,9 +169,9 @@ impl fmt::Display for Unreached {
     }
 }
 
-struct Because<'a>(Option<&'a Unreached>);
+struct TimeoutCause<'a>(Option<&'a Unreached>);
 
-impl fmt::Display for Because<'_> {
+impl fmt::Display for TimeoutCause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}"),

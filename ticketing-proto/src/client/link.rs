@@ -10,17 +10,17 @@ use crate::time::Instant;
 use crate::tls::Channel;
 
 /// The pause before the first reconnect (`CC-3`).
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest pause (`CC-3`), before jitter.
-pub(super) const LONGEST_BACKOFF: Duration = Duration::from_millis(3200);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(3200);
 /// The pause before a reconnect that extended requests are waiting for, before jitter.
 const URGENT_BACKOFF: Duration = Duration::from_millis(200);
 /// A session that lived less counts as failed (`CC-3`).
-pub(super) const PROVEN_AFTER: Duration = Duration::from_secs(1);
+pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// The pause before a request's first retry after a redirect (`CC-2`).
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The longest one.
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// One of the client's connections, through all its sessions.
 #[derive(Debug)]
@@ -183,7 +183,7 @@ impl Link {
     }
 
     /// Whether it is on its way to a first or a healthy session, so that waiting for it makes sense.
-    pub(super) const fn is_coming(&self) -> bool {
+    pub(super) const fn is_connecting(&self) -> bool {
         self.failures == 0 && matches!(self.phase, Phase::Connecting { .. } | Phase::Greeting { .. })
     }
 
@@ -198,7 +198,7 @@ impl Link {
             // A follower that cannot forward must not be reconnected in a loop.
             (Failure::Auth, _) | (Failure::Redirected, Phase::Greeting { .. }) => true,
             (Failure::Redirected | Failure::Overdue | Failure::Replaced, _) => false,
-            (_, Phase::Ready { since, .. }) => now.saturating_since(since) < PROVEN_AFTER,
+            (_, Phase::Ready { since, .. }) => now.saturating_since(since) < STABLE_AFTER,
             (_, Phase::Draining { is_failed, .. } | Phase::Flushing { is_failed, .. }) => is_failed,
             _ => true,
         }
@@ -208,10 +208,8 @@ impl Link {
     pub(super) fn backoff(&self, failure: Failure, jitter: u32) -> Duration {
         let pause = match failure {
             Failure::Overdue | Failure::PingTimeout | Failure::Stalled => return Duration::ZERO,
-            Failure::Auth => LONGEST_BACKOFF,
-            _ => {
-                FIRST_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(5)).min(LONGEST_BACKOFF)
-            }
+            Failure::Auth => MAX_BACKOFF,
+            _ => MIN_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(5)).min(MAX_BACKOFF),
         };
         pause + pause.saturating_mul(jitter) / 2048
     }
@@ -224,8 +222,8 @@ pub(super) fn urgent_backoff(failure: Failure, jitter: u32) -> Option<Duration> 
 }
 
 /// The pause before a request is tried again that was redirected so often before: 10 ms, doubling to 100 ms (`CC-2`).
-pub(super) fn retry_pause(retries: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(1 << retries.min(4)).min(LONGEST_PAUSE)
+pub(super) fn retry_delay(retries: u32) -> Duration {
+    MIN_RETRY_DELAY.saturating_mul(1 << retries.min(4)).min(MAX_RETRY_DELAY)
 }
 
 /// SplitMix64: enough to spread reconnects.
@@ -261,19 +259,19 @@ mod tests {
         assert_eq!(pauses, [100, 200, 400, 800, 1600, 3200, 3200, 3200]);
         assert!(link.backoff(Failure::Lost, 1023) < Duration::from_millis(4800));
         link.failures = 1;
-        assert_eq!(link.backoff(Failure::Auth, 0), LONGEST_BACKOFF);
-        assert_eq!(link.backoff(Failure::Redirected, 0), FIRST_BACKOFF);
+        assert_eq!(link.backoff(Failure::Auth, 0), MAX_BACKOFF);
+        assert_eq!(link.backoff(Failure::Redirected, 0), MIN_BACKOFF);
         assert_eq!(link.backoff(Failure::Overdue, 1023), Duration::ZERO);
     }
 
     #[test]
     fn retries_pause_for_10_to_100_ms() {
-        let pauses = core::array::from_fn(|retries| retry_pause(retries as u32).as_millis());
+        let pauses = core::array::from_fn(|retries| retry_delay(retries as u32).as_millis());
         assert_eq!(pauses, [10, 20, 40, 80, 100, 100]);
     }
 
     #[test]
-    fn jitter_follows_the_seed_and_spreads() {
+    fn jitter_is_deterministic_and_spread_out() {
         let numbers = |seed| {
             let mut jitter = Jitter::new(seed);
             core::array::from_fn::<u32, 64, _>(|_| jitter.next())

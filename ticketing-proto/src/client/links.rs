@@ -12,7 +12,7 @@ use super::codec::{self, Reader};
 use super::config::BrokerConfig;
 use super::error::Failure;
 use super::event::Event;
-use super::link::{Jitter, Link, PROVEN_AFTER, Phase, Role, urgent_backoff};
+use super::link::{Jitter, Link, Phase, Role, STABLE_AFTER, urgent_backoff};
 use super::probe::Probe;
 use super::sender::{Item, Sender};
 use super::timers::Timers;
@@ -21,11 +21,11 @@ use crate::time::Instant;
 use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
 
-mod extended;
+mod balancer;
+mod routing;
 mod secret;
-mod shared;
 
-pub(super) use extended::Route;
+pub(super) use routing::Route;
 pub(super) use secret::Reload;
 
 /// Connecting, TLS and authentication together (`CC-4`).
@@ -49,7 +49,7 @@ pub(super) struct Links {
     /// The last leader that any node named, configured or not (`CC-7`).
     hint: Option<Arc<str>>,
     /// The connection whose turn is next.
-    turn: usize,
+    round_robin: usize,
     jitter: Jitter,
     pub(super) timers: Timers<usize>,
     events: VecDeque<Event>,
@@ -69,7 +69,7 @@ pub(super) struct Links {
 
 /// What a connection carried when it ended.
 #[derive(Debug)]
-pub(super) struct Carried {
+pub(super) struct PendingRequests {
     /// No byte of these was handed out.
     pub(super) unsent: Vec<Item>,
     /// These may have been sent, and are unanswered.
@@ -89,7 +89,7 @@ impl Links {
             next_connection: 0,
             leader: None,
             hint: None,
-            turn: 0,
+            round_robin: 0,
             jitter: Jitter::new(config.jitter_seed),
             timers: Timers::default(),
             events: VecDeque::new(),
@@ -167,7 +167,7 @@ impl Links {
 
     /// The time is over that this connection had for what it does. Gives why its session has to end, if it has.
     /// A new connection starts at `latest`.
-    pub(super) fn due(&mut self, now: Instant, latest: Instant, link: usize) -> Option<Failure> {
+    pub(super) fn handle_timeout(&mut self, now: Instant, latest: Instant, link: usize) -> Option<Failure> {
         match self.links[link].phase {
             Phase::Waiting { .. } => self.connect(latest, link),
             Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => {
@@ -185,7 +185,7 @@ impl Links {
     }
 
     /// The adapter has connected. Gives why the session has to end, if TLS can't even begin.
-    pub(super) fn greet(&mut self, now: Instant, link: usize) -> Result<(), Failure> {
+    pub(super) fn handle_connected(&mut self, now: Instant, link: usize) -> Result<(), Failure> {
         let Phase::Connecting { id, until } = self.links[link].phase else { return Ok(()) };
         self.links[link].channel =
             Channel::client(self.tls.as_ref(), &self.addresses[self.links[link].address])?;
@@ -204,7 +204,7 @@ impl Links {
         let state = &mut self.links[link];
         if state.failure == Some(Failure::Auth) {
             // The server has not judged the response yet; where it says nothing, it has accepted it (AU-3).
-            self.timers.set(&mut state.timer, link, Some(now + PROVEN_AFTER));
+            self.timers.set(&mut state.timer, link, Some(now + STABLE_AFTER));
         } else {
             state.failure = None;
         }
@@ -221,7 +221,7 @@ impl Links {
     }
 
     /// Bytes from the transport, with TLS taken off.
-    pub(super) fn open<'a>(&mut self, link: usize, data: &'a [u8]) -> Opening<'a> {
+    pub(super) fn decrypt<'a>(&mut self, link: usize, data: &'a [u8]) -> Opening<'a> {
         let state = &mut self.links[link];
         if matches!(state.phase, Phase::Flushing { .. }) {
             Opening::default()
@@ -235,7 +235,7 @@ impl Links {
         self.links[link].reader.take()
     }
 
-    pub(super) fn put_reader_back(&mut self, link: usize, reader: Box<Reader>) {
+    pub(super) fn restore_reader(&mut self, link: usize, reader: Box<Reader>) {
         self.links[link].reader = Some(reader);
     }
 
@@ -265,21 +265,21 @@ impl Links {
         probe.note_output(now);
         let sent = channel.send(sender.offer(now, encode), out);
         // What is inside TLS is handed out (CA-3).
-        channel.held().into_iter().for_each(|held| _ = sender.handle_transmitted(held));
+        channel.buffered_plaintext().into_iter().for_each(|len| _ = sender.handle_transmitted(len));
         sent
     }
 
     /// Appends what the channel itself has for the transport.
-    pub(super) fn show(&mut self, link: usize, out: &mut Vec<u8>) {
-        self.links[link].channel.show(out);
+    pub(super) fn poll_transmit(&mut self, link: usize, out: &mut Vec<u8>) {
+        self.links[link].channel.poll_transmit(out);
     }
 
     /// The transport took so many bytes. Gives the requests that are unsent again by that.
     pub(super) fn handle_transmitted(&mut self, link: usize, len: usize) -> Vec<Item> {
         let Link { sender, channel, .. } = &mut self.links[link];
-        let len = channel.take(len);
+        let len = channel.handle_transmitted(len);
         // Of what a channel has held the sender has heard before.
-        if channel.held().is_none() { sender.handle_transmitted(len) } else { Vec::new() }
+        if channel.buffered_plaintext().is_none() { sender.handle_transmitted(len) } else { Vec::new() }
     }
 
     /// Why the session ends now, if it was only kept for the last bytes of TLS.
@@ -334,20 +334,20 @@ impl Links {
     }
 
     /// Everything that a connection carries, which carries nothing more.
-    pub(super) fn take_requests(&mut self, link: usize) -> Carried {
+    pub(super) fn take_requests(&mut self, link: usize) -> PendingRequests {
         let sender = &mut self.links[link].sender;
-        Carried { unsent: sender.shut().collect(), sent: sender.take_sent().collect() }
+        PendingRequests { unsent: sender.shut().collect(), sent: sender.take_sent().collect() }
     }
 
     /// The session is over, and the next one is due after a pause. Gives what it carried, if there was one.
-    pub(super) fn end(&mut self, now: Instant, link: usize, failure: Failure) -> Option<Carried> {
+    pub(super) fn end(&mut self, now: Instant, link: usize, failure: Failure) -> Option<PendingRequests> {
         let connection = self.connection(link)?;
         let failure = match self.links[link].phase {
             Phase::Draining { failure, .. } | Phase::Flushing { failure, .. } => failure,
             _ => failure,
         };
         let failure = if failure == Failure::Auth { self.note_refusal(link) } else { failure };
-        let carried = self.take_requests(link);
+        let pending = self.take_requests(link);
         let is_failed = self.links[link].counts_as_failed(now, failure);
         let state = &mut self.links[link];
         state.reader = None;
@@ -366,20 +366,20 @@ impl Links {
         let was_useful = !is_failed
             && !matches!(failure, Failure::Redirected | Failure::Unresponsive | Failure::PingTimeout);
         // A release frees its lock however late it is read, if a reset does not take it away before.
-        let has_release = carried.sent.iter().any(|item| matches!(item, Item::Release(_)));
-        let wants_reset = !carried.sent.is_empty() && !has_release;
+        let has_release = pending.sent.iter().any(|item| matches!(item, Item::Release(_)));
+        let wants_reset = !pending.sent.is_empty() && !has_release;
         self.events.push_back(Event::Disconnect { connection, failure, was_useful, wants_reset });
         let next = if self.is_stopping { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
         self.set_phase(link, next);
         if failure == Failure::Replaced {
-            self.due(now, now, link);
+            self.handle_timeout(now, now, link);
         }
-        self.look_for_end();
-        Some(carried)
+        self.check_closed();
+        Some(pending)
     }
 
     /// The end of the last connection of a closed client is that of the client.
-    fn look_for_end(&mut self) {
+    fn check_closed(&mut self) {
         if self.links.iter().all(|link| link.phase == Phase::Stopped) {
             self.events.push_back(Event::Closed);
         }
@@ -391,14 +391,14 @@ impl Links {
         let (connected, others) =
             (0..self.links.len()).partition::<Vec<_>, _>(|&link| self.connection(link).is_some());
         others.into_iter().for_each(|link| self.set_phase(link, Phase::Stopped));
-        self.look_for_end();
+        self.check_closed();
         connected
     }
 
     /// Ends a usable session with close_notify if it is inside TLS, and gives what was not sent. Otherwise `None`, and writing
     /// is shut down.
-    pub(super) fn close(&mut self, now: Instant, link: usize, has_time: bool) -> Option<Vec<Item>> {
-        if has_time && self.links[link].is_ready() {
+    pub(super) fn close(&mut self, now: Instant, link: usize, is_graceful: bool) -> Option<Vec<Item>> {
+        if is_graceful && self.links[link].is_ready() {
             self.links[link].channel.close();
             let unsent = self.flush(now, link, Failure::Closed);
             if unsent.is_some() {
@@ -474,9 +474,9 @@ impl Links {
     }
 
     /// Whether there is a leader that is not connected yet, and is being connected to.
-    pub(super) fn leader_is_coming(&self) -> bool {
+    pub(super) fn is_connecting_to_leader(&self) -> bool {
         let of_leader = || (0..self.links.len()).filter(|&link| self.is_to_leader(link));
-        of_leader().any(|link| self.links[link].is_coming())
+        of_leader().any(|link| self.links[link].is_connecting())
             && !of_leader().any(|link| self.links[link].is_ready())
     }
 
@@ -497,8 +497,8 @@ impl Links {
         if leader.is_some() {
             return leader;
         }
-        let next = (0..count).map(|step| (self.turn + step) % count).find(|&link| can_carry(link))?;
-        self.turn = next + 1;
+        let next = (0..count).map(|step| (self.round_robin + step) % count).find(|&link| can_carry(link))?;
+        self.round_robin = next + 1;
         Some(next)
     }
 

@@ -85,7 +85,7 @@
 //! elsewhere, unsent requests move, and owner IDs are unique across the client.
 //!
 //! Internally, `Acquires`, `Tickets`, `Calls`, `Releases` and `Links` each own their state and timers. They
-//! submit requests to `Links`, and `Machines` routes replies and results between them.
+//! submit requests to `Links`, and `BrokerState` routes replies and results between them.
 mod acquire;
 mod acquires;
 mod broker;
@@ -96,16 +96,16 @@ mod config;
 mod copies;
 mod error;
 mod event;
-mod fate;
 mod frame_id;
 mod link;
 mod links;
-mod machines;
 mod options;
 mod probe;
 mod releases;
 mod request_ids;
+mod send_outcome;
 mod sender;
+mod state;
 mod terms;
 mod tickets;
 mod timers;

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::error::{Failure, ProtocolError, ReleaseError, Released};
 use super::event::{Event, ReleaseId};
-use super::link::retry_pause;
+use super::link::retry_delay;
 use super::links::Links;
 use super::sender::Item;
 use super::timers::Timers;
@@ -20,9 +20,9 @@ mod extended;
 /// What a release has, from the call or the enqueue, reconnects and retries included (`CR-1`, `CR-3`).
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one connection is waited for before the release goes over another one, too (`CR-2`).
-const SECOND_TRY_AFTER: Duration = Duration::from_secs(1);
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// How long a connection may leave a release unanswered that was sent over it (`CR-2`).
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pending background releases (`CR-3`).
 pub const MAX_COMPENSATIONS: usize = 512;
 
@@ -78,8 +78,8 @@ struct Release {
     claims: Vec<ReleaseId>,
     is_compensation: bool,
     /// A connection that it was sent over has ended without an answer, and perhaps it was executed there.
-    may_be_done: bool,
-    pauses: u32,
+    may_be_executed: bool,
+    retries: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,9 +91,9 @@ enum State {
     /// It wants one, and was given to all that are usable.
     Exhausted,
     /// `N` came while it is out elsewhere too, and may have ended the hold there: that answer decides (`CR-2`).
-    Doubted,
+    Ambiguous,
     /// It has its outcome. It is kept for the answers that still come, and to judge the connections that owe them.
-    Over,
+    Complete,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ struct Attempt {
     /// The connection with this index.
     link: usize,
     /// When to see whether the connection has left it unanswered for too long.
-    judged_at: Instant,
+    overdue_at: Instant,
 }
 
 #[derive(Debug)]
@@ -112,35 +112,35 @@ struct Claim {
 }
 
 impl Release {
-    fn is_over(&self) -> bool {
-        self.state == State::Over
+    fn is_complete(&self) -> bool {
+        self.state == State::Complete
     }
 
-    fn was_given_to(&self, link: usize) -> bool {
+    fn has_attempt_on(&self, link: usize) -> bool {
         self.attempts.iter().any(|attempt| attempt.link == link)
     }
 
     /// Its outcome if no other answer comes.
     fn outcome(&self) -> Outcome {
         match self.state {
-            State::Doubted if self.may_be_done || !self.attempts.is_empty() => Ok(Released::Over),
-            State::Doubted => Ok(Released::NotHeld),
+            State::Ambiguous if self.may_be_executed || !self.attempts.is_empty() => Ok(Released::Over),
+            State::Ambiguous => Ok(Released::NotHeld),
             _ => Err(ReleaseError::Unconfirmed),
         }
     }
 
-    fn wakes_at(&self) -> Option<Instant> {
+    fn next_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Pending | State::Exhausted | State::Doubted => Some(self.deadline),
+            State::Pending | State::Exhausted | State::Ambiguous => Some(self.deadline),
             State::PendingFrom(then) => Some(then.min(self.deadline)),
-            State::Over => self.attempts.iter().map(|attempt| attempt.judged_at).min(),
+            State::Complete => self.attempts.iter().map(|attempt| attempt.overdue_at).min(),
         }
     }
 
     /// The connection that granted, if it is usable, else any usable one that it was not given to.
     fn route(&self, links: &mut Links) -> Option<usize> {
         let granted = self.from.and_then(|from| links.find_ready(from));
-        let avoids = |link| self.was_given_to(link);
+        let avoids = |link| self.has_attempt_on(link);
         granted.filter(|&link| !avoids(link)).or_else(|| {
             if self.is_extended { links.route_extended_around(avoids) } else { links.route_around(avoids) }
         })
@@ -155,16 +155,16 @@ impl Release {
 impl Releases {
     /// How many have no outcome yet.
     pub(super) fn len(&self) -> usize {
-        self.requests.values().filter(|release| !release.is_over()).count()
+        self.requests.values().filter(|release| !release.is_complete()).count()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.extended == 0 && self.requests.values().all(Release::is_over)
+        self.extended == 0 && self.requests.values().all(Release::is_complete)
     }
 
     /// Whether it has no outcome yet.
     pub(super) fn is_wanted(&self, token: Token) -> bool {
-        self.requests.get(&token).is_some_and(|release| !release.is_over())
+        self.requests.get(&token).is_some_and(|release| !release.is_complete())
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
@@ -173,12 +173,12 @@ impl Releases {
 
     /// What is to be sent; `None` if the release is over.
     pub(super) fn request(&self, token: Token) -> Option<Request<'_>> {
-        let release = self.requests.get(&token).filter(|release| !release.is_over())?;
+        let release = self.requests.get(&token).filter(|release| !release.is_complete())?;
         Some(Request::Release(wire::Release { token: token.value(), key: release.key.as_key_ref() }))
     }
 
     /// A connection has become usable.
-    pub(super) fn look_for_connections(&mut self) {
+    pub(super) fn retry_exhausted(&mut self) {
         for (&token, release) in &mut self.requests {
             if release.state == State::Exhausted {
                 release.state = State::Pending;
@@ -201,12 +201,12 @@ impl Releases {
         let id = self.claim_for(token);
         let deadline = now + RELEASE_TIMEOUT;
         match self.requests.get_mut(&token) {
-            Some(release) if !release.is_over() => {
+            Some(release) if !release.is_complete() => {
                 release.deadline = release.deadline.max(deadline);
                 release.claims.push(id);
                 self.set_compensation(token, false);
             }
-            _ if self.is_closed => self.answer_claim(id, Err(ReleaseError::Unconfirmed)),
+            _ if self.is_closed => self.complete_claim(id, Err(ReleaseError::Unconfirmed)),
             _ => self.enqueue(now, key.clone(), token, from, deadline, Some(id)),
         }
         if let Some(claim) = self.claims.get_mut(&id)
@@ -221,7 +221,7 @@ impl Releases {
     /// anew gave the token twice: of two such locks only one can be asked for.
     pub(super) fn refuse(&mut self, token: Token) -> ReleaseId {
         let id = self.claim_for(token);
-        self.answer_claim(id, Err(ReleaseError::Unconfirmed));
+        self.complete_claim(id, Err(ReleaseError::Unconfirmed));
         id
     }
 
@@ -247,25 +247,25 @@ impl Releases {
         let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
         release.claims.remove(at);
         // Without a place it keeps the time that it has, which bounds it as well.
-        if release.claims.is_empty() && !release.is_extended && self.has_place() {
+        if release.claims.is_empty() && !release.is_extended && self.has_capacity() {
             self.set_compensation(claim.token, true);
         }
     }
 
     /// Whether one more compensation would be taken. Behind the close each is, to be counted.
-    pub(super) const fn has_place(&self) -> bool {
+    pub(super) const fn has_capacity(&self) -> bool {
         self.is_closed || self.compensations < MAX_COMPENSATIONS
     }
 
     /// A lock is released, and nobody waits for that (`CR-3`). It was granted over the connection `from`.
     pub(super) fn compensate(&mut self, now: Instant, key: Key, token: Token, from: Option<ConnectionId>) {
-        let is_in_the_way = |release: &Release| !release.is_over() || release.key != key;
-        if self.requests.get(&token).is_some_and(is_in_the_way) {
+        let conflicts = |release: &Release| !release.is_complete() || release.key != key;
+        if self.requests.get(&token).is_some_and(conflicts) {
             return;
         }
         if self.is_closed {
             self.expired += 1;
-        } else if self.has_place() {
+        } else if self.has_capacity() {
             self.enqueue(now, key, token, from, now + RELEASE_TIMEOUT, None);
         } else {
             self.overflowed += 1;
@@ -284,7 +284,7 @@ impl Releases {
         let order = self.number();
         // An earlier release of the token may be over, and still be owed answers: they count for this one, too.
         let (attempts, timer, number) = match self.requests.remove(&token) {
-            Some(over) => (over.attempts, over.timer, over.number),
+            Some(previous) => (previous.attempts, previous.timer, previous.number),
             None => (Vec::new(), None, order),
         };
         let mut release = Release {
@@ -299,11 +299,11 @@ impl Releases {
             timer,
             claims: claim.into_iter().collect(),
             is_compensation: false,
-            may_be_done: false,
-            pauses: 0,
+            may_be_executed: false,
+            retries: 0,
         };
         // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
-        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + SECOND_TRY_AFTER));
+        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + HEDGE_DELAY));
         self.requests.insert(token, release);
         self.pending.insert(order, token);
         self.set_compensation(token, claim.is_none());
@@ -315,12 +315,12 @@ impl Releases {
     }
 
     /// Takes a place among the compensations, or gives it back.
-    fn set_compensation(&mut self, token: Token, is_one: bool) {
+    fn set_compensation(&mut self, token: Token, is_compensation: bool) {
         if let Some(release) = self.requests.get_mut(&token)
-            && release.is_compensation != is_one
+            && release.is_compensation != is_compensation
         {
-            release.is_compensation = is_one;
-            if is_one {
+            release.is_compensation = is_compensation;
+            if is_compensation {
                 self.compensations += 1;
             } else {
                 self.compensations -= 1;
@@ -337,9 +337,9 @@ impl Releases {
         } else {
             self.pending.remove(&release.order);
         }
-        let wakes_at = release.wakes_at();
-        self.timers.set(&mut release.timer, Timer::Release(token), wakes_at);
-        if wakes_at.is_none() {
+        let next_timeout = release.next_timeout();
+        self.timers.set(&mut release.timer, Timer::Release(token), next_timeout);
+        if next_timeout.is_none() {
             self.numbers.remove(&release.number);
             self.requests.remove(&token);
         }
@@ -348,7 +348,7 @@ impl Releases {
     /// A connection is over that it was sent over, and has not answered.
     pub(super) fn lost(&mut self, link: usize, token: Token, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
-            release.may_be_done = true;
+            release.may_be_executed = true;
         }
         self.unsent(link, token, links);
     }
@@ -361,18 +361,18 @@ impl Releases {
     /// The same after a redirect, with the pause of a retry (`CC-2`).
     pub(super) fn redirected(&mut self, now: Instant, link: usize, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get_mut(&token) else { return };
-        let until = now + retry_pause(release.pauses);
-        release.pauses = release.pauses.saturating_add(1);
+        let until = now + retry_delay(release.retries);
+        release.retries = release.retries.saturating_add(1);
         self.lose_attempt(link, token, State::PendingFrom(until), links);
     }
 
     fn lose_attempt(&mut self, link: usize, token: Token, next: State, links: &mut Links) {
         let Some(release) = self.requests.get_mut(&token) else { return };
         release.attempts.retain(|attempt| attempt.link != link);
-        if release.state == State::Doubted && release.attempts.is_empty() {
+        if release.state == State::Ambiguous && release.attempts.is_empty() {
             return self.end_unanswered(token, links);
         }
-        let state = if release.is_over() || !release.attempts.is_empty() { release.state } else { next };
+        let state = if release.is_complete() || !release.attempts.is_empty() { release.state } else { next };
         self.enter(token, state);
     }
 
@@ -384,8 +384,8 @@ impl Releases {
                 if links.is_extended(link) {
                     self.numbers.insert(release.number, token);
                 }
-                release.attempts.push(Attempt { link, judged_at: now + ANSWER_TIMEOUT });
-                self.enter(token, State::PendingFrom(now + SECOND_TRY_AFTER));
+                release.attempts.push(Attempt { link, overdue_at: now + REPLY_TIMEOUT });
+                self.enter(token, State::PendingFrom(now + HEDGE_DELAY));
                 links.sender(link).enqueue(Item::Release(token));
             } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
@@ -397,12 +397,12 @@ impl Releases {
     }
 
     /// A timer has run out. Gives the connections that owe an answer for too long.
-    pub(super) fn due(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
+    pub(super) fn handle_timeout(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
         match timer {
             Timer::Claim(id) => {
                 let release = self.claims.get(&id).and_then(|claim| self.requests.get(&claim.token));
                 let outcome = release.map_or(Err(ReleaseError::Unconfirmed), Release::outcome);
-                self.answer_claim(id, outcome);
+                self.complete_claim(id, outcome);
                 Vec::new()
             }
             Timer::Release(token) => {
@@ -411,28 +411,28 @@ impl Releases {
                     State::PendingFrom(then) if then <= now && now < release.deadline => {
                         self.enter(token, State::Pending);
                     }
-                    State::Over => {}
+                    State::Complete => {}
                     _ if now < release.deadline => {}
                     _ => self.end_unanswered(token, links),
                 }
-                self.judge_silence(now, token, links)
+                self.find_overdue_links(now, token, links)
             }
         }
     }
 
     /// A connection that leaves a release unanswered for 5 s does not serve, whatever it is. What counts is when the
     /// release was sent, not when it was called: only that says something of the connection (`CR-2`).
-    fn judge_silence(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
+    fn find_overdue_links(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
         let mut silent = Vec::new();
         let Some(release) = self.requests.get_mut(&token) else { return silent };
-        if release.is_over() {
+        if release.is_complete() {
             release.attempts.retain_mut(|attempt| {
                 // Nothing is owed where nothing was sent.
                 let Some(sent_at) = links.sender(attempt.link).sent_at(Item::Release(token)) else {
                     return false;
                 };
-                attempt.judged_at = sent_at + ANSWER_TIMEOUT;
-                let is_silent = attempt.judged_at <= now;
+                attempt.overdue_at = sent_at + REPLY_TIMEOUT;
+                let is_silent = attempt.overdue_at <= now;
                 if is_silent {
                     silent.push(attempt.link);
                 }
@@ -467,12 +467,12 @@ impl Releases {
     fn conclude(&mut self, link: usize, token: Token, mut outcome: Outcome, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
             release.attempts.retain(|attempt| attempt.link != link);
-            if outcome == Ok(Released::NotHeld) && !release.is_over() {
+            if outcome == Ok(Released::NotHeld) && !release.is_complete() {
                 release.withdraw(token, links);
                 if !release.attempts.is_empty() {
-                    return self.enter(token, State::Doubted);
+                    return self.enter(token, State::Ambiguous);
                 }
-                if release.may_be_done {
+                if release.may_be_executed {
                     outcome = Ok(Released::Over);
                 }
             }
@@ -500,15 +500,15 @@ impl Releases {
         self.set_compensation(token, false);
         let Some(release) = self.requests.get_mut(&token) else { return };
         self.extended -= usize::from(core::mem::take(&mut release.is_extended));
-        if !release.is_over() {
+        if !release.is_complete() {
             release.withdraw(token, links);
             let claims = core::mem::take(&mut release.claims);
-            claims.into_iter().for_each(|id| self.answer_claim(id, outcome));
+            claims.into_iter().for_each(|id| self.complete_claim(id, outcome));
         }
-        self.enter(token, State::Over);
+        self.enter(token, State::Complete);
     }
 
-    fn answer_claim(&mut self, id: ReleaseId, outcome: Outcome) {
+    fn complete_claim(&mut self, id: ReleaseId, outcome: Outcome) {
         if let Some(claim) = self.claims.get_mut(&id)
             && claim.outcome.is_none()
         {

@@ -122,7 +122,7 @@ impl Sender {
         if self.is_shut {
             return &[];
         }
-        self.take_offer_back();
+        self.requeue_offered();
         self.offered_at = now;
         self.offered_bytes.extend_from_slice(&self.head);
         let mut stopped = Vec::new();
@@ -144,7 +144,7 @@ impl Sender {
         if self.is_shut {
             return Vec::new();
         }
-        debug_assert!(len <= self.offered_bytes.len(), "more was taken than was offered");
+        debug_assert!(len <= self.offered_bytes.len(), "more bytes were written than offered");
         let len = len.min(self.offered_bytes.len());
         let old_head = self.head.len();
         let mut start = old_head;
@@ -163,9 +163,9 @@ impl Sender {
             self.head.clear();
             self.head.extend_from_slice(self.offered_bytes.get(len..begun_until).unwrap_or_default());
         }
-        let taken_back = self.offered.iter().filter_map(|offered| offered.item).collect();
-        self.take_offer_back();
-        taken_back
+        let requeued = self.offered.iter().filter_map(|offered| offered.item).collect();
+        self.requeue_offered();
+        requeued
     }
 
     /// Nothing goes out any more. Gives the unsent requests; what was offered counts as sent.
@@ -226,7 +226,7 @@ impl Sender {
         self.urgent.pop_front().or_else(|| self.acquires.pop_front())
     }
 
-    fn take_offer_back(&mut self) {
+    fn requeue_offered(&mut self) {
         while let Some(offered) = self.offered.pop_back() {
             if let Some(item) = offered.item {
                 self.enqueue_first(item);
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     fn owner(value: u64) -> Owner {
-        Owner::new(value).expect("not 0")
+        Owner::new(value).expect("nonzero")
     }
 
     fn acquire(value: u64) -> Item {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     fn release(value: u64) -> Item {
-        Item::Release(Token::new(value).expect("not 0"))
+        Item::Release(Token::new(value).expect("nonzero"))
     }
 
     /// Frames of four bytes, so that positions are easy to name.
@@ -286,31 +286,31 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_which_no_byte_was_taken_is_unsent() {
+    fn unwritten_frame_is_unsent() {
         let mut sender = Sender::new(Instant::ORIGIN);
         sender.enqueue(acquire(1));
         sender.enqueue(acquire(2));
         assert_eq!(poll(&mut sender).len(), 8);
         sender.handle_transmitted(4);
-        assert!(sender.withdraw(acquire(2)), "no byte of it was taken");
-        assert!(!sender.withdraw(acquire(1)), "all of it was taken");
+        assert!(sender.withdraw(acquire(2)), "the frame was not written");
+        assert!(!sender.withdraw(acquire(1)), "the whole frame was written");
         assert!(sender.answered(acquire(1)).is_some());
         assert!(sender.answered(acquire(2)).is_none());
         assert!(!sender.wants_transmit());
     }
 
     #[test]
-    fn one_byte_makes_it_sent_and_its_rest_goes_first() {
+    fn partly_written_frame_is_sent_and_finished_first() {
         let mut sender = Sender::new(Instant::ORIGIN);
         sender.enqueue(acquire(1));
         sender.enqueue(acquire(2));
         poll(&mut sender);
         sender.handle_transmitted(5);
-        assert!(!sender.withdraw(acquire(2)), "its first byte was taken");
+        assert!(!sender.withdraw(acquire(2)), "the first byte was written");
         sender.enqueue(release(7));
         assert_eq!(poll(&mut sender), b"\x02.\nR\x07.\n");
         sender.handle_transmitted(1);
-        assert_eq!(poll(&mut sender), b".\nR\x07.\n", "a rest can be taken in parts");
+        assert_eq!(poll(&mut sender), b".\nR\x07.\n", "the remainder can be written in parts");
         sender.handle_transmitted(2);
         assert_eq!(poll(&mut sender), b"R\x07.\n");
     }
@@ -322,11 +322,11 @@ mod tests {
         poll(&mut sender);
         assert!(!sender.withdraw(acquire(1)));
         sender.handle_transmitted(0);
-        assert!(sender.withdraw(acquire(1)), "nothing was taken after all");
+        assert!(sender.withdraw(acquire(1)), "nothing was written");
     }
 
     #[test]
-    fn an_answer_may_come_before_the_report() {
+    fn reply_may_arrive_before_the_write_is_reported() {
         let mut sender = Sender::new(Instant::ORIGIN);
         sender.enqueue(acquire(1));
         sender.enqueue(acquire(2));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn shutting_gives_back_what_is_unsent_and_keeps_what_may_be_sent() {
+    fn shut_returns_unsent_requests_and_keeps_offered_ones() {
         let mut sender = Sender::new(Instant::ORIGIN);
         sender.enqueue(acquire(1));
         poll(&mut sender);
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_not_go_out_stays_unsent() {
+    fn skipped_acquire_stays_unsent() {
         let mut sender = Sender::new(Instant::ORIGIN);
         sender.enqueue(acquire(1));
         sender.enqueue(acquire(2));

@@ -14,15 +14,15 @@ impl<K> Default for Timers<K> {
 
 impl<K: Copy + Ord> Timers<K> {
     /// Moves a deadline; `slot` is where its owner remembers it.
-    pub(super) fn set(&mut self, slot: &mut Option<Instant>, whose: K, at: Option<Instant>) {
+    pub(super) fn set(&mut self, slot: &mut Option<Instant>, key: K, at: Option<Instant>) {
         if *slot == at {
             return;
         }
         if let Some(old) = slot.take() {
-            self.0.remove(&(old, whose));
+            self.0.remove(&(old, key));
         }
         if let Some(new) = at {
-            self.0.insert((new, whose));
+            self.0.insert((new, key));
         }
         *slot = at;
     }

@@ -396,12 +396,12 @@ impl Connection {
         let before = out.len();
         if self.delivery.pending_bytes() > 0 && self.channel.accepts_frames() {
             let sent = self.channel.send(self.delivery.offer(), out);
-            self.channel.held().into_iter().for_each(|held| self.delivery.hold(held));
+            self.channel.buffered_plaintext().into_iter().for_each(|held| self.delivery.hold(held));
             if let Err(error) = sent {
                 self.fail_tls(self.now, error);
             }
         }
-        self.channel.show(out);
+        self.channel.poll_transmit(out);
         out.len() > before
     }
 
@@ -413,8 +413,8 @@ impl Connection {
             self.stalled_since = None;
             self.silence.record_transmitted(len);
         }
-        self.delivery.handle_transmitted(self.channel.take(len));
-        self.channel.held().into_iter().for_each(|held| self.delivery.hold(held));
+        self.delivery.handle_transmitted(self.channel.handle_transmitted(len));
+        self.channel.buffered_plaintext().into_iter().for_each(|held| self.delivery.hold(held));
         if self.is_closed() {
             self.withdraw_unfinished();
         }

@@ -14,7 +14,7 @@ pub enum ServerTls {}
 pub enum ClientTls {}
 
 impl ClientTls {
-    pub(crate) const fn can_name(&self, _: &str) -> bool {
+    pub(crate) const fn has_server_name_for(&self, _: &str) -> bool {
         match *self {}
     }
 }
@@ -43,11 +43,11 @@ impl Stage {
         match *self {}
     }
 
-    pub(crate) const fn show(&mut self, _: &mut Vec<u8>) {
+    pub(crate) const fn poll_transmit(&mut self, _: &mut Vec<u8>) {
         match *self {}
     }
 
-    pub(crate) const fn take(&mut self, _: usize) -> usize {
+    pub(crate) const fn handle_transmitted(&mut self, _: usize) -> usize {
         match *self {}
     }
 
@@ -59,7 +59,7 @@ impl Stage {
         match *self {}
     }
 
-    pub(crate) const fn is_shown(&self) -> bool {
+    pub(crate) const fn is_polled(&self) -> bool {
         match *self {}
     }
 

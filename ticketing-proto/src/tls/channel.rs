@@ -9,7 +9,7 @@ use super::{ClientTls, Opening, ServerTls, Stage, TlsError};
 /// Passes frames to and from the transport, and hides from clients and servers whether TLS is in use.
 ///
 /// A plaintext channel is a null pointer and buffers nothing: the sender keeps its frames until they are
-/// transmitted. A TLS channel commits to frames as soon as it encrypts them (see [`held`](Self::held)).
+/// transmitted. A TLS channel commits to frames as soon as it encrypts them (see [`Self::buffered_plaintext`]).
 #[derive(Default, Debug)]
 pub(crate) struct Channel(Option<Box<Stage>>);
 
@@ -44,7 +44,7 @@ impl Channel {
         self.0.as_ref().is_none_or(|stage| stage.accepts_plaintext())
     }
 
-    /// Encrypts `frames`, or appends them to `out` without TLS. [`held`](Self::held) is accurate even after
+    /// Encrypts `frames`, or appends them to `out` without TLS. [`Self::buffered_plaintext`] is accurate even after
     /// an error.
     pub(crate) fn send(&mut self, frames: &[u8], out: &mut Vec<u8>) -> Result<(), TlsError> {
         match &mut self.0 {
@@ -58,22 +58,22 @@ impl Channel {
 
     /// Returns the number of plaintext bytes that are encrypted but not fully transmitted, or `None` without
     /// TLS.
-    pub(crate) fn held(&self) -> Option<usize> {
+    pub(crate) fn buffered_plaintext(&self) -> Option<usize> {
         self.0.as_ref().map(|stage| stage.plain())
     }
 
-    /// Appends pending ciphertext. The same bytes are repeated until [`take`](Self::take).
-    pub(crate) fn show(&mut self, out: &mut Vec<u8>) {
+    /// Appends pending ciphertext. The same bytes are repeated until [`Self::handle_transmitted`].
+    pub(crate) fn poll_transmit(&mut self, out: &mut Vec<u8>) {
         if let Some(stage) = &mut self.0 {
-            stage.show(out);
+            stage.poll_transmit(out);
         }
     }
 
     /// Marks `len` polled bytes as transmitted, and returns the number of plaintext bytes that this delivers.
-    pub(crate) fn take(&mut self, len: usize) -> usize {
+    pub(crate) fn handle_transmitted(&mut self, len: usize) -> usize {
         match &mut self.0 {
             None => len,
-            Some(stage) => stage.take(len),
+            Some(stage) => stage.handle_transmitted(len),
         }
     }
 
@@ -108,8 +108,8 @@ impl Channel {
 
     /// Like [`abandon_output`](Self::abandon_output), unless a write is outstanding. Returns whether output
     /// was discarded.
-    pub(crate) fn abandon_unshown(&mut self) -> bool {
-        let unshown = self.0.as_mut().filter(|stage| !stage.is_shown());
-        unshown.map(|stage| stage.abandon_output()).is_some()
+    pub(crate) fn abandon_unpolled(&mut self) -> bool {
+        let unpolled = self.0.as_mut().filter(|stage| !stage.is_polled());
+        unpolled.map(|stage| stage.abandon_output()).is_some()
     }
 }

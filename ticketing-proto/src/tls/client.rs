@@ -120,7 +120,7 @@ impl ClientTls {
     }
 
     /// Returns whether `address` yields a valid server name.
-    pub(crate) fn can_name(&self, address: &str) -> bool {
+    pub(crate) fn has_server_name_for(&self, address: &str) -> bool {
         self.name_at(address).is_some()
     }
 }

@@ -130,8 +130,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Appends all pending ciphertext. The same bytes are repeated until [`take`](Self::take).
-    pub(crate) fn show(&mut self, out: &mut Vec<u8>) {
+    /// Appends all pending ciphertext. The same bytes are repeated until [`Self::handle_transmitted`].
+    pub(crate) fn poll_transmit(&mut self, out: &mut Vec<u8>) {
         if self.pending_bytes() > 0 {
             out.extend_from_slice(&self.sealed[self.taken..]);
             self.shown = self.sealed.len();
@@ -140,7 +140,7 @@ impl Stage {
 
     /// Marks `len` polled bytes as transmitted, and returns the plaintext length of the records that this
     /// completes.
-    pub(crate) fn take(&mut self, len: usize) -> usize {
+    pub(crate) fn handle_transmitted(&mut self, len: usize) -> usize {
         self.taken += len.min(self.shown.saturating_sub(self.taken));
         self.shown = 0;
         let mut plain = 0;
@@ -168,7 +168,7 @@ impl Stage {
     }
 
     /// Returns whether a write is outstanding.
-    pub(crate) const fn is_shown(&self) -> bool {
+    pub(crate) const fn is_polled(&self) -> bool {
         self.shown > 0
     }
 

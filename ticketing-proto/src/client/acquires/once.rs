@@ -3,7 +3,7 @@
 use super::{Acquires, Context, Unwanted};
 use crate::client::acquire::{Acquire, Caller, Stage};
 use crate::client::error::{AcquireError, Failure, ProtocolError};
-use crate::client::fate::Fate;
+use crate::client::send_outcome::SendOutcome;
 use crate::client::sender::Item;
 use crate::client::terms::{Grant, less_drift};
 use crate::id::{Owner, Token};
@@ -22,12 +22,17 @@ impl Acquires {
     }
 
     /// Handles an acquire that left its connection without a reply (`CA-9`, `CA-10`).
-    pub(in crate::client) fn handle_unanswered(&mut self, owner: Owner, fate: Fate, cx: &mut Context<'_>) {
+    pub(in crate::client) fn handle_unanswered(
+        &mut self,
+        owner: Owner,
+        send_outcome: SendOutcome,
+        cx: &mut Context<'_>,
+    ) {
         let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        if fate.may_be_executed() || !acquire.has_caller() {
+        if send_outcome.may_be_executed() || !acquire.has_caller() {
             self.fail(owner, AcquireError::Indeterminate, cx);
         } else {
-            let stage = if fate.needs_pause() { acquire.back_off(cx.now) } else { Stage::Pending };
+            let stage = if send_outcome.needs_backoff() { acquire.back_off(cx.now) } else { Stage::Pending };
             self.enter(owner, stage);
         }
     }

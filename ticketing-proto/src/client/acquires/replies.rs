@@ -6,7 +6,7 @@ use super::{Acquires, Context, Unwanted};
 use crate::client::acquire::{Acquire, Caller, Stage};
 use crate::client::copies::Ending;
 use crate::client::error::{AcquireError, ProtocolError};
-use crate::client::fate::Fate;
+use crate::client::send_outcome::SendOutcome;
 use crate::client::sender::Item;
 use crate::client::terms::Grant;
 use crate::id::Token;
@@ -26,8 +26,8 @@ impl Acquires {
         };
         let sent_at =
             cx.links.sender(link).sent_at(Item::Copy(number)).ok_or(ProtocolError::UnknownAnswer)?;
-        if let Some(fate) = Fate::of(reply) {
-            self.handle_copy_fate(number, fate, cx);
+        if let Some(send_outcome) = SendOutcome::of(reply) {
+            self.handle_copy_outcome(number, send_outcome, cx);
             return Ok(());
         }
         acquire.pauses = 0;
@@ -53,27 +53,32 @@ impl Acquires {
                 None => {}
             },
             Reply::Superseded { .. } if !acquire.is_shared() => {
-                self.handle_copy_fate(number, Fate::Unknown, cx);
+                self.handle_copy_outcome(number, SendOutcome::Unknown, cx);
             }
             _ => self.handle_refusal(number, refusal(reply).ok_or(ProtocolError::UnknownAnswer)?, cx),
         }
         Ok(())
     }
 
-    pub(in crate::client) fn handle_copy_fate(&mut self, number: u64, fate: Fate, cx: &mut Context<'_>) {
+    pub(in crate::client) fn handle_copy_outcome(
+        &mut self,
+        number: u64,
+        send_outcome: SendOutcome,
+        cx: &mut Context<'_>,
+    ) {
         if let Some(&owner) = self.copies.get(&number) {
             self.update(owner, |acquire| acquire.check_leader(cx.now, cx.links));
         }
         let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
         let Some(copies) = &mut acquire.copies else { return };
-        copies.is_in_doubt |= fate.may_be_executed();
-        if fate == Fate::Unsent {
+        copies.is_in_doubt |= send_outcome.may_be_executed();
+        if send_outcome == SendOutcome::Unsent {
             copies.unsend(copy);
         }
         if acquire.stage != Stage::CopySent(number) {
             return self.settle(owner, cx);
         }
-        let stage = if fate.needs_pause() { acquire.back_off(cx.now) } else { Stage::Pending };
+        let stage = if send_outcome.needs_backoff() { acquire.back_off(cx.now) } else { Stage::Pending };
         self.enter(owner, stage);
     }
 

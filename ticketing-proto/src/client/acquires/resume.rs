@@ -8,7 +8,7 @@ use crate::client::calls::{BACKGROUND_TIMEOUT, Op, Origin, RECHECK};
 use crate::client::copies::{Copies, Ending, SentCopy};
 use crate::client::error::AcquireError;
 use crate::client::event::CallId;
-use crate::client::link::retry_pause;
+use crate::client::link::retry_delay;
 use crate::client::links::{Links, Route};
 use crate::client::sender::Item;
 use crate::id::Owner;
@@ -225,7 +225,7 @@ impl Acquires {
                 let position = acquire.copies.as_ref().and_then(|copies| copies.position);
                 let copies = Some(Copies::new(self.request_ids.next(), position));
                 self.forget_copies(owner, cx);
-                let stage = Stage::Pausing { until: cx.now + retry_pause(0) };
+                let stage = Stage::Pausing { until: cx.now + retry_delay(0) };
                 return self.update(owner, |it| (it.copies, it.stage, it.pauses) = (copies, stage, 0));
             }
         };

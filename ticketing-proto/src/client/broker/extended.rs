@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use super::Broker;
 use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
-use crate::client::machines::Machines;
 use crate::client::request_ids::RequestIds;
+use crate::client::state::BrokerState;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
 };
@@ -26,21 +26,21 @@ impl Broker {
     /// Returns [`ConfigError`] if the configuration is invalid.
     pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
         let mut broker = Self::new(now, config)?;
-        broker.machines.links.allows_extension = true;
-        broker.machines.acquires.request_ids = RequestIds::new(seed);
+        broker.state.links.allows_extension = true;
+        broker.state.acquires.request_ids = RequestIds::new(seed);
         Ok(broker)
     }
 
     /// Returns whether a usable connection has negotiated the extension.
     #[must_use]
     pub fn is_extended(&self) -> bool {
-        self.machines.links.is_any_extended()
+        self.state.links.is_any_extended()
     }
 
     /// Returns the leader address that nodes redirect to, if it is not one of the configured addresses.
     #[must_use]
     pub fn unknown_leader(&self) -> Option<Arc<str>> {
-        self.machines.links.unknown_leader()
+        self.state.links.unknown_leader()
     }
 
     /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
@@ -59,7 +59,7 @@ impl Broker {
     ) -> Result<AcquireId, AcquireError> {
         let now = self.advance(now);
         let terms = options.terms(keys, self.response_grace)?;
-        if terms.requires_extension() && !self.machines.links.allows_extension {
+        if terms.requires_extension() && !self.state.links.allows_extension {
             return Err(AcquireError::Unsupported);
         }
         self.admit(now, terms, options.fails_if_full)
@@ -68,14 +68,14 @@ impl Broker {
     /// Returns the queue position of a pending acquire, once a server has reported it (`XA-7`).
     #[must_use]
     pub fn position(&self, id: AcquireId) -> Option<Position> {
-        self.machines.acquires.position(id)
+        self.state.acquires.position(id)
     }
 
     /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the acquire found
     /// the keys free, or found its own hold (`XA-2`).
     #[must_use]
     pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
-        self.machines.acquires.is_granted_from_queue(id)
+        self.state.acquires.is_granted_from_queue(id)
     }
 
     /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same
@@ -85,21 +85,21 @@ impl Broker {
     /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
     pub fn cancel_after(&mut self, now: Instant, id: AcquireId, delay: Duration) {
         let now = self.advance(now);
-        let (acquires, mut cx) = self.machines.acquires(now);
+        let (acquires, mut cx) = self.state.acquires(now);
         acquires.linger(id, now + delay, &mut cx);
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
     }
 
     /// Returns the secret request ID of a ticket, or `None` if the ticket is a base ticket or has ended.
     #[must_use]
     pub fn request_id(&self, key: &Key, token: Token) -> Option<RequestId> {
-        Some(self.machines.tickets.find_watched(key, token)?.renewal?.request)
+        Some(self.state.tickets.find_watched(key, token)?.renewal?.request)
     }
 
     /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has ended.
     #[must_use]
     pub fn valid_until(&self, key: &Key, token: Token) -> Option<Instant> {
-        Some(self.machines.tickets.find_watched(key, token)?.valid_until)
+        Some(self.state.tickets.find_watched(key, token)?.valid_until)
     }
 
     /// Requests [`Event::Lost`] for a base ticket. Extended tickets are always watched.
@@ -107,7 +107,7 @@ impl Broker {
     /// Returns `false` if the ticket is unknown or its loss was already reported.
     pub fn watch(&mut self, now: Instant, key: &Key, token: Token) -> bool {
         let now = self.advance(now);
-        self.machines.tickets.watch(now, key, token);
+        self.state.tickets.watch(now, key, token);
         self.valid_until(key, token).is_some()
     }
 
@@ -117,7 +117,7 @@ impl Broker {
     pub fn detach(&mut self, now: Instant, key: &Key, token: Token) -> Option<RequestId> {
         let now = self.advance(now);
         let ticket = self.end_ticket(key, token);
-        self.machines.dispatch(now);
+        self.state.dispatch(now);
         Some(ticket?.renewal?.request)
     }
 
@@ -126,11 +126,11 @@ impl Broker {
     /// The server keeps the hold if another request has found or renewed it (`XA-5`).
     pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
         let now = self.advance(now);
-        if self.machines.calls.len() >= MAX_BACKGROUND {
-            self.machines.dropped_withdrawals += 1;
-        } else if self.machines.links.allows_extension {
-            self.machines.calls.withdraw_grant(now, request, token);
-            self.machines.dispatch(now);
+        if self.state.calls.len() >= MAX_BACKGROUND {
+            self.state.dropped_withdrawals += 1;
+        } else if self.state.links.allows_extension {
+            self.state.calls.withdraw_grant(now, request, token);
+            self.state.dispatch(now);
         }
     }
 
@@ -139,7 +139,7 @@ impl Broker {
     /// [`Event::RenewEnded`] follows within 5 s. The caller must later call [`claim_renew`](Self::claim_renew)
     /// or [`forget_call`](Self::forget_call).
     pub fn renew(&mut self, now: Instant, key: &Key, token: Token, lease: Option<Duration>) -> CallId {
-        self.call(now, Event::RenewEnded, |now, Machines { tickets, calls, links, .. }| {
+        self.call(now, Event::RenewEnded, |now, BrokerState { tickets, calls, links, .. }| {
             let lease = lease.map(Lease::new).transpose()?;
             let (ticket, _) = tickets.find(key, token).ok_or(CallError::NotHeld)?;
             tickets.renew(now, ticket, lease, calls, links)
@@ -165,7 +165,7 @@ impl Broker {
 
     /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was claimed.
     pub fn claim_renew(&mut self, id: CallId) -> Option<Result<Instant, CallError>> {
-        self.machines.results.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::ValidUntil(valid_until) => Some(valid_until),
             _ => None,
         })
@@ -187,7 +187,7 @@ impl Broker {
     ///
     /// After a retry, [`Cancelled::Nothing`] may mean that an earlier attempt succeeded.
     pub fn claim_cancel(&mut self, id: CallId) -> Option<Result<Cancelled, CallError>> {
-        self.machines.results.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::Cancelled(effect) => Some(effect),
             _ => None,
         })
@@ -203,7 +203,7 @@ impl Broker {
 
     /// Takes the result of a ping: the round-trip time. Returns `None` if it is pending or was claimed.
     pub fn claim_ping(&mut self, id: CallId) -> Option<Result<Duration, CallError>> {
-        self.machines.results.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::RoundTrip(round_trip) => Some(round_trip),
             _ => None,
         })
@@ -212,17 +212,17 @@ impl Broker {
     /// Discards the result of a renewal, cancel or ping, which continues in the background.
     pub fn forget_call(&mut self, now: Instant, id: CallId) {
         self.advance(now);
-        self.machines.results.forget(id);
+        self.state.results.forget(id);
     }
 
     fn call(
         &mut self,
         now: Instant,
         event: fn(CallId) -> Event,
-        start: impl FnOnce(Instant, &mut Machines) -> Result<CallId, CallError>,
+        start: impl FnOnce(Instant, &mut BrokerState) -> Result<CallId, CallError>,
     ) -> CallId {
         let now = self.advance(now);
-        let state = &mut self.machines;
+        let state = &mut self.state;
         let started = if state.is_closed() {
             Err(CallError::Closed)
         } else if !state.links.allows_extension {
@@ -243,6 +243,6 @@ impl Broker {
 }
 
 /// Starts a call that the application waits for.
-fn begin(now: Instant, state: &mut Machines, op: Op) -> CallId {
+fn begin(now: Instant, state: &mut BrokerState, op: Op) -> CallId {
     state.calls.begin(op, Origin::Application, now + CALL_TIMEOUT)
 }

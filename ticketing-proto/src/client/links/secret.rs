@@ -3,7 +3,7 @@
 use super::Links;
 use crate::client::error::Failure;
 use crate::client::event::Event;
-use crate::client::link::{LONGEST_BACKOFF, Phase};
+use crate::client::link::{MAX_BACKOFF, Phase};
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
@@ -29,7 +29,7 @@ pub(super) struct RetryBudget {
 impl RetryBudget {
     fn take(&mut self, now: Instant) -> bool {
         if self.refill_at.is_none_or(|at| at <= now) {
-            *self = Self { left: MAX_RETRIES, refill_at: Some(now + LONGEST_BACKOFF) };
+            *self = Self { left: MAX_RETRIES, refill_at: Some(now + MAX_BACKOFF) };
         }
         let is_available = self.left > 0;
         self.left -= u8::from(is_available);

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use super::{Release, Releases, State};
 use crate::client::calls::{BACKGROUND_TIMEOUT, MAX_BACKGROUND};
 use crate::client::error::{Failure, ProtocolError, ReleaseError, Released};
-use crate::client::fate::Fate;
 use crate::client::frame_id::FrameId;
 use crate::client::links::Links;
+use crate::client::send_outcome::SendOutcome;
 use crate::client::sender::Item;
 use crate::id::{ConnectionId, Token};
 use crate::key::Key;
@@ -39,7 +39,7 @@ impl Releases {
     }
 
     pub(in crate::client) fn extended_request(&self, token: Token) -> Option<Request<'_>> {
-        let release = self.requests.get(&token).filter(|release| !release.is_over())?;
+        let release = self.requests.get(&token).filter(|release| !release.is_complete())?;
         let id = FrameId::Release(release.number).encode();
         Some(Request::Release { id, token: token.value(), key: release.key.as_key_ref() })
     }
@@ -51,7 +51,7 @@ impl Releases {
                 !release.attempts.is_empty() && release.attempts.iter().all(|it| links.is_displaced(it.link))
             }
             State::Exhausted => true,
-            State::Pending | State::Doubted | State::Over => false,
+            State::Pending | State::Ambiguous | State::Complete => false,
         };
         let displaced = self.requests.iter().filter(|(_, release)| is_displaced(release));
         let tokens: Vec<_> = displaced.map(|(&token, _)| token).collect();
@@ -75,9 +75,9 @@ impl Releases {
                 Err(ProtocolError::UnknownAnswer.into())
             };
         };
-        let fate = Fate::of(reply);
+        let send_outcome = SendOutcome::of(reply);
         let outcome = match reply {
-            _ if fate.is_some() => None,
+            _ if send_outcome.is_some() => None,
             Reply::Released { .. } => Some(Ok(Released::Released)),
             Reply::NotHeld { .. } => Some(Ok(Released::NotHeld)),
             Reply::Error { reason: Reason::Forbidden, .. } => Some(Err(ReleaseError::Forbidden)),
@@ -89,11 +89,11 @@ impl Releases {
             self.conclude(link, token, outcome, links);
             return Ok(());
         }
-        release.may_be_done |= fate.is_some_and(Fate::may_be_executed);
+        release.may_be_executed |= send_outcome.is_some_and(SendOutcome::may_be_executed);
         // Unlike a base connection, this one stays open: it must lose its preference, and can be tried again.
         release.from = None;
         if release.state == State::Exhausted {
-            release.state = State::PendingFrom(now + super::SECOND_TRY_AFTER);
+            release.state = State::PendingFrom(now + super::HEDGE_DELAY);
         }
         self.redirected(now, link, token, links);
         Ok(())

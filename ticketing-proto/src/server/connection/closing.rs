@@ -153,7 +153,7 @@ impl Connection {
 
     /// Withdraws frames that are not fully transmitted, except those in an outstanding write.
     pub(super) fn withdraw_unfinished(&mut self) {
-        if self.channel.abandon_unshown() {
+        if self.channel.abandon_unpolled() {
             self.delivery.hold(0);
         }
         self.delivery.withdraw_unfinished();

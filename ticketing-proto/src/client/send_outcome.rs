@@ -4,7 +4,7 @@ use crate::wire::extended::{Reason, Reply};
 
 /// The way a frame ended without a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
+pub(super) enum SendOutcome {
     Unsent,
     /// The node did not execute it (`XF-2`).
     Redirected,
@@ -14,7 +14,7 @@ pub(super) enum Fate {
     Unknown,
 }
 
-impl Fate {
+impl SendOutcome {
     pub(super) const fn of(reply: Reply<'_>) -> Option<Self> {
         match reply {
             Reply::Moved { .. } | Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
@@ -30,7 +30,7 @@ impl Fate {
     }
 
     /// Returns whether the connection stays open, so that an immediate retry could spin.
-    pub(super) const fn needs_pause(self) -> bool {
+    pub(super) const fn needs_backoff(self) -> bool {
         matches!(self, Self::Redirected | Self::Unknown)
     }
 }

@@ -136,8 +136,9 @@ impl Links {
             (!self.is_to_leader(link), is_retired, !is_serving, !state.may_serve(), state.is_forwarded)
         };
         let count = self.links.len();
-        let best = (0..count).map(|step| (self.turn + step) % count).filter(can_carry).min_by_key(rank)?;
-        self.turn = best + 1;
+        let best =
+            (0..count).map(|step| (self.round_robin + step) % count).filter(can_carry).min_by_key(rank)?;
+        self.round_robin = best + 1;
         Some(best)
     }
 
@@ -170,7 +171,7 @@ impl Links {
         if self.is_any_extended() || !self.is_any_ready() {
             return false;
         }
-        let is_connecting = self.links.iter().any(Link::is_coming);
+        let is_connecting = self.links.iter().any(Link::is_connecting);
         if let Some(age) = self.links.iter().filter_map(fresh_age).max() {
             return !is_connecting || age >= WAIT_FOR_OFFERS;
         }
@@ -210,7 +211,7 @@ impl Links {
 
     /// Shortens the reconnect backoff while requests lack the leader, or a second node to announce a new one.
     /// Base connections are renegotiated too, since one of them may lead to the leader.
-    pub(in crate::client) fn hurry(&mut self, now: Instant) {
+    pub(in crate::client) fn shorten_backoff(&mut self, now: Instant) {
         if self.was_extension_offered && !self.reaches_leader() {
             self.retire_base(now, FRESH_FOR);
         }

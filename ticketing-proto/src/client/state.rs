@@ -11,9 +11,9 @@ use super::codec::{self, Incoming};
 use super::config::BrokerConfig;
 use super::error::{AcquireError, Failure, ProtocolError, Released};
 use super::event::{CallId, TicketId};
-use super::fate::Fate;
-use super::links::{Carried, Links, Reload};
+use super::links::{Links, PendingRequests, Reload};
 use super::releases::{self, Releases};
+use super::send_outcome::SendOutcome;
 use super::sender::Item;
 use super::tickets::Tickets;
 use super::timers::earlier;
@@ -28,7 +28,7 @@ mod extended;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Machines {
+pub(super) struct BrokerState {
     pub(super) acquires: Acquires,
     pub(super) releases: Releases,
     pub(super) links: Links,
@@ -40,11 +40,11 @@ pub(super) struct Machines {
     pub(super) renewals: u64,
     /// The number of grant withdrawals that were dropped because too many calls were pending.
     pub(super) dropped_withdrawals: u64,
-    life: Life,
+    lifecycle: Lifecycle,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Life {
+enum Lifecycle {
     Open,
     /// Releases are sent until then (`CC-6`).
     Closing {
@@ -69,7 +69,7 @@ pub(super) enum Timer {
     Close,
 }
 
-impl Machines {
+impl BrokerState {
     pub(super) fn new(now: Instant, config: BrokerConfig) -> Self {
         Self {
             acquires: Acquires::new(config.first_owner, config.max_in_flight),
@@ -81,7 +81,7 @@ impl Machines {
             recheck_at: None,
             renewals: 0,
             dropped_withdrawals: 0,
-            life: Life::Open,
+            lifecycle: Lifecycle::Open,
         }
     }
 
@@ -92,7 +92,7 @@ impl Machines {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.life != Life::Open
+        self.lifecycle != Lifecycle::Open
     }
 
     #[inline]
@@ -101,8 +101,8 @@ impl Machines {
         let release = self.releases.timers.first().map(|(at, timer)| (at, Timer::Release(timer)));
         let link = self.links.timers.first().map(|(at, link)| (at, Timer::Link(link)));
         let probe = self.links.probe_deadlines().min().map(|(at, link)| (at, Timer::Probe(link)));
-        let close = match self.life {
-            Life::Closing { until } => Some((until, Timer::Close)),
+        let close = match self.lifecycle {
+            Lifecycle::Closing { until } => Some((until, Timer::Close)),
             _ => None,
         };
         let ticket = self.tickets.timers.first().map(|(at, id)| (at, Timer::Ticket(id)));
@@ -113,7 +113,7 @@ impl Machines {
     }
 
     /// Does what was due at `now`. New connections are made at `latest`, which may be later.
-    pub(super) fn do_due(&mut self, now: Instant, latest: Instant) {
+    pub(super) fn handle_timeout(&mut self, now: Instant, latest: Instant) {
         // After a long pause, one request passes through up to four timers.
         let requests = 4 * (self.acquires.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
         let others =
@@ -131,11 +131,11 @@ impl Machines {
                 Timer::Call(id) => self.calls.handle_timeout(now, id, &mut self.links),
                 Timer::Recheck => self.recheck_at = None,
                 Timer::Release(timer) => {
-                    let silent = self.releases.due(now, timer, &mut self.links);
+                    let silent = self.releases.handle_timeout(now, timer, &mut self.links);
                     silent.into_iter().for_each(|link| self.drain(now, link, Failure::Overdue));
                 }
                 Timer::Link(link) => {
-                    let failure = self.links.due(now, latest, link);
+                    let failure = self.links.handle_timeout(now, latest, link);
                     failure.into_iter().for_each(|failure| self.end_session(now, link, failure));
                 }
                 Timer::Probe(link) => {
@@ -152,8 +152,8 @@ impl Machines {
     }
 
     pub(super) fn close(&mut self, now: Instant) {
-        if self.life == Life::Open {
-            self.life = Life::Closing { until: now + CLOSE_TIMEOUT };
+        if self.lifecycle == Lifecycle::Open {
+            self.lifecycle = Lifecycle::Closing { until: now + CLOSE_TIMEOUT };
             self.calls.close(&mut self.links);
             let (acquires, mut cx) = self.acquires(now);
             acquires.close(&mut cx);
@@ -163,7 +163,7 @@ impl Machines {
 
     /// Bytes that came over a connection.
     pub(super) fn receive(&mut self, now: Instant, link: usize, connection: ConnectionId, data: &[u8]) {
-        let opening = self.links.open(link, data);
+        let opening = self.links.decrypt(link, data);
         self.read(now, link, connection, &opening.plain);
         // What was read may have ended the connection.
         if self.links.connection(link) == Some(connection) {
@@ -197,7 +197,7 @@ impl Machines {
             self.fail_tls(now, link, error);
             self.dispatch(now);
         }
-        self.links.show(link, out);
+        self.links.poll_transmit(link, out);
     }
 
     fn read(&mut self, now: Instant, link: usize, connection: ConnectionId, mut data: &[u8]) {
@@ -223,7 +223,7 @@ impl Machines {
                 return;
             }
         }
-        self.links.put_reader_back(link, reader);
+        self.links.restore_reader(link, reader);
     }
 
     fn handle_greeting(&mut self, now: Instant, link: usize, response: &[u8], is_extended: bool) {
@@ -231,8 +231,8 @@ impl Machines {
             if is_extended {
                 self.links.set_extended(now, link);
             }
-            self.releases.look_for_connections();
-            self.end_waits_for(link);
+            self.releases.retry_exhausted();
+            self.wake_leader_waiters(link);
         }
     }
 
@@ -282,7 +282,7 @@ impl Machines {
     }
 
     /// A connection has become usable, or is over: if it is the leader's, nobody waits for that any more.
-    fn end_waits_for(&mut self, link: usize) {
+    fn wake_leader_waiters(&mut self, link: usize) {
         if self.links.is_to_leader(link) {
             self.acquires.end_waits_for_leader();
         }
@@ -311,10 +311,10 @@ impl Machines {
 
     /// The connection is over: what it may have carried is unknown, what it has not is free to go elsewhere.
     pub(super) fn end_session(&mut self, now: Instant, link: usize, failure: Failure) {
-        let Some(Carried { unsent, sent }) = self.links.end(now, link, failure) else { return };
+        let Some(PendingRequests { unsent, sent }) = self.links.end(now, link, failure) else { return };
         self.return_unsent(now, link, unsent);
-        self.handle_unanswered(now, link, sent, Fate::Lost);
-        self.end_waits_for(link);
+        self.handle_unanswered(now, link, sent, SendOutcome::Lost);
+        self.wake_leader_waiters(link);
         self.handle_refusals(now);
     }
 
@@ -332,47 +332,51 @@ impl Machines {
 
     /// A redirect says that nothing unanswered was executed (`RD-1`).
     fn redirect(&mut self, now: Instant, link: usize) {
-        let Carried { unsent, sent } = self.links.take_requests(link);
+        let PendingRequests { unsent, sent } = self.links.take_requests(link);
         self.return_unsent(now, link, unsent);
-        self.handle_unanswered(now, link, sent, Fate::Redirected);
+        self.handle_unanswered(now, link, sent, SendOutcome::Redirected);
     }
 
     fn return_unsent(&mut self, now: Instant, link: usize, unsent: Vec<Item>) {
-        self.handle_unanswered(now, link, unsent, Fate::Unsent);
+        self.handle_unanswered(now, link, unsent, SendOutcome::Unsent);
     }
 
     /// Passes the requests that left a connection without a reply back to their owners.
-    fn handle_unanswered(&mut self, now: Instant, link: usize, items: Vec<Item>, fate: Fate) {
+    fn handle_unanswered(&mut self, now: Instant, link: usize, items: Vec<Item>, send_outcome: SendOutcome) {
         let Self { acquires, releases, links, calls, tickets, .. } = self;
         let cx = &mut Context { now, links, calls, tickets };
         for item in items {
-            match (item, fate) {
-                (Item::Acquire(owner), _) => acquires.handle_unanswered(owner, fate, cx),
-                (Item::Copy(number), _) => acquires.handle_copy_fate(number, fate, cx),
-                (Item::Call(number), _) => cx.calls.handle_fate(now, number, fate, cx.links),
-                (Item::Release(token), Fate::Unsent) => releases.unsent(link, token, cx.links),
-                (Item::Release(token), Fate::Redirected) => releases.redirected(now, link, token, cx.links),
-                (Item::Release(token), Fate::Lost | Fate::Unknown) => releases.lost(link, token, cx.links),
+            match (item, send_outcome) {
+                (Item::Acquire(owner), _) => acquires.handle_unanswered(owner, send_outcome, cx),
+                (Item::Copy(number), _) => acquires.handle_copy_outcome(number, send_outcome, cx),
+                (Item::Call(number), _) => cx.calls.handle_send_outcome(now, number, send_outcome, cx.links),
+                (Item::Release(token), SendOutcome::Unsent) => releases.unsent(link, token, cx.links),
+                (Item::Release(token), SendOutcome::Redirected) => {
+                    releases.redirected(now, link, token, cx.links)
+                }
+                (Item::Release(token), SendOutcome::Lost | SendOutcome::Unknown) => {
+                    releases.lost(link, token, cx.links)
+                }
             }
         }
     }
 
     /// Of what a connection might have sent, and has not after all, whatever nobody wants any more leaves it: acquires
     /// whose callers went away meanwhile (`CA-11`), and releases that are over.
-    pub(super) fn drop_unwanted(&mut self, now: Instant, link: usize, mut taken_back: Vec<Item>) {
-        taken_back.retain(|&item| match item {
+    pub(super) fn drop_unwanted(&mut self, now: Instant, link: usize, mut requeued: Vec<Item>) {
+        requeued.retain(|&item| match item {
             Item::Acquire(owner) => !self.acquires.has_caller(owner),
             Item::Release(token) => !self.releases.is_wanted(token),
             Item::Copy(number) => !self.acquires.wants_copy(number),
             Item::Call(_) => false,
         });
-        taken_back.iter().for_each(|&item| _ = self.links.sender(link).withdraw(item));
-        self.return_unsent(now, link, taken_back);
+        requeued.iter().for_each(|&item| _ = self.links.sender(link).withdraw(item));
+        self.return_unsent(now, link, requeued);
     }
 
     /// Grants that make no ticket are released (`CR-3`), each as soon as there is a place for that.
     fn release_unwanted(&mut self, now: Instant) {
-        while self.releases.has_place()
+        while self.releases.has_capacity()
             && let Some(Unwanted { key, token, from }) = self.acquires.poll_unwanted()
         {
             if self.tickets.find_watched(&key, token).is_some() {
@@ -393,7 +397,7 @@ impl Machines {
             acquires.dispatch(&mut cx);
         }
         self.links.update_probes(now);
-        if matches!(self.life, Life::Closing { .. })
+        if matches!(self.lifecycle, Lifecycle::Closing { .. })
             && self.releases.is_empty()
             && self.acquires.hold_nothing()
             && self.tickets.is_empty()
@@ -404,11 +408,11 @@ impl Machines {
     }
 
     /// Ends all connections. With time left, those inside TLS say so.
-    fn stop(&mut self, now: Instant, has_time: bool) {
-        self.life = Life::Closed;
+    fn stop(&mut self, now: Instant, is_graceful: bool) {
+        self.lifecycle = Lifecycle::Closed;
         self.releases.close(&mut self.links);
         for link in self.links.stop() {
-            match self.links.close(now, link, has_time) {
+            match self.links.close(now, link, is_graceful) {
                 Some(unsent) => self.return_unsent(now, link, unsent),
                 None => self.end_session(now, link, Failure::Closed),
             }

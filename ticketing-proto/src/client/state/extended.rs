@@ -1,6 +1,6 @@
 //! Routes the replies and results of the extended protocol between the client's components.
 
-use super::Machines;
+use super::BrokerState;
 use crate::client::acquires::Context;
 use crate::client::calls::{Answer, Origin, RECHECK};
 use crate::client::error::{Failure, ProtocolError};
@@ -8,7 +8,7 @@ use crate::client::frame_id::FrameId;
 use crate::time::Instant;
 use crate::wire::extended::{Reason, Reply};
 
-impl Machines {
+impl BrokerState {
     pub(super) fn handle_extended_reply(&mut self, now: Instant, link: usize, reply: Reply<'_>) {
         self.links.probe(link).cancel();
         self.links.probe(link).last_input = Some(now);
@@ -93,7 +93,7 @@ impl Machines {
             let is_blocked = (calls.has_pending() || acquires.has_pending_copies()) && links.is_any_ready();
             self.recheck_at = is_blocked.then(|| self.recheck_at.unwrap_or(now + RECHECK));
             if acquires.has_resumable_in_flight() || !calls.are_settled() || releases.has_extended() {
-                links.hurry(now);
+                links.shorten_backoff(now);
             }
             let Some((link, failure)) = links.next_to_replace(now) else { return };
             self.end_session(now, link, failure);
