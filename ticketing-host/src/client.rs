@@ -70,8 +70,8 @@ pub mod internal {
     }
 }
 
-/// How long past its deadline a sent acquire waits for a definite answer that does not say its own grace (`CA-12`): an
-/// ordinary timeout is so a certain one.
+/// The default time that a sent acquire waits past its deadline for a definite reply (`CA-12`). Without it,
+/// an ordinary timeout would be indeterminate.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// Creates the state that a client's handles share with its driver, for the base protocol only.

@@ -1,4 +1,4 @@
-//! A client's addresses, and how it went with each.
+//! A client's addresses and their connection history.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! From an address to a connected socket.
+//! Resolves an address and connects to it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,13 +12,13 @@ use crate::names::{CONNECT_TIMEOUT, MAX_LOOKUPS, Turn, Turns};
 use crate::runtime::{Runtime, Stream as _, Threads, timeout};
 use crate::socket;
 
-/// The addresses of a name, under way.
+/// A pending DNS lookup.
 pub(super) type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
-/// Looks the addresses of a `host:port` up.
+/// Resolves a `host:port` to socket addresses.
 pub(super) type Resolver = Arc<dyn Fn(&str) -> Lookup + Send + Sync>;
 
-/// Looks these addresses up by what blocks, as the system's resolver does. A lookup can't be stopped, so each has a
-/// thread that nobody has to wait for.
+/// Wraps a blocking lookup function, such as the system resolver. A lookup cannot be cancelled, so each runs
+/// on a detached thread.
 pub(super) fn blocking_resolver(
     addresses: &[Box<str>],
     look_up: fn(&str) -> io::Result<Vec<SocketAddr>>,
@@ -66,8 +66,7 @@ async fn connect<R: Runtime>(lookup: Lookup, turns: Turns) -> io::Result<(Tcp<R:
 async fn connect_to<R: Runtime>(address: SocketAddr) -> io::Result<R::Stream> {
     let stream = R::connect(address).await?;
     let socket = stream.socket();
-    // Where nobody listens on a local port out of the range for outgoing connections, the system may connect a
-    // socket to itself.
+    // A connect to an unused local port in the ephemeral range can connect the socket to itself.
     if socket.local_addr()? == socket.peer_addr()? {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }

@@ -20,9 +20,9 @@ use crate::runtime::{Alarm, Runtime, yield_now};
 
 const READ_BUFFER: usize = 4096;
 
-/// Carries bytes, events and the time between the sockets and the broker, until the client is closed.
+/// Moves bytes, events and timeouts between the sockets and the broker until the client is closed.
 ///
-/// The time is the client's clock, whoever woke the task.
+/// Timeouts always use the client's clock, whatever woke the task.
 pub(super) struct Driver<R: Runtime, C: Connector> {
     shared: Arc<Shared>,
     addresses: Addresses,
@@ -32,24 +32,24 @@ pub(super) struct Driver<R: Runtime, C: Connector> {
     input: Box<[u8; READ_BUFFER]>,
     output: Vec<u8>,
     alarm: Alarm<R::Timer>,
-    /// This task's, as it is registered.
+    /// The waker that is registered with `shared`.
     waker: Waker,
     is_closed: bool,
 }
 
-/// One connection of the broker's.
+/// One of the broker's connections.
 struct Peer<T> {
     id: ConnectionId,
     address: usize,
     state: State<T>,
-    /// Once it is made.
+    /// The connection's place in the address rotation, once it is established.
     turn: Option<Turn>,
 }
 
 enum State<T> {
     Connecting(Connecting<T>),
     Open(Open<T>),
-    /// The broker knows that it is over, and will say so.
+    /// The broker has been told of the disconnect, and its `Disconnect` event will remove this entry.
     Closed,
 }
 
@@ -60,7 +60,7 @@ struct Open<T> {
 
 impl<R: Runtime, C: Connector> Driver<R, C> {
     /// # Panics
-    /// Where the runtime has no timers.
+    /// Panics if the runtime's timer is disabled.
     pub(super) fn new(shared: Arc<Shared>, addresses: Vec<Box<str>>, connector: C) -> Self {
         Self {
             shared,
@@ -83,13 +83,14 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
                 return;
             }
             poll_fn(|cx| self.poll_work(cx, next_timeout)).await;
-            // Those who were woken by what came may ask for more: one write is to carry all of it.
+            // Let the tasks that the input woke submit their next requests, so that one write carries them
+            // all.
             yield_now::<R>().await;
             poll_fn(|cx| Poll::Ready(self.poll_input(cx))).await;
         }
     }
 
-    /// Ready when there is something to do: input, a call, room to write, or something due.
+    /// Completes when there is input, a notification, a socket that became writable, or an expired timer.
     fn poll_work(&mut self, cx: &mut Context<'_>, next_timeout: Option<Instant>) -> Poll<()> {
         if !self.waker.will_wake(cx.waker()) {
             self.waker.clone_from(cx.waker());
@@ -102,7 +103,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         if has_input || is_writable || is_notified || is_due { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Connects and reads; whether anything came.
+    /// Polls pending connects and reads open connections. Returns whether any made progress.
     fn poll_input(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_input = false;
         for at in 0..self.peers.len() {
@@ -149,7 +150,8 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         true
     }
 
-    /// Reads what has come over each connection, of which the runtime may not have heard since a pause of this process.
+    /// Reads every connection regardless of cached readiness, which may be stale after a pause of this
+    /// process.
     fn read_available(&mut self) {
         for at in 0..self.peers.len() {
             for _ in 0..READS_PER_TURN {
@@ -176,7 +178,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         }
     }
 
-    /// Whether a connection that was full takes bytes again.
+    /// Returns whether a blocked connection has become writable.
     fn poll_writable(&mut self, cx: &mut Context<'_>) -> bool {
         let mut is_writable = false;
         for (_, open) in open(&mut self.peers).filter(|(_, open)| !open.outgoing.can_write()) {
@@ -206,7 +208,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         }
     }
 
-    /// Does what is due, then all that the broker wants, within bounds. Gives until when it may sleep.
+    /// Handles expired timers, then a bounded amount of the broker's output. Returns the next wake-up time.
     fn turn(&mut self) -> Option<Instant> {
         self.close_silent_connections();
         let mut due = self.shared.due();
@@ -231,8 +233,8 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
         }
     }
 
-    /// What was given back just before is released, if that takes no waiting; a client that is closed asks for nothing. Then
-    /// each connection is over, and the broker says how it is to end.
+    /// Sends the pending releases if that is possible without blocking, then closes every connection as the
+    /// broker directs. The client is closed first, so that no acquire is sent.
     fn flush_and_close(&mut self) {
         self.shared.close();
         self.read_available();
@@ -285,7 +287,7 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
 }
 
 impl<R: Runtime, C: Connector> Drop for Driver<R, C> {
-    /// Also when the runtime ends, or after a panic: nobody is to wait for this task then.
+    /// Fails the pending futures. This also runs when the runtime shuts down or the task panics.
     fn drop(&mut self) {
         if !self.is_closed && self.shared.has_last_turn() {
             self.flush_and_close();
@@ -309,7 +311,7 @@ impl<T> Connections for Vec<Peer<T>> {
     }
 }
 
-/// The connections that are made.
+/// Returns the established connections.
 fn open<T>(peers: &mut [Peer<T>]) -> impl Iterator<Item = (ConnectionId, &mut Open<T>)> {
     peers.iter_mut().filter_map(|peer| match &mut peer.state {
         State::Connecting(_) | State::Closed => None,

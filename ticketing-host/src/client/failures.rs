@@ -11,7 +11,7 @@ use super::shared::Shared;
 const OUTAGE_DELAY: Duration = Duration::from_secs(2);
 
 impl Shared {
-    /// For the driver: logs the end of a connection, with a warning if the cause is unlikely to pass.
+    /// For the driver: logs a closed connection, with a warning if the cause is likely to persist.
     pub fn log_disconnect(&self, address: &str, failure: Failure) {
         debug!(address, %failure, "connection closed");
         if matches!(failure, Failure::Auth | Failure::Protocol(_) | Failure::Tls(_)) {

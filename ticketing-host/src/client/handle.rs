@@ -1,4 +1,4 @@
-//! The client of an async runtime: its handle, and how one is made.
+//! The async client and its builder.
 
 use std::fmt;
 use std::io;
@@ -91,7 +91,8 @@ impl Client {
 
     /// Acquires up to 16 keys, all or none, with options such as a label or automatic renewal.
     ///
-    /// Automatic renewal runs in the client's background task, so do not block the runtime that built the client.
+    /// Automatic renewal runs in the client's background task, so do not block the runtime that built the
+    /// client.
     ///
     /// # Errors
     /// Fails like [`acquire`](Self::acquire). If the call needs the extended protocol and the server does not
@@ -270,8 +271,8 @@ impl<R: Runtime> ClientBuilder<R> {
         self
     }
 
-    /// Reads the secret from a file, now and whenever a server refuses it. The client therefore survives a rotation
-    /// of the secret. One trailing newline is ignored.
+    /// Reads the secret from a file, now and whenever a server refuses it. The client therefore survives a
+    /// rotation of the secret. One trailing newline is ignored.
     ///
     /// # Errors
     /// Fails if the file is unreadable, empty or larger than 4096 bytes.

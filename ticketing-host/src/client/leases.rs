@@ -87,7 +87,7 @@ impl Leases {
         }
     }
 
-    /// Marks the tickets lost that a release of `key` and `token` invalidates.
+    /// Marks as lost the tickets that a release of `key` and `token` invalidates.
     pub(super) fn release(&mut self, now: Instant, key: &Key, token: Token) {
         let with_token = self.by_token.range((token, None)..).take_while(|((other, _), _)| *other == token);
         let ids: Vec<_> =

@@ -16,8 +16,8 @@ const RESCAN: Duration = Duration::from_millis(20);
 
 /// A future that completes when a lock is lost. Created by [`Ticket::watch`](super::Ticket::watch).
 ///
-/// It returns `None` once the ticket has been released, detached or dropped. It keeps neither the lock nor the
-/// client's connections.
+/// It returns `None` once the ticket has been released, detached or dropped. It keeps neither the lock nor
+/// the client's connections.
 #[must_use = "await it to learn of the loss"]
 pub struct LossWatch {
     shared: Arc<Shared>,

@@ -1,4 +1,4 @@
-//! A client's callers, its driver and the broker that they share, in every order.
+//! Loom models of the interleavings between a client's callers and its driver.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -37,11 +37,11 @@ fn acquire(handle: &Arc<Handle>) -> Acquiring {
     Acquiring::begin(handle, None, |broker, now| broker.acquire(now, "k", options))
 }
 
-/// A server that grants and releases what it is asked for.
+/// Returns a server that grants every acquire and confirms every release.
 fn server() -> Script {
     let challenge = [b"sha256 ".as_slice(), &[b'n'; 43], b"\n"].concat();
     Script::new([challenge], |mut written| {
-        // The response of the handshake; nothing else has its LF there.
+        // Skip the challenge response, the only write that starts with 43 printable bytes.
         if written.len() >= 44 && written[..43].iter().all(u8::is_ascii_graphic) {
             written = &written[44..];
         }
@@ -109,7 +109,8 @@ fn dropping_the_driver_wakes_pending_futures() {
     });
 }
 
-/// A driver as short as can be, which ends with the client.
+/// Runs a minimal driver until the client closes. `clears_first` selects whether it clears the notification
+/// flag before or after it polls the broker.
 fn drive(clears_first: bool) {
     check(3, move || {
         let shared = shared();

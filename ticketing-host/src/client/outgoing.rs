@@ -1,4 +1,4 @@
-//! What goes out over one connection.
+//! Moves the broker's output to a driver's connections.
 
 use std::io;
 use std::mem;
@@ -11,15 +11,15 @@ use ticketing_proto::time::Instant;
 use super::shared::Shared;
 use crate::clock::{self, LONGEST_SLEEP};
 
-/// The one batch of a connection that is between the broker and the transport. Its driver goes round:
+/// The batch of output that one connection is writing. The driver repeats this cycle:
 /// [`take_offer`](Self::take_offer), [`offered`](Self::offered), a write, [`wrote`](Self::wrote),
 /// [`report`](Self::report).
 #[derive(Debug)]
 pub struct Outgoing {
     can_write: bool,
-    /// What the latest poll gave: a part of the driver's output.
+    /// The range of the driver's output buffer that the latest poll filled.
     offered: Range<usize>,
-    /// How the write went, until it is reported to the broker.
+    /// The result of the write, until it is reported to the broker.
     written: Option<Written>,
 }
 
@@ -36,19 +36,19 @@ impl Default for Outgoing {
 }
 
 impl Outgoing {
-    /// Whether the transport may take bytes.
+    /// Returns whether the transport is writable.
     #[must_use]
     pub const fn can_write(&self) -> bool {
         self.can_write
     }
 
-    /// Whether it may.
+    /// Records whether the transport is writable.
     pub const fn set_can_write(&mut self, can_write: bool) {
         self.can_write = can_write;
     }
 
-    /// Appends what is to be written next to `output`; whether there is anything. Nothing while the transport is
-    /// full.
+    /// Appends the next batch to `output`, and returns whether there is one. Appends nothing while the
+    /// transport is full.
     pub fn take_offer(
         &mut self,
         broker: &mut Broker,
@@ -62,12 +62,12 @@ impl Outgoing {
         has_offer
     }
 
-    /// What is to be written of `output`, once.
+    /// Takes this connection's part of `output`. A second call returns `None`.
     pub fn offered<'a>(&mut self, output: &'a [u8]) -> Option<&'a [u8]> {
         Some(&output[mem::take(&mut self.offered)]).filter(|offered| !offered.is_empty())
     }
 
-    /// How the write went.
+    /// Records the result of the write.
     pub fn wrote(&mut self, result: io::Result<usize>) {
         self.written = Some(match result {
             Ok(len) => Written::Accepted(len),
@@ -80,7 +80,7 @@ impl Outgoing {
         });
     }
 
-    /// Reports to the broker how the write went. One that failed took nothing.
+    /// Reports the result of the write to the broker. A failed write counts as zero bytes.
     pub fn report(&mut self, broker: &mut Broker, now: Instant, id: ConnectionId) {
         match self.written.take() {
             None => {}
@@ -93,30 +93,33 @@ impl Outgoing {
     }
 }
 
-/// Reads of one connection, each followed by the others' turns and the timers.
+/// The maximum number of reads from one connection before the driver serves the others and its timers.
 pub const READS_PER_TURN: usize = 16;
-/// Writes of one connection, likewise. One carries 64 requests at most.
+/// The maximum number of writes to one connection per turn. Each write carries up to 64 requests.
 pub const WRITES_PER_TURN: usize = 16;
 
-/// The connections of a driver that are made.
+/// A driver's established connections.
 pub trait Connections {
-    /// Visits each.
+    /// Calls `visit` for each connection.
     fn visit(&mut self, visit: impl FnMut(ConnectionId, &mut Outgoing));
 }
 
 impl Shared {
-    /// For the driver, at the beginning of a turn: the time, if something is due. Then what has come over each
-    /// connection is to be read, whether or not it was reported as readable, before the first
-    /// [`exchange`](Self::exchange) is given that time: so a server is not blamed for a pause of this process.
+    /// For the driver: returns the current time if a timer has expired. Call this at the start of each turn.
+    ///
+    /// The driver must then read every connection, readable or not, before it passes that time to the first
+    /// [`exchange`](Self::exchange). Otherwise a pause of this process could time out a healthy server.
     #[must_use]
     pub fn due(&self) -> Option<Instant> {
         let next = self.next_timeout()?;
         Some(clock::now()).filter(|&now| next <= now)
     }
 
-    /// For the driver, in each round of a turn: reports to the broker what the transports took, has it do what was
-    /// [due](Self::due) when the turn began, and appends to `output` what it offers. Nothing is offered any more in round
-    /// [`WRITES_PER_TURN`]. Gives whether there is an offer, and until when the driver may sleep.
+    /// For the driver: runs one round of a turn. Reports the previous writes, fires the timers that were
+    /// [due](Self::due) at the start of the turn, and appends new output to `output`.
+    ///
+    /// Round [`WRITES_PER_TURN`] produces no output. Returns whether there is output, and the next wake-up
+    /// time.
     pub fn exchange(
         &self,
         events: &mut Vec<Event>,
@@ -151,7 +154,7 @@ mod tests {
         fn visit(&mut self, _: impl FnMut(ConnectionId, &mut Outgoing)) {}
     }
 
-    /// CD-5, CA-4: a timer may stand still while the host sleeps.
+    /// CD-5, CA-4: a runtime's timer may not advance while the host is suspended.
     #[test]
     fn driver_with_a_deadline_wakes_every_second() {
         let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");

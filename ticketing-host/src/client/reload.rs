@@ -32,12 +32,14 @@ impl SecretLoader {
             io::Error::new(error.kind(), format!("cannot read the secret file {}: {error}", path.display()))
         };
         let secret = read_secret(path).map_err(|error| name(path, error))?;
-        // The working directory may change. Symbolic links stay unresolved, because a rotation may replace them.
+        // The working directory may change. Symbolic links stay unresolved, because a rotation may replace
+        // them.
         let path = path::absolute(path)?;
         Ok((secret, Self::new(move || reread_secret(&path).map_err(|error| name(&path, error)))))
     }
 
-    /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals. Calls `finish` once.
+    /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals. Calls `finish`
+    /// once.
     pub(super) fn start(&self, finish: impl FnOnce(io::Result<Secret>) + Clone + Send + 'static) {
         let (Self(load), fail) = (self.clone(), finish.clone());
         let thread = thread::Builder::new().name("ticketing-secret".into()).spawn(move || {

@@ -1,4 +1,4 @@
-//! The broker behind its lock, and who waits for what.
+//! The mutex-guarded broker, and the wakers of the futures that wait on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -24,14 +24,17 @@ use crate::sync::{AtomicBool, Mutex, MutexGuard};
 /// The broker method that takes the result of a call.
 pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError>>;
 
-/// The broker behind its lock. Each use is a short section without system calls, waiting or foreign code, so that
-/// a ticket can be dropped anywhere.
+/// The state that a client's handles share with its driver.
+///
+/// Critical sections are short, and never make system calls, block or run application code. A ticket can
+/// therefore be dropped anywhere.
 #[derive(Debug)]
 pub struct Shared {
     state: Mutex<State>,
-    /// The driver has something to look at. Outside of the lock, as most who set it find it set.
+    /// Whether the driver has been notified of new work. Kept outside the mutex, because it is usually
+    /// already set.
     is_notified: AtomicBool,
-    /// Whose client it is: a process that was forked off has a copy.
+    /// The ID of the process that created the client, to detect a fork.
     process: u32,
     secret_loader: OnceLock<SecretLoader>,
     pub(super) warnings: Warnings,
@@ -44,7 +47,7 @@ struct State {
     has_fallback_timer: bool,
     wakers: BTreeMap<Wait, Waker>,
     next_number: u64,
-    /// What only the driver can do, in its order.
+    /// The events that the driver must handle, in order.
     driver_events: VecDeque<Event>,
     driver: Driver,
     is_closed: bool,
@@ -54,11 +57,11 @@ struct State {
 enum Driver {
     Starting,
     Running(Waker),
-    /// Nothing is sent or received any more.
+    /// The driver has exited, so no more I/O happens.
     Stopped,
 }
 
-/// What a future waits for.
+/// The condition that a future waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Wait {
     /// The outcome of an acquire.
@@ -67,11 +70,11 @@ pub(super) enum Wait {
     Release(ReleaseId),
     /// The result of a renewal, cancel or ping.
     Call(CallId),
-    /// The loss of a ticket. The number is one of [`Shared::number`].
+    /// The loss of a ticket. The number comes from [`Shared::next_wait_number`].
     Loss(TicketId, u64),
-    /// A usable connection. The number is one of [`Shared::number`].
+    /// A usable connection. The number comes from [`Shared::next_wait_number`].
     Ready(u64),
-    /// The end of the driver. The number is one of [`Shared::number`].
+    /// The exit of the driver. The number comes from [`Shared::next_wait_number`].
     End(u64),
 }
 
@@ -110,13 +113,13 @@ impl Shared {
         }
     }
 
-    /// A panic elsewhere must not become one in a destructor: what is poisoned is used on.
+    /// Locks the state. Ignores poisoning, so that an earlier panic cannot cause another one in a destructor.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One section; it says whether the driver is wanted. Wakers are called when the lock is free, and whatever the
-    /// section returns is dropped then too.
+    /// Runs a closure under the mutex. The closure returns its result and whether to wake the driver. Wakers
+    /// run, and the result is dropped, only after the mutex is released.
     fn with_state<R>(&self, with_state: impl FnOnce(&mut State, Instant) -> (R, bool)) -> R {
         let mut state = self.lock();
         let now = clock::now();
@@ -133,12 +136,12 @@ impl Shared {
         result
     }
 
-    /// What the application wants of the broker.
+    /// Runs `call` on the broker, and wakes the driver.
     pub fn call<R>(&self, call: impl FnOnce(&mut Broker, Instant) -> R) -> R {
         self.with_state(|state, now| (call(&mut state.broker, now), true))
     }
 
-    /// What the application wants to know of it.
+    /// Runs `look` on the broker, for read-only queries.
     pub fn look<R>(&self, look: impl FnOnce(&Broker) -> R) -> R {
         self.with_state(|state, _| (look(&state.broker), false))
     }
@@ -205,26 +208,26 @@ impl Shared {
         })
     }
 
-    /// Whether some connection can carry requests, and the client is not closed.
+    /// Returns whether a connection can carry requests and the client is not closed.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.with_state(|state, _| (!state.is_closed && state.broker.is_ready(), false))
     }
 
-    /// What the system said when a connection could not be made; `None` once one could.
+    /// Returns the last OS connect error, or `None` after a successful connect.
     #[must_use]
     pub fn connect_error(&self) -> Option<Arc<str>> {
         self.lock().broker.connect_error().cloned()
     }
 
-    /// A number that no other [`Wait`] has.
+    /// Returns a unique number for a [`Wait`].
     pub(super) fn next_wait_number(&self) -> u64 {
         let mut state = self.lock();
         state.next_number += 1;
         state.next_number
     }
 
-    /// The caller's gate (`CA-7`): the outcome is judged when its caller comes for it.
+    /// Polls an acquire. A grant is validated when the caller polls for it, not when it arrives (`CA-7`).
     pub(super) fn poll_acquire(
         &self,
         cx: &Context<'_>,
@@ -247,7 +250,7 @@ impl Shared {
         })
     }
 
-    /// The outcome of a release.
+    /// Polls the result of a release.
     pub(super) fn poll_release(
         &self,
         cx: &Context<'_>,
@@ -281,8 +284,8 @@ impl Shared {
         })
     }
 
-    /// Polls a request whose completion the broker announces with `event`. `claim` returns its result once there is
-    /// one.
+    /// Polls a request whose completion the broker announces with `event`. `claim` returns its result once
+    /// there is one.
     ///
     /// # Panics
     /// Panics if `event` does not announce the result of a request.
@@ -314,7 +317,7 @@ impl Shared {
         })
     }
 
-    /// Ready when requests can be carried; with `false` when they never will be again.
+    /// Completes with `true` when a connection is ready, or with `false` once the client is closed.
     pub(super) fn poll_ready(&self, cx: &Context<'_>, number: u64) -> Poll<bool> {
         self.poll(cx, Wait::Ready(number), |state, _| match state.is_closed {
             true => (Some(false), false),
@@ -322,7 +325,7 @@ impl Shared {
         })
     }
 
-    /// Ready when the driver is gone, and its sockets with it.
+    /// Completes when the driver has exited and closed its sockets.
     pub(super) fn poll_end(&self, cx: &Context<'_>, number: u64) -> Poll<()> {
         self.poll(cx, Wait::End(number), |state, _| (state.is_driver_stopped().then_some(()), false))
     }
@@ -345,7 +348,7 @@ impl Shared {
         outcome.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Nobody waits any more.
+    /// Removes the waker of a dropped future, and abandons its request.
     pub(super) fn cancel_wait(&self, wait: Wait) {
         let _old = self.with_state(|state, now| {
             match wait {
@@ -358,7 +361,7 @@ impl Shared {
         });
     }
 
-    /// Begins the end (`CC-6`).
+    /// Starts closing the client (`CC-6`).
     pub fn close(&self) {
         self.with_state(|state, now| {
             state.close(now);
@@ -366,7 +369,8 @@ impl Shared {
         });
     }
 
-    /// What the driver has for the broker; what only the driver can do is appended to `events`.
+    /// For the driver: runs `drive` on the broker, and appends the events that the driver must handle to
+    /// `events`.
     pub fn drive<R>(&self, events: &mut Vec<Event>, drive: impl FnOnce(&mut Broker, Instant) -> R) -> R {
         let mut state = self.lock();
         let now = clock::now();
@@ -382,36 +386,36 @@ impl Shared {
         self.lock().broker.poll_timeout()
     }
 
-    /// For the driver: whether it was called since it last asked.
+    /// For the driver: clears the notification flag, and returns whether it was set.
     #[must_use]
     pub fn take_call(&self) -> bool {
         self.is_notified.swap(false, Ordering::AcqRel)
     }
 
-    /// For the driver: it has not done all that there is.
+    /// For the driver: sets the notification flag, because work remains.
     pub fn call_again(&self) {
         self.is_notified.store(true, Ordering::Release);
     }
 
-    /// For the driver: who is woken by calls from now on.
+    /// For the driver: sets the waker that notifications use.
     pub fn register_driver(&self, waker: Waker) {
         let old = mem::replace(&mut self.lock().driver, Driver::Running(waker));
         drop(old);
     }
 
-    /// For the driver: what the system said when a connection could not be made, or that one was.
+    /// For the driver: records an OS connect error, or `None` for a successful connect.
     pub fn note_connect_error(&self, error: Option<Arc<str>>) {
         self.lock().broker.note_connect_error(error);
     }
 
-    /// Whether a driver that is dropped may still use its connections: not after a panic, and not in a process that was forked
-    /// off, where they are those of the one before it.
+    /// Returns whether a dropped driver may still use its connections. It may not during a panic, or in a
+    /// forked child, which shares them with its parent.
     pub fn has_last_turn(&self) -> bool {
         !thread::panicking() && self.process == process::id()
     }
 
-    /// The driver is gone, and with it all that could be sent or received. To be called however it ends: nobody
-    /// is to wait for it then.
+    /// Marks the driver as stopped, and wakes all pending futures. The driver must call this however it
+    /// exits.
     pub fn abandon(&self) {
         let (driver, wakers, tickets) = self.with_state(|state, now| {
             state.close(now);
@@ -438,11 +442,12 @@ impl State {
         self.is_closed = true;
     }
 
-    /// Who waits for something that has come is to be woken; the rest of what has come is the driver's.
+    /// Drains the broker's events. Returns the wakers of the futures that can complete, and queues the other
+    /// events for the driver.
     fn take_events(&mut self, now: Instant) -> Vec<Waker> {
         let mut woken = Vec::new();
         if self.is_driver_stopped() {
-            // Nobody else calls it when something is due: what can't be sent any more is to be counted.
+            // Without a driver, timers must fire here, so that unsent releases are counted as expired.
             self.broker.handle_timeout(now);
         }
         let mut wakes_ready_waiters = self.is_closed;
@@ -481,12 +486,12 @@ impl State {
     }
 }
 
-/// What keeps a client going: when the last one is dropped, the client is closed.
+/// Keeps a client open. Dropping the last reference closes the client.
 #[derive(Debug)]
 pub(super) struct Handle(Arc<Shared>);
 
 impl Handle {
-    /// The first handle.
+    /// Creates the client's only handle, which its clones, tickets and futures share.
     #[must_use]
     pub(super) const fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
@@ -519,7 +524,7 @@ mod tests {
         crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration")
     }
 
-    /// C03: a panic elsewhere does not become one in a destructor.
+    /// C03: an earlier panic does not cause another one in a destructor.
     #[test]
     fn poisoned_mutex_stays_usable() {
         let shared = shared();
@@ -531,7 +536,7 @@ mod tests {
         assert!(shared.lock().is_closed);
     }
 
-    /// A future that was dropped leaves no waker behind, and one that is polled again leaves one.
+    /// A dropped future leaves no waker, and polling twice registers only one.
     #[test]
     fn each_pending_future_keeps_one_waker() {
         let shared = shared();

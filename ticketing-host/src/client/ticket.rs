@@ -1,4 +1,4 @@
-//! A lock that is held, and the futures that end in one or give one back.
+//! Tickets, and the futures that acquire and release them.
 
 use std::fmt;
 use std::pin::Pin;
@@ -158,7 +158,7 @@ impl Ticket {
         self.end(Broker::detach);
     }
 
-    /// Removes the lease and tells the broker, atomically.
+    /// Removes the lease and calls `end` on the broker, atomically.
     fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> R {
         self.is_released = true;
         self.handle.with_leases(|broker, leases, now| {
@@ -204,14 +204,14 @@ pub struct Acquiring {
 }
 
 enum State {
-    /// Nothing was sent.
+    /// The acquire failed before anything was sent.
     Refused(AcquireError),
     Waiting(AcquireId),
     Done,
 }
 
 impl Acquiring {
-    /// Begins an acquire, in one of the ways that a broker has for that.
+    /// Starts an acquire by calling `acquire` on the broker.
     pub(super) fn begin(
         handle: &Arc<Handle>,
         set: KeySet,

@@ -1,4 +1,4 @@
-//! Waiting for the client itself.
+//! Waits for a client to become ready or to stop.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use super::shared::{Handle, Shared, Wait};
 #[error("the client is closed")]
 pub struct ClientClosed;
 
-/// Waits until some connection can carry requests.
+/// Waits until a connection can carry requests.
 ///
 /// # Errors
-/// When the client was closed, or its driver is gone.
+/// Fails if the client was closed or its driver has stopped.
 pub(super) async fn ready(handle: Arc<Handle>) -> Result<(), ClientClosed> {
     let is_ready = watch(handle, Wait::Ready, Shared::poll_ready).await;
     if is_ready { Ok(()) } else { Err(ClientClosed) }
 }
 
-/// Waits until the driver is gone, and its sockets with it.
+/// Waits until the driver has exited and closed its sockets.
 pub(super) async fn ended(handle: Arc<Handle>) {
     watch(handle, Wait::End, Shared::poll_end).await;
 }
 
-/// Polls until it is ready; forgets the waker when it is dropped.
+/// Calls `poll` until it is ready. Removes the waker if the future is dropped.
 async fn watch<R>(
     handle: Arc<Handle>,
     wait: fn(u64) -> Wait,

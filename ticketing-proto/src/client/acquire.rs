@@ -30,8 +30,8 @@ pub(super) struct Acquire {
     pub(super) deadline: Instant,
     pub(super) stage: Stage,
     pub(super) caller: Caller,
-    /// The retry rule. With `Some`, the acquire is resent under one request ID (`XA-2`). With `None`, it is never
-    /// resent once a server may have executed it (`CA-3`).
+    /// The retry rule. With `Some`, the acquire is resent under one request ID (`XA-2`). With `None`, it is
+    /// never resent once a server may have executed it (`CA-3`).
     pub(super) copies: Option<Copies>,
     /// The number of consecutive retries that reached no serving node.
     pub(super) pauses: u32,
@@ -164,8 +164,8 @@ impl Acquire {
         self.terms.leader_timeout().is_some_and(|timeout| self.confirmed_at + timeout <= now)
     }
 
-    /// Records that a leader had the acquire at `at`. An expired leader timeout stays expired: input that is read
-    /// after a pause of this process may be arbitrarily old.
+    /// Records that a leader had the acquire at `at`. An expired leader timeout stays expired: input that is
+    /// read after a pause of this process may be arbitrarily old.
     pub(super) fn confirm(&mut self, now: Instant, at: Instant) {
         if !self.is_cut_off(now) {
             self.confirmed_at = self.confirmed_at.max(at);
@@ -191,7 +191,8 @@ impl Acquire {
     fn stage_ends_at(&self) -> Option<Instant> {
         let answer_by = self.has_caller().then(|| self.answer_by());
         match self.stage {
-            // Other gateways may have copies too. Only the server's own timeout finishes the ID for them (XA-4).
+            // Other gateways may have copies too. Only the server's own timeout finishes the ID for them
+            // (XA-4).
             Stage::CopySent(_) if self.is_shared() => answer_by,
             Stage::HeldBack
             | Stage::Pending
@@ -214,8 +215,8 @@ impl Acquire {
         Stage::Pausing { until }
     }
 
-    /// Returns the stage in which to wait for the connection to the leader. An acquire does so once per redirect,
-    /// for a tenth of its remaining wait (`CC-2`). An immediate attempt never does.
+    /// Returns the stage in which to wait for the connection to the leader. An acquire does so once per
+    /// redirect, for a tenth of its remaining wait (`CC-2`). An immediate attempt never does.
     pub(super) fn wait_for_leader(&mut self, now: Instant) -> Option<Stage> {
         if self.terms.wait == Wait::NONE || mem::replace(&mut self.has_waited_for_leader, true) {
             return None;
@@ -272,8 +273,8 @@ impl Acquire {
         (!needs_renewal).then_some(valid_until)
     }
 
-    /// Returns the error for an acquire that holds nothing at its deadline. If no connection could carry it, the
-    /// error gives that cause, which is more useful than a plain timeout.
+    /// Returns the error for an acquire that holds nothing at its deadline. If no connection could carry it,
+    /// the error gives that cause, which is more useful than a plain timeout.
     pub(super) fn timeout_error(&self, links: &Links) -> AcquireError {
         let failure = links.last_failure();
         match failure.filter(|_| !links.is_any_ready()) {

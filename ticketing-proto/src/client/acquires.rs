@@ -1,7 +1,7 @@
 //! Owns each acquire from its call until it becomes a ticket or is known to hold nothing.
 //!
-//! Admission, deadlines and claims are the same for all acquires. The connection decides the retry rule: `once`
-//! never resends an acquire that may have been executed, and `resume` resends it under one request ID.
+//! Admission, deadlines and claims are the same for all acquires. The connection decides the retry rule:
+//! `once` never resends an acquire that may have been executed, and `resume` resends it under one request ID.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -317,8 +317,9 @@ impl Acquires {
         None
     }
 
-    /// Fails every acquire that could still send a frame (`CC-3`, `CC-6`). The result is `error` if the acquire is
-    /// known to hold nothing. Otherwise it is indeterminate, and a cancel continues in the background.
+    /// Fails every acquire that could still send a frame (`CC-3`, `CC-6`). The result is `error` if the
+    /// acquire is known to hold nothing. Otherwise it is indeterminate, and a cancel continues in the
+    /// background.
     pub(super) fn fail_all(&mut self, error: &AcquireError, cx: &mut Context<'_>) {
         for owner in self.select(|acquire| acquire.stage.is_active()) {
             self.give_up(owner, Ending::Fail(error.clone()), cx);

@@ -23,14 +23,14 @@ mod extended;
 #[derive(Debug)]
 pub struct Broker {
     now: Instant,
-    /// The grace of acquires that don't say their own (`CA-12`).
+    /// The default response grace period (`CA-12`).
     response_grace: Duration,
     state: BrokerState,
 }
 
 impl Broker {
-    /// Creates a client and queues its first [`Event::Connect`] events. The client only uses the base protocol;
-    /// see [`with_extension`](Self::with_extension).
+    /// Creates a client and queues its first [`Event::Connect`] events. The client only uses the base
+    /// protocol; see [`with_extension`](Self::with_extension).
     ///
     /// # Errors
     /// Returns [`ConfigError`] if the configuration is invalid.
@@ -219,8 +219,8 @@ impl Broker {
     /// [`claim_release`](Self::claim_release) or [`forget_release`](Self::forget_release).
     ///
     /// The client prefers the connection that granted the lock, and also tries another after 1 s without a
-    /// reply (`CR-2`). Renewal stops immediately. The release of an extended ticket continues in the background
-    /// for up to 30 s if it is unconfirmed.
+    /// reply (`CR-2`). Renewal stops immediately. The release of an extended ticket continues in the
+    /// background for up to 30 s if it is unconfirmed.
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
         let (is_started, from) = self.release_ticket(now, key, token);
@@ -258,8 +258,8 @@ impl Broker {
         tickets.end(key, token, calls, links)
     }
 
-    /// Ends a ticket, and starts its background release if it is extended. Returns whether that has started, and the
-    /// connection that granted a base ticket.
+    /// Ends a ticket, and starts its background release if it is extended. Returns whether that has started,
+    /// and the connection that granted a base ticket.
     fn release_ticket(&mut self, now: Instant, key: &Key, token: Token) -> (bool, Option<ConnectionId>) {
         match self.end_ticket(key, token) {
             Some(Ticket { renewal: Some(_), from, .. }) => {

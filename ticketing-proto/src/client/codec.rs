@@ -1,4 +1,4 @@
-//! Bytes and messages: how what a server sends is cut and understood, the handshake, and how requests are written.
+//! Decodes the server's challenge and replies, and encodes requests.
 
 use alloc::vec::Vec;
 
@@ -22,10 +22,11 @@ pub(super) fn probe(is_extended: bool) -> Vec<u8> {
     frame
 }
 
-/// What a server sent.
+/// A decoded server message.
 #[derive(Debug)]
 pub(super) enum Incoming<'a> {
-    /// A follower's challenge, with the response that selects forwarding. The leader's challenge follows (`XP-2`).
+    /// A follower's challenge, with the response that selects forwarding. The leader's challenge follows
+    /// (`XP-2`).
     Forwarding {
         response: Vec<u8>,
     },
@@ -36,7 +37,7 @@ pub(super) enum Incoming<'a> {
     },
     Reply(Reply<'a>),
     Extended(extended::Reply<'a>),
-    /// An `A` whose key is none, with what is known of it nevertheless (`CA-13`).
+    /// An `A` reply with an invalid key. Its token and owner are still usable (`CA-13`).
     MalformedGrant {
         token: Token,
         owner: Owner,
@@ -44,7 +45,7 @@ pub(super) enum Incoming<'a> {
     },
 }
 
-/// Cuts what a server sends, however it was split on its way.
+/// An incremental decoder for the input of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     is_greeted: bool,
@@ -62,7 +63,7 @@ impl Reader {
         Self { wanted, ..Self::default() }
     }
 
-    /// Takes bytes from the front of `input`; `None` when all are taken.
+    /// Decodes the next message from the front of `input`. Returns `None` once `input` is consumed.
     pub(super) fn next<'a, 'input: 'a>(
         &'a mut self,
         secret: &Secret,
@@ -121,7 +122,7 @@ fn forwarding_error(line: &[u8]) -> Option<Reason> {
     }
 }
 
-/// Appends a request as it travels.
+/// Appends the encoding of `request` to `out`.
 pub(super) fn encode(request: &Request<'_>, out: &mut Vec<u8>) {
     request.encode(out);
 }

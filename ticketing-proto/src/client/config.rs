@@ -8,7 +8,7 @@ use crate::tls::ClientTls;
 use crate::wire::auth::Secret;
 use crate::wire::is_address;
 
-/// Connections to a service of one address (`CC-1`).
+/// The number of connections if only one address is configured (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
 /// The maximum response grace period (`CA-12`).
 pub const MAX_RESPONSE_GRACE: Duration = Duration::from_secs(10);
@@ -76,7 +76,8 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// The address of each connection: two for a single address, else one each (`CC-1`).
+    /// Returns the address index of each connection: two connections for a single address, otherwise one per
+    /// address (`CC-1`).
     pub(super) fn connections(&self) -> impl Iterator<Item = usize> + use<> {
         let each = if self.addresses.len() == 1 { CONNECTIONS_TO_ONE_ADDRESS } else { 1 };
         (0..self.addresses.len()).flat_map(move |address| core::iter::repeat_n(address, each))
@@ -187,7 +188,7 @@ impl AcquireOptions {
     }
 }
 
-/// The grace, if it is one (`CA-12`).
+/// Validates a response grace period (`CA-12`).
 pub(super) fn check_grace(given: Duration) -> Result<Duration, UnsupportedDuration> {
     if given > MAX_RESPONSE_GRACE {
         return Err(UnsupportedDuration { field: DurationField::ResponseGrace, given });

@@ -138,8 +138,8 @@ pub struct Unreached {
     /// The last connection failure, or `None` if the first attempts were still in progress.
     /// [`Failure::Redirected`] means that servers responded but none was granting locks.
     pub failure: Option<Failure>,
-    /// The leader address that the client was redirected to, if it is not one of the configured addresses. The client
-    /// only connects to configured addresses (`CC-2`).
+    /// The leader address that the client was redirected to, if it is not one of the configured addresses.
+    /// The client only connects to configured addresses (`CC-2`).
     pub unknown_leader: Option<Arc<str>>,
 }
 
@@ -228,8 +228,8 @@ pub enum CallError {
     /// No server confirmed the request within 5 s. A ticket keeps its previous validity (`XR-4`).
     #[error("the request was not confirmed within 5 s; it is safe to retry")]
     Unconfirmed,
-    /// The server has no fencing token for the renewal (`XR-1`). Older servers also report a failed write this way.
-    /// A ticket keeps its previous validity.
+    /// The server has no fencing token for the renewal (`XR-1`). Older servers also report a failed write
+    /// this way. A ticket keeps its previous validity.
     #[error("the server cannot renew the lock now; retry before the lease expires")]
     Busy,
     /// The extended protocol is not available, or the ticket was granted without it (`XN-3`).
@@ -252,7 +252,8 @@ pub enum CallError {
     /// The lease is outside the protocol's range. Nothing was sent.
     #[error(transparent)]
     UnsupportedDuration(#[from] UnsupportedDuration),
-    /// The server cannot write its state, and did not extend the hold (`XR-2`). A ticket keeps its previous validity.
+    /// The server cannot write its state, and did not extend the hold (`XR-2`). A ticket keeps its previous
+    /// validity.
     #[error(
         "the server cannot write its state, so the lease was not extended; check the server's disk and log"
     )]

@@ -1,4 +1,4 @@
-//! What a broker asks of its adapter, and the ids of the requests that it was given.
+//! The events that a broker emits, request IDs and counters.
 
 use super::error::{CallError, Failure, Loss};
 use crate::id::{ConnectionId, Owner, Token};
@@ -92,11 +92,12 @@ pub enum Event {
         /// The cause.
         reason: Loss,
     },
-    /// A server refused the secret. Read it again and call [`Broker::handle_secret`](super::Broker::handle_secret).
-    /// Only emitted after [`Broker::enable_secret_reload`](super::Broker::enable_secret_reload).
+    /// A server refused the secret. Read it again and call
+    /// [`Broker::handle_secret`](super::Broker::handle_secret). Only emitted after
+    /// [`Broker::enable_secret_reload`](super::Broker::enable_secret_reload).
     SecretRefused,
-    /// A ticket cannot be renewed, for a reason other than the last one reported since [`Renewed`](Self::Renewed).
-    /// It keeps its validity, and automatic renewal keeps trying.
+    /// A ticket cannot be renewed, for a reason other than the last one reported since
+    /// [`Renewed`](Self::Renewed). It keeps its validity, and automatic renewal keeps trying.
     RenewalRefused {
         /// The acquire that produced the ticket.
         ticket: AcquireId,

@@ -9,35 +9,35 @@ use crate::id::ConnectionId;
 use crate::time::Instant;
 use crate::tls::Channel;
 
-/// The pause before the first reconnect (`CC-3`).
+/// The backoff before the first reconnect (`CC-3`).
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest pause (`CC-3`), before jitter.
+/// The maximum reconnect backoff (`CC-3`), before jitter.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(3200);
-/// The pause before a reconnect that extended requests are waiting for, before jitter.
+/// The backoff before a reconnect that extended requests are waiting for, before jitter.
 const URGENT_BACKOFF: Duration = Duration::from_millis(200);
-/// A session that lived less counts as failed (`CC-3`).
+/// A session that closes sooner than this counts as failed (`CC-3`).
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
-/// The pause before a request's first retry after a redirect (`CC-2`).
+/// The delay before a request's first retry after a redirect (`CC-2`).
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// The longest one.
+/// The maximum delay before such a retry.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// One of the client's connections, through all its sessions.
+/// A connection slot, which persists across reconnects. Each connection that it makes is a *session*.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// Index of its address.
+    /// The index of the session's address.
     pub(super) address: usize,
     pub(super) phase: Phase,
-    /// Its deadline among the timers.
+    /// The deadline that is registered in `Links::timers`.
     pub(super) timer: Option<Instant>,
     pub(super) sender: Sender,
     pub(super) channel: Channel,
-    /// Taken out while it is read from.
+    /// `None` without a connection, and while input is being decoded.
     pub(super) reader: Option<Box<Reader>>,
-    /// Failed sessions in a row.
+    /// The number of consecutive failed sessions.
     pub(super) failures: u32,
-    /// Why the latest session ended; `None` before the first one did, and while one is usable. A refused secret stays
-    /// until the next session is accepted.
+    /// Why the latest session closed. `None` until one closes, and while the link is usable. An
+    /// authentication failure stays until the server accepts a later session.
     pub(super) failure: Option<Failure>,
     /// The last leader that the node announced in this session.
     pub(super) announced: Option<Box<str>>,
@@ -64,7 +64,7 @@ pub(super) struct Link {
     pub(super) urgent_retry_at: Option<Instant>,
 }
 
-/// What a node's extended replies have shown since the leader last changed.
+/// The node's role, as its extended replies have shown since the last leader change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     Unknown,
@@ -74,17 +74,17 @@ pub(super) enum Role {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    /// No connection until then.
+    /// Backing off before a reconnect.
     Waiting { until: Instant },
-    /// The adapter connects; the handshake's time runs (`CC-4`).
+    /// The adapter is connecting. `until` is the deadline of the whole handshake (`CC-4`).
     Connecting { id: ConnectionId, until: Instant },
-    /// Connected; no challenge yet.
+    /// Connected, and waiting for the challenge.
     Greeting { id: ConnectionId, until: Instant },
-    /// The response is on its way, and requests may follow it (`AU-3`).
+    /// The challenge response is queued or sent, and requests may follow it (`AU-3`).
     Ready { id: ConnectionId, since: Instant },
-    /// Nothing goes out any more; what the server had under way is read (`CA-5`).
+    /// The write half is shut down, and in-flight replies are still read (`CA-5`).
     Draining { id: ConnectionId, until: Instant, failure: Failure, is_failed: bool },
-    /// All is over but the last bytes of TLS: an alert, or close_notify.
+    /// Only the final TLS record remains to be written: an alert or `close_notify`.
     Flushing { id: ConnectionId, until: Instant, failure: Failure, is_failed: bool },
     /// The client is closed.
     Stopped,
@@ -182,17 +182,18 @@ impl Link {
         self.probe.is_queued() && self.is_ready()
     }
 
-    /// Whether it is on its way to a first or a healthy session, so that waiting for it makes sense.
+    /// Returns whether a handshake is in progress and the previous session did not fail. Such a link is worth
+    /// waiting for.
     pub(super) const fn is_connecting(&self) -> bool {
         self.failures == 0 && matches!(self.phase, Phase::Connecting { .. } | Phase::Greeting { .. })
     }
 
-    /// Whether its latest session ended because the token was refused, and none has got further since.
+    /// Returns whether the server refused the secret, and no later session is ready.
     pub(super) fn is_refused(&self) -> bool {
         self.failure == Some(Failure::Auth) && !self.is_ready()
     }
 
-    /// Whether the session that ends now counts as failed (`CC-3`).
+    /// Returns whether the session counts as failed if it closes now with `failure` (`CC-3`).
     pub(super) fn counts_as_failed(&self, now: Instant, failure: Failure) -> bool {
         match (failure, self.phase) {
             // A follower that cannot forward must not be reconnected in a loop.
@@ -204,7 +205,7 @@ impl Link {
         }
     }
 
-    /// The pause after a session that ended so. `jitter` lies in 0..1024 and adds up to half of it.
+    /// Returns the reconnect backoff after `failure`. `jitter` is in `0..1024` and adds up to 50%.
     pub(super) fn backoff(&self, failure: Failure, jitter: u32) -> Duration {
         let pause = match failure {
             Failure::Overdue | Failure::PingTimeout | Failure::Stalled => return Duration::ZERO,
@@ -221,12 +222,13 @@ pub(super) fn urgent_backoff(failure: Failure, jitter: u32) -> Option<Duration> 
     (!is_permanent).then(|| URGENT_BACKOFF + URGENT_BACKOFF.saturating_mul(jitter) / 2048)
 }
 
-/// The pause before a request is tried again that was redirected so often before: 10 ms, doubling to 100 ms (`CC-2`).
+/// Returns the delay before retrying a redirected request: 10 ms, doubling with each retry up to 100 ms
+/// (`CC-2`).
 pub(super) fn retry_delay(retries: u32) -> Duration {
     MIN_RETRY_DELAY.saturating_mul(1 << retries.min(4)).min(MAX_RETRY_DELAY)
 }
 
-/// SplitMix64: enough to spread reconnects.
+/// A SplitMix64 generator for reconnect jitter.
 #[derive(Clone, Debug)]
 pub(super) struct Jitter(u64);
 
@@ -235,7 +237,7 @@ impl Jitter {
         Self(seed)
     }
 
-    /// A number in 0..1024.
+    /// Returns a number in `0..1024`.
     pub(super) const fn next(&mut self) -> u32 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

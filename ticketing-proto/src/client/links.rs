@@ -1,6 +1,7 @@
-//! All connections of a client: how each is made, ends and is made again, and which one a request goes over.
+//! Opens, closes and reopens the client's connections, and chooses the connection for each request.
 //!
-//! Nothing here knows what becomes of a request. What a connection carried is given back when it ends.
+//! This module does not interpret requests. When a connection closes, its pending requests are returned to
+//! the caller.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -28,11 +29,11 @@ mod secret;
 pub(super) use routing::Route;
 pub(super) use secret::Reload;
 
-/// Connecting, TLS and authentication together (`CC-4`).
+/// The total timeout for the TCP connect, the TLS handshake and authentication (`CC-4`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the last bytes of TLS may take.
+/// The timeout for writing the final TLS record.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection that was shut down is read from (`CA-5`).
+/// How long a connection is still read after its write half is shut down (`CA-5`).
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -44,22 +45,22 @@ pub(super) struct Links {
     tls: Option<ClientTls>,
     links: Vec<Link>,
     next_connection: u64,
-    /// Index of the address where the leader is, if it is known and configured (`CC-2`).
+    /// The index of the leader's address, if it is known and configured (`CC-2`).
     leader: Option<usize>,
     /// The last leader that any node named, configured or not (`CC-7`).
     hint: Option<Arc<str>>,
-    /// The connection whose turn is next.
+    /// The next link in round-robin order.
     round_robin: usize,
     jitter: Jitter,
     pub(super) timers: Timers<usize>,
     events: VecDeque<Event>,
-    /// What the system said when a connection could not be made, until one is.
+    /// The last OS connect error. A successful connect clears it.
     pub(super) connect_error: Option<Arc<str>>,
-    /// Sessions that got past the challenge.
+    /// The number of sessions that responded to a challenge.
     pub(super) sessions: u64,
-    /// Sessions, and tries to make one, that failed (`CC-3`).
+    /// The number of failed sessions and connection attempts (`CC-3`).
     pub(super) failed_sessions: u64,
-    /// No session follows one that ends.
+    /// Whether the client is closed, so that links no longer reconnect.
     is_stopping: bool,
     /// Whether connections select the extension when it is offered.
     pub(super) allows_extension: bool,
@@ -67,17 +68,17 @@ pub(super) struct Links {
     have_routes_changed: bool,
 }
 
-/// What a connection carried when it ended.
+/// The requests that were pending on a connection when it closed.
 #[derive(Debug)]
 pub(super) struct PendingRequests {
-    /// No byte of these was handed out.
+    /// Requests of which no byte reached the transport.
     pub(super) unsent: Vec<Item>,
-    /// These may have been sent, and are unanswered.
+    /// Unanswered requests that may have been sent.
     pub(super) sent: Vec<Item>,
 }
 
 impl Links {
-    /// Begins to connect at once.
+    /// Creates the links and starts connecting.
     pub(super) fn new(now: Instant, config: BrokerConfig) -> Self {
         let mut links = Self {
             links: config.connections().map(|address| Link::new(address, now)).collect(),
@@ -109,13 +110,12 @@ impl Links {
         self.addresses.get(index).map(|address| &**address)
     }
 
-    /// Each connection's address, and why its latest session ended.
+    /// Returns each link's address and last failure.
     pub(super) fn failures(&self) -> impl Iterator<Item = (&str, Option<Failure>)> {
         self.links.iter().filter_map(|link| Some((self.address(link.address)?, link.failure)))
     }
 
-    /// The latest failure among connections that ended without a later success. One that waiting does not mend comes
-    /// first.
+    /// Returns the failure of a link that has not recovered, preferring failures that a retry will not fix.
     pub(super) fn last_failure(&self) -> Option<Failure> {
         let failures = || self.links.iter().filter_map(|link| link.failure);
         failures()
@@ -127,7 +127,7 @@ impl Links {
         self.links.iter().any(Link::is_ready)
     }
 
-    /// Whether every connection was refused, so that none can carry an acquire (`CC-3`).
+    /// Returns whether the secret was refused on every link, so that no acquire can be sent (`CC-3`).
     pub(super) fn are_refused(&self) -> bool {
         self.links.iter().all(Link::is_refused) && self.reload != Reload::Requested
     }
@@ -165,8 +165,8 @@ impl Links {
         self.events.push_back(Event::Connect { connection, address: self.links[link].address });
     }
 
-    /// The time is over that this connection had for what it does. Gives why its session has to end, if it has.
-    /// A new connection starts at `latest`.
+    /// Handles a link's timer. Returns a failure if the session must close. A new connection starts at
+    /// `latest`.
     pub(super) fn handle_timeout(&mut self, now: Instant, latest: Instant, link: usize) -> Option<Failure> {
         match self.links[link].phase {
             Phase::Waiting { .. } => self.connect(latest, link),
@@ -184,7 +184,7 @@ impl Links {
         None
     }
 
-    /// The adapter has connected. Gives why the session has to end, if TLS can't even begin.
+    /// Starts the handshake on a new connection. Fails if the TLS session cannot be created.
     pub(super) fn handle_connected(&mut self, now: Instant, link: usize) -> Result<(), Failure> {
         let Phase::Connecting { id, until } = self.links[link].phase else { return Ok(()) };
         self.links[link].channel =
@@ -195,7 +195,8 @@ impl Links {
         Ok(())
     }
 
-    /// The server has greeted: the response goes out, and requests may follow it (`AU-3`). Whether that was awaited.
+    /// Queues the challenge response and marks the link ready (`AU-3`). Returns `false` if no challenge was
+    /// expected.
     pub(super) fn respond(&mut self, now: Instant, link: usize, response: &[u8]) -> bool {
         let Phase::Greeting { id, .. } = self.links[link].phase else { return false };
         self.links[link].sender.push_head(response);
@@ -203,7 +204,8 @@ impl Links {
         self.set_phase(link, Phase::Ready { id, since: now });
         let state = &mut self.links[link];
         if state.failure == Some(Failure::Auth) {
-            // The server has not judged the response yet; where it says nothing, it has accepted it (AU-3).
+            // Success is not acknowledged (AU-3), so keep the failure until the server has had time to reject
+            // the response.
             self.timers.set(&mut state.timer, link, Some(now + STABLE_AFTER));
         } else {
             state.failure = None;
@@ -212,7 +214,7 @@ impl Links {
         true
     }
 
-    /// The server has accepted the response: nothing is wrong with the secret any more.
+    /// Clears the link's authentication failure, because the server has accepted the secret.
     pub(super) fn accept(&mut self, link: usize) {
         let state = &mut self.links[link];
         if let (Phase::Ready { .. }, Some(_)) = (state.phase, state.failure.take()) {
@@ -220,7 +222,7 @@ impl Links {
         }
     }
 
-    /// Bytes from the transport, with TLS taken off.
+    /// Decrypts received bytes. Input is ignored while the final TLS record is being written.
     pub(super) fn decrypt<'a>(&mut self, link: usize, data: &'a [u8]) -> Opening<'a> {
         let state = &mut self.links[link];
         if matches!(state.phase, Phase::Flushing { .. }) {
@@ -230,7 +232,7 @@ impl Links {
         }
     }
 
-    /// What cuts a connection's input, for as long as something is read.
+    /// Takes the link's decoder while input is processed. `restore_reader` puts it back.
     pub(super) fn take_reader(&mut self, link: usize) -> Option<Box<Reader>> {
         self.links[link].reader.take()
     }
@@ -244,7 +246,7 @@ impl Links {
         state.channel.wants_transmit(state.sender.wants_transmit() || state.wants_probe())
     }
 
-    /// Gives requests to the channel, if it takes any now. `encode` is that of [`Sender::offer`].
+    /// Passes queued requests to the channel, if it accepts frames. See [`Sender::offer`] for `encode`.
     pub(super) fn send(
         &mut self,
         now: Instant,
@@ -264,25 +266,26 @@ impl Links {
         }
         probe.note_output(now);
         let sent = channel.send(sender.offer(now, encode), out);
-        // What is inside TLS is handed out (CA-3).
+        // Encrypted requests cannot be withdrawn, so they count as sent (CA-3).
         channel.buffered_plaintext().into_iter().for_each(|len| _ = sender.handle_transmitted(len));
         sent
     }
 
-    /// Appends what the channel itself has for the transport.
+    /// Appends the link's pending ciphertext to `out`.
     pub(super) fn poll_transmit(&mut self, link: usize, out: &mut Vec<u8>) {
         self.links[link].channel.poll_transmit(out);
     }
 
-    /// The transport took so many bytes. Gives the requests that are unsent again by that.
+    /// Records that the transport accepted `len` bytes. Returns the offered requests that become unsent
+    /// again.
     pub(super) fn handle_transmitted(&mut self, link: usize, len: usize) -> Vec<Item> {
         let Link { sender, channel, .. } = &mut self.links[link];
         let len = channel.handle_transmitted(len);
-        // Of what a channel has held the sender has heard before.
+        // With TLS, `send` has already reported these bytes to the sender.
         if channel.buffered_plaintext().is_none() { sender.handle_transmitted(len) } else { Vec::new() }
     }
 
-    /// Why the session ends now, if it was only kept for the last bytes of TLS.
+    /// Returns the failure to close the session with, once its final TLS record has been written.
     pub(super) fn flushed(&mut self, link: usize) -> Option<Failure> {
         let Phase::Flushing { id: connection, failure, .. } = self.links[link].phase else { return None };
         if self.links[link].channel.has_output() {
@@ -292,18 +295,19 @@ impl Links {
         Some(failure)
     }
 
-    /// Nothing more can be written. Whether it makes sense to read on (`CA-9`).
+    /// Discards output after a write error. Returns whether replies may still arrive (`CA-9`).
     pub(super) fn abandon_output(&mut self, link: usize) -> bool {
         self.links[link].channel.abandon_output();
         matches!(self.links[link].phase, Phase::Ready { .. } | Phase::Draining { .. })
     }
 
-    /// Writing ends now; what the server had under way is read for a while (`CA-5`, `CA-9`). Gives what was not sent.
+    /// Shuts down the write half, and keeps reading in-flight replies for a short time (`CA-5`, `CA-9`).
+    /// Returns the unsent requests.
     pub(super) fn drain(&mut self, now: Instant, link: usize, failure: Failure) -> Vec<Item> {
         let Phase::Ready { id, .. } = self.links[link].phase else { return Vec::new() };
         let is_failed = self.links[link].counts_as_failed(now, failure);
-        // Inside TLS without close_notify, of which TR-12 makes nothing: reading goes on, and a stage that had sent
-        // it could not send an alert if what is read is broken.
+        // Omit close_notify, which TR-12 allows. Reading continues, and after close_notify the TLS session
+        // could not send an alert for corrupt input.
         self.links[link].channel.abandon_output();
         self.events.push_back(Event::ShutdownWrite { connection: id });
         self.have_routes_changed = true;
@@ -311,7 +315,7 @@ impl Links {
         self.links[link].sender.shut().collect()
     }
 
-    /// Why the session ends now, if it was only read from and nothing more can come.
+    /// Returns the failure to close a draining session with, once no reply is outstanding.
     pub(super) fn drained(&self, link: usize) -> Option<Failure> {
         match self.links[link].phase {
             Phase::Draining { failure, .. } if !self.links[link].sender.has_unanswered() => Some(failure),
@@ -319,8 +323,8 @@ impl Links {
         }
     }
 
-    /// Begins to end a session of which TLS still has something to send, and gives what was not sent; `None` if it has
-    /// nothing.
+    /// Starts closing a session that has TLS output left, and returns its unsent requests. Returns `None` if
+    /// there is no such output.
     pub(super) fn flush(&mut self, now: Instant, link: usize, failure: Failure) -> Option<Vec<Item>> {
         let state = &mut self.links[link];
         let (Phase::Greeting { id, .. } | Phase::Ready { id, .. }) = state.phase else { return None };
@@ -333,13 +337,14 @@ impl Links {
         Some(unsent)
     }
 
-    /// Everything that a connection carries, which carries nothing more.
+    /// Removes and returns all pending requests. The session sends nothing more.
     pub(super) fn take_requests(&mut self, link: usize) -> PendingRequests {
         let sender = &mut self.links[link].sender;
         PendingRequests { unsent: sender.shut().collect(), sent: sender.take_sent().collect() }
     }
 
-    /// The session is over, and the next one is due after a pause. Gives what it carried, if there was one.
+    /// Closes the session and schedules the reconnect. Returns its pending requests, or `None` if the link
+    /// has no session.
     pub(super) fn end(&mut self, now: Instant, link: usize, failure: Failure) -> Option<PendingRequests> {
         let connection = self.connection(link)?;
         let failure = match self.links[link].phase {
@@ -365,7 +370,7 @@ impl Links {
         state.urgent_retry_at = urgent_backoff(failure, jitter).map(|pause| now + pause);
         let was_useful = !is_failed
             && !matches!(failure, Failure::Redirected | Failure::Unresponsive | Failure::PingTimeout);
-        // A release frees its lock however late it is read, if a reset does not take it away before.
+        // A release is useful however late the server reads it, and a reset could discard it.
         let has_release = pending.sent.iter().any(|item| matches!(item, Item::Release(_)));
         let wants_reset = !pending.sent.is_empty() && !has_release;
         self.events.push_back(Event::Disconnect { connection, failure, was_useful, wants_reset });
@@ -378,14 +383,14 @@ impl Links {
         Some(pending)
     }
 
-    /// The end of the last connection of a closed client is that of the client.
+    /// Emits [`Event::Closed`] once every link has stopped.
     fn check_closed(&mut self) {
         if self.links.iter().all(|link| link.phase == Phase::Stopped) {
             self.events.push_back(Event::Closed);
         }
     }
 
-    /// The client is closed: no session begins any more. Gives the connections that have one.
+    /// Stops reconnecting, and returns the links that still have a session.
     pub(super) fn stop(&mut self) -> Vec<usize> {
         self.is_stopping = true;
         let (connected, others) =
@@ -395,8 +400,8 @@ impl Links {
         connected
     }
 
-    /// Ends a usable session with close_notify if it is inside TLS, and gives what was not sent. Otherwise `None`, and writing
-    /// is shut down.
+    /// Starts a graceful TLS shutdown with `close_notify`, and returns the unsent requests. If that does not
+    /// apply, shuts down the write half and returns `None`.
     pub(super) fn close(&mut self, now: Instant, link: usize, is_graceful: bool) -> Option<Vec<Item>> {
         if is_graceful && self.links[link].is_ready() {
             self.links[link].channel.close();
@@ -410,7 +415,7 @@ impl Links {
         None
     }
 
-    /// `CC-2`: only a configured address can be gone to; any other clears what was known.
+    /// Records a leader hint. A hint that is not a configured address clears the known leader (`CC-2`).
     pub(super) fn set_leader(&mut self, from: usize, leader: Option<&str>) {
         if let Some(leader) = leader {
             if !self.is_hint(leader) {
@@ -473,20 +478,20 @@ impl Links {
         self.leader == Some(self.links[link].address)
     }
 
-    /// Whether there is a leader that is not connected yet, and is being connected to.
+    /// Returns whether the leader has no ready connection, but a handshake with it is in progress.
     pub(super) fn is_connecting_to_leader(&self) -> bool {
         let of_leader = || (0..self.links.len()).filter(|&link| self.is_to_leader(link));
         of_leader().any(|link| self.links[link].is_connecting())
             && !of_leader().any(|link| self.links[link].is_ready())
     }
 
-    /// Where the next request goes, if it can go anywhere: to the leader, else to one usable connection after the other
+    /// Returns the link for the next request: the leader's, or else the next ready link in round-robin order
     /// (`CC-2`).
     pub(super) fn route(&mut self) -> Option<usize> {
         self.route_around(|_| false)
     }
 
-    /// The same, but not over connections that are to be avoided.
+    /// Like [`route`](Self::route), but skips the links for which `avoids` returns `true`.
     pub(super) fn route_around(&mut self, avoids: impl Fn(usize) -> bool) -> Option<usize> {
         if self.was_extension_offered {
             return self.route_by_rank(avoids, false);

@@ -72,12 +72,12 @@
 //! | One address, or a leader at an address that is not configured | New connections have a follower forward them to the leader (`XP-4`) |
 //! | Cancel or release | Retried in the background for 30 s, or until the client has closed |
 //!
-//! An acquire changes protocol only if no server can have executed it. Base connections are replaced when they
-//! are idle, once another connection is offered the extension or a call requires it (`XN-3`).
+//! An acquire changes protocol only if no server can have executed it. Base connections are replaced when
+//! they are idle, once another connection is offered the extension or a call requires it (`XN-3`).
 //!
 //! An extended ticket can be renewed [manually](Broker::renew) or [automatically](LockOptions::auto_renew).
-//! [`Event::Renewed`] reports its new validity, and [`Event::Lost`] its loss. Renewal stops when the ticket is
-//! released, discarded, detached or lost, or the client starts closing.
+//! [`Event::Renewed`] reports its new validity, and [`Event::Lost`] its loss. Renewal stops when the ticket
+//! is released, discarded, detached or lost, or the client starts closing.
 //!
 //! # Design
 //!

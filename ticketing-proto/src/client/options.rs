@@ -135,18 +135,18 @@ impl LockOptions {
         Self { request: Some(request), ..self.renewable() }
     }
 
-    /// Rejoins the queue at the [position](super::Broker::position) of an earlier acquire (`XA-7`). Requires the
-    /// extension.
+    /// Rejoins the queue at the [position](super::Broker::position) of an earlier acquire (`XA-7`). Requires
+    /// the extension.
     pub fn position(self, position: Position) -> Self {
         Self { position: Some(position), ..self.renewable() }
     }
 
-    /// Fails with [`AcquireError::Indeterminate`] once no leader has had the acquire in its queue for this long.
-    /// Requires the extension.
+    /// Fails with [`AcquireError::Indeterminate`] once no leader has had the acquire in its queue for this
+    /// long. Requires the extension.
     ///
-    /// The client sends no copy after that time, even if its own process was paused. A gateway needs this bound,
-    /// because the cluster eventually forgets that a request ID was cancelled through another gateway (`XA-4`). A
-    /// silent connection is only checked every 2 s (`XF-4`), so use at least 5 s.
+    /// The client sends no copy after that time, even if its own process was paused. A gateway needs this
+    /// bound, because the cluster eventually forgets that a request ID was cancelled through another gateway
+    /// (`XA-4`). A silent connection is only checked every 2 s (`XF-4`), so use at least 5 s.
     pub fn leader_timeout(self, timeout: Duration) -> Self {
         Self { leader_timeout: Some(timeout), ..self.renewable() }
     }

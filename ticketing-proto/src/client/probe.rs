@@ -1,7 +1,8 @@
-//! Detects a frozen node that holds this client's acquires while another node is announced as the leader (`CC-7`).
+//! Detects a frozen node that holds this client's acquires while another node is announced as the leader
+//! (`CC-7`).
 //!
-//! Leader hints carry no Raft term and may be stale, and a healthy leader is silent while its waiters wait. The client
-//! therefore requests a reply before it gives up on the connection.
+//! Leader hints carry no Raft term and may be stale, and a healthy leader is silent while its waiters wait.
+//! The client therefore requests a reply before it gives up on the connection.
 //!
 //! An extended connection is checked whenever it has unanswered requests (`XF-4`).
 
@@ -9,13 +10,13 @@ use core::time::Duration;
 
 use crate::time::Instant;
 
-/// How long a suspect connection may be silent before it is probed. A node that has stepped down normally redirects
-/// its waiters sooner.
+/// How long a suspect connection may be silent before it is probed. A node that has stepped down normally
+/// redirects its waiters sooner.
 const DELAY: Duration = Duration::from_millis(500);
 /// How long the node has to reply to a probe.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same two durations for the ping of an extended connection.
+/// The delay and timeout for the ping of an extended connection.
 const PING_DELAY: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest ping timeout, however urgent a renewal is.
@@ -59,8 +60,8 @@ impl Probe {
         self.is_extended = true;
     }
 
-    /// Pings an extended connection now, because a renewal must succeed within `left`. Half of that time is kept
-    /// for a new connection.
+    /// Pings an extended connection now, because a renewal must succeed within `left`. Half of that time is
+    /// kept for a new connection.
     pub(super) fn hasten(&mut self, now: Instant, left: Duration) {
         let timeout = (left / 2).clamp(MIN_PING_TIMEOUT, PING_TIMEOUT);
         match self.stage {
@@ -89,7 +90,8 @@ impl Probe {
         self.last_output = Some(now);
     }
 
-    /// Queues a ping if only the server has been sending. It would otherwise take this client for dead (`XF-5`).
+    /// Queues a ping if only the server has been sending. It would otherwise take this client for dead
+    /// (`XF-5`).
     pub(super) fn keep_alive(&mut self, now: Instant) {
         if self.frame == Frame::None && self.last_output.is_some_and(|at| at + PING_DELAY <= now) {
             self.frame = Frame::Queued;

@@ -1,4 +1,4 @@
-//! All releases of a client: those that somebody waits for, and compensations that nobody does (`CR`).
+//! Sends and retries releases (`CR`). A *compensation* is a background release that no caller waits for.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -17,23 +17,23 @@ use crate::wire::{self, Request};
 
 mod extended;
 
-/// What a release has, from the call or the enqueue, reconnects and retries included (`CR-1`, `CR-3`).
+/// The total timeout of a release, including reconnects and retries (`CR-1`, `CR-3`).
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one connection is waited for before the release goes over another one, too (`CR-2`).
+/// How long to wait for a reply before also sending the release on another connection (`CR-2`).
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
-/// How long a connection may leave a release unanswered that was sent over it (`CR-2`).
+/// How long a sent release may stay unanswered before its connection is closed (`CR-2`).
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pending background releases (`CR-3`).
 pub const MAX_COMPENSATIONS: usize = 512;
 
 pub(super) type Outcome = Result<Released, ReleaseError>;
 
-/// Releases of one token are one request (`CR-2`).
+/// All releases of a client. Concurrent releases of one token share a request (`CR-2`).
 #[derive(Default, Debug)]
 pub(super) struct Releases {
     requests: BTreeMap<Token, Release>,
     claims: BTreeMap<ReleaseId, Claim>,
-    /// Those that want a connection to go over, in the order of their enqueue.
+    /// The releases that need a connection, oldest first.
     pending: BTreeMap<u64, Token>,
     compensations: usize,
     /// The number of pending releases of extended holds, which do not count as compensations.
@@ -43,15 +43,15 @@ pub(super) struct Releases {
     latest_number: u64,
     pub(super) timers: Timers<Timer>,
     events: VecDeque<Event>,
-    /// Nothing is sent any more: the close's time is over (`CC-6`).
+    /// Whether the client has closed, so that nothing more is sent (`CC-6`).
     is_closed: bool,
-    /// Compensations that found no place.
+    /// The number of compensations dropped because too many were pending.
     pub(super) overflowed: u64,
-    /// Compensations without an answer.
+    /// The number of background releases that were never confirmed.
     pub(super) expired: u64,
 }
 
-/// Whose time is over.
+/// The timer of a caller's claim or of a release.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Timer {
     Claim(ReleaseId),
@@ -61,46 +61,47 @@ pub(super) enum Timer {
 #[derive(Debug)]
 struct Release {
     key: Key,
-    /// Its place in the order of enqueue.
+    /// The release's key in `pending`.
     order: u64,
     /// The frame number on extended connections.
     number: u64,
     /// Whether it is pending and for an extended hold.
     is_extended: bool,
-    /// The connection that granted, which is the first choice (`CR-2`).
+    /// The connection that granted the lock, which is tried first (`CR-2`).
     from: Option<ConnectionId>,
     state: State,
-    /// The connections that it was given to, as long as they have neither answered nor ended.
+    /// The unanswered attempts on connections that are still open.
     attempts: Vec<Attempt>,
     deadline: Instant,
     timer: Option<Instant>,
-    /// Who waits for it; empty for a compensation.
+    /// The callers that wait for the result. Empty for a compensation.
     claims: Vec<ReleaseId>,
     is_compensation: bool,
-    /// A connection that it was sent over has ended without an answer, and perhaps it was executed there.
+    /// Whether an attempt that got no definite reply may have been executed.
     may_be_executed: bool,
     retries: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It wants a connection that it was not given to.
+    /// Needs a connection on which it has no attempt.
     Pending,
-    /// It wants one from then on: after a redirect, or when no answer comes to what is out.
+    /// Becomes `Pending` at this time: after the delay that follows a redirect, or if no attempt is answered.
     PendingFrom(Instant),
-    /// It wants one, and was given to all that are usable.
+    /// Already has an attempt on every usable connection.
     Exhausted,
-    /// `N` came while it is out elsewhere too, and may have ended the hold there: that answer decides (`CR-2`).
+    /// One attempt got `N`, but another may have released the hold. That attempt's reply decides the result
+    /// (`CR-2`).
     Ambiguous,
-    /// It has its outcome. It is kept for the answers that still come, and to judge the connections that owe them.
+    /// Has a result. The entry is kept to match late replies, and to detect connections that never reply.
     Complete,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
-    /// The connection with this index.
+    /// The index of the connection.
     link: usize,
-    /// When to see whether the connection has left it unanswered for too long.
+    /// When to check whether the reply is overdue.
     overdue_at: Instant,
 }
 
@@ -120,7 +121,7 @@ impl Release {
         self.attempts.iter().any(|attempt| attempt.link == link)
     }
 
-    /// Its outcome if no other answer comes.
+    /// Returns the result to report if no further reply arrives.
     fn outcome(&self) -> Outcome {
         match self.state {
             State::Ambiguous if self.may_be_executed || !self.attempts.is_empty() => Ok(Released::Over),
@@ -137,7 +138,8 @@ impl Release {
         }
     }
 
-    /// The connection that granted, if it is usable, else any usable one that it was not given to.
+    /// Returns the granting connection if it is usable, or else another one. Skips connections that have an
+    /// attempt.
     fn route(&self, links: &mut Links) -> Option<usize> {
         let granted = self.from.and_then(|from| links.find_ready(from));
         let avoids = |link| self.has_attempt_on(link);
@@ -146,14 +148,14 @@ impl Release {
         })
     }
 
-    /// Takes it back from the connections that have not sent it.
+    /// Withdraws the attempts that have not been sent.
     fn withdraw(&mut self, token: Token, links: &mut Links) {
         self.attempts.retain(|attempt| !links.sender(attempt.link).withdraw(Item::Release(token)));
     }
 }
 
 impl Releases {
-    /// How many have no outcome yet.
+    /// Returns the number of releases without a result.
     pub(super) fn len(&self) -> usize {
         self.requests.values().filter(|release| !release.is_complete()).count()
     }
@@ -162,7 +164,7 @@ impl Releases {
         self.extended == 0 && self.requests.values().all(Release::is_complete)
     }
 
-    /// Whether it has no outcome yet.
+    /// Returns whether the release of `token` is still pending.
     pub(super) fn is_wanted(&self, token: Token) -> bool {
         self.requests.get(&token).is_some_and(|release| !release.is_complete())
     }
@@ -171,13 +173,13 @@ impl Releases {
         self.events.pop_front()
     }
 
-    /// What is to be sent; `None` if the release is over.
+    /// Returns the base frame to send, or `None` if the release is complete.
     pub(super) fn request(&self, token: Token) -> Option<Request<'_>> {
         let release = self.requests.get(&token).filter(|release| !release.is_complete())?;
         Some(Request::Release(wire::Release { token: token.value(), key: release.key.as_key_ref() }))
     }
 
-    /// A connection has become usable.
+    /// Requeues the releases that had tried every connection. Call this when a new connection is ready.
     pub(super) fn retry_exhausted(&mut self) {
         for (&token, release) in &mut self.requests {
             if release.state == State::Exhausted {
@@ -187,7 +189,7 @@ impl Releases {
         }
     }
 
-    /// A call of the application, which waits for the outcome.
+    /// Starts a release whose caller waits for the result.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -217,8 +219,8 @@ impl Releases {
         id
     }
 
-    /// A call that names another key than what this client has of the token. Either it is wrong, or a server that started
-    /// anew gave the token twice: of two such locks only one can be asked for.
+    /// Fails a release whose key differs from the one this client knows for the token. Either the key is
+    /// wrong, or a restarted server repeated the token. Only one release per token can be tracked.
     pub(super) fn refuse(&mut self, token: Token) -> ReleaseId {
         let id = self.claim_for(token);
         self.complete_claim(id, Err(ReleaseError::Unconfirmed));
@@ -231,33 +233,34 @@ impl Releases {
         id
     }
 
-    /// The outcome of a call, once.
+    /// Takes the result of a release.
     pub(super) fn claim(&mut self, id: ReleaseId) -> Option<Outcome> {
         let outcome = self.claims.get(&id)?.outcome?;
         self.claims.remove(&id);
         Some(outcome)
     }
 
-    /// Nobody waits for the outcome any more; the release goes on as a compensation (`CR-3`).
+    /// Drops a caller's claim. A release without other claims continues as a compensation (`CR-3`).
     pub(super) fn forget(&mut self, id: ReleaseId) {
         let Some(mut claim) = self.claims.remove(&id) else { return };
         self.timers.set(&mut claim.timer, Timer::Claim(id), None);
         let Some(release) = self.requests.get_mut(&claim.token) else { return };
-        // A claim that was refused at once waits for none, also where another lock's release has the same token.
+        // A refused claim is not attached to the release, which may be for another lock with the same token.
         let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
         release.claims.remove(at);
-        // Without a place it keeps the time that it has, which bounds it as well.
+        // At the compensation limit, the release continues uncounted. Its deadline still bounds it.
         if release.claims.is_empty() && !release.is_extended && self.has_capacity() {
             self.set_compensation(claim.token, true);
         }
     }
 
-    /// Whether one more compensation would be taken. Behind the close each is, to be counted.
+    /// Returns whether another compensation is accepted. A closed client accepts all, to count them as
+    /// expired.
     pub(super) const fn has_capacity(&self) -> bool {
         self.is_closed || self.compensations < MAX_COMPENSATIONS
     }
 
-    /// A lock is released, and nobody waits for that (`CR-3`). It was granted over the connection `from`.
+    /// Releases a lock in the background (`CR-3`). `from` is the connection that granted it.
     pub(super) fn compensate(&mut self, now: Instant, key: Key, token: Token, from: Option<ConnectionId>) {
         let conflicts = |release: &Release| !release.is_complete() || release.key != key;
         if self.requests.get(&token).is_some_and(conflicts) {
@@ -282,7 +285,8 @@ impl Releases {
         claim: Option<ReleaseId>,
     ) {
         let order = self.number();
-        // An earlier release of the token may be over, and still be owed answers: they count for this one, too.
+        // A completed release of this token may have unanswered attempts. Their replies also count for this
+        // one.
         let (attempts, timer, number) = match self.requests.remove(&token) {
             Some(previous) => (previous.attempts, previous.timer, previous.number),
             None => (Vec::new(), None, order),
@@ -314,7 +318,7 @@ impl Releases {
         self.latest_number
     }
 
-    /// Takes a place among the compensations, or gives it back.
+    /// Adds the release to the compensation count, or removes it.
     fn set_compensation(&mut self, token: Token, is_compensation: bool) {
         if let Some(release) = self.requests.get_mut(&token)
             && release.is_compensation != is_compensation
@@ -328,7 +332,8 @@ impl Releases {
         }
     }
 
-    /// Moves a release, and keeps what follows from where it is. One that is over and owed no answer is gone.
+    /// Sets a release's state, and updates the queue and its timer. Removes a completed release that has no
+    /// unanswered attempt.
     fn enter(&mut self, token: Token, state: State) {
         let Some(release) = self.requests.get_mut(&token) else { return };
         release.state = state;
@@ -345,7 +350,7 @@ impl Releases {
         }
     }
 
-    /// A connection is over that it was sent over, and has not answered.
+    /// Handles a sent attempt whose connection closed without a reply.
     pub(super) fn lost(&mut self, link: usize, token: Token, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
             release.may_be_executed = true;
@@ -353,12 +358,13 @@ impl Releases {
         self.unsent(link, token, links);
     }
 
-    /// A connection has not taken it: the release goes over another one (`CR-2`), unless it is out elsewhere.
+    /// Handles an attempt that was never sent. Unless another attempt is in flight, the release moves to
+    /// another connection (`CR-2`).
     pub(super) fn unsent(&mut self, link: usize, token: Token, links: &mut Links) {
         self.lose_attempt(link, token, State::Pending, links);
     }
 
-    /// The same after a redirect, with the pause of a retry (`CC-2`).
+    /// Like [`unsent`](Self::unsent), but retries after a delay (`CC-2`).
     pub(super) fn redirected(&mut self, now: Instant, link: usize, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get_mut(&token) else { return };
         let until = now + retry_delay(release.retries);
@@ -376,7 +382,7 @@ impl Releases {
         self.enter(token, state);
     }
 
-    /// What can go somewhere goes.
+    /// Assigns pending releases to connections.
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
         while let Some((_, &token)) = self.pending.first_key_value() {
             let Some(release) = self.requests.get_mut(&token) else { return };
@@ -396,7 +402,7 @@ impl Releases {
         }
     }
 
-    /// A timer has run out. Gives the connections that owe an answer for too long.
+    /// Handles an expired timer. Returns the connections whose reply is overdue.
     pub(super) fn handle_timeout(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
         match timer {
             Timer::Claim(id) => {
@@ -420,14 +426,14 @@ impl Releases {
         }
     }
 
-    /// A connection that leaves a release unanswered for 5 s does not serve, whatever it is. What counts is when the
-    /// release was sent, not when it was called: only that says something of the connection (`CR-2`).
+    /// Returns the connections that have left a release unanswered for 5 s (`CR-2`). The time counts from the
+    /// send, because time spent in the client's queue is not the connection's fault.
     fn find_overdue_links(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
         let mut silent = Vec::new();
         let Some(release) = self.requests.get_mut(&token) else { return silent };
         if release.is_complete() {
             release.attempts.retain_mut(|attempt| {
-                // Nothing is owed where nothing was sent.
+                // An unsent attempt expects no reply.
                 let Some(sent_at) = links.sender(attempt.link).sent_at(Item::Release(token)) else {
                     return false;
                 };
@@ -444,7 +450,7 @@ impl Releases {
         silent
     }
 
-    /// `R` or `N`
+    /// Handles `R` and `N`.
     pub(super) fn answered(
         &mut self,
         link: usize,
@@ -480,14 +486,14 @@ impl Releases {
         }
     }
 
-    /// The close's time is over (`CC-6`): nothing more is sent.
+    /// Completes all releases and stops sending, because the client has closed (`CC-6`).
     pub(super) fn close(&mut self, links: &mut Links) {
         self.is_closed = true;
         let tokens: Vec<_> = self.requests.keys().copied().collect();
         tokens.into_iter().for_each(|token| self.end_unanswered(token, links));
     }
 
-    /// Nothing more is waited for.
+    /// Completes a release without waiting for further replies.
     fn end_unanswered(&mut self, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get(&token) else { return };
         let outcome = release.outcome();
@@ -495,7 +501,7 @@ impl Releases {
         self.end(token, outcome, links);
     }
 
-    /// Gives its callers the outcome, unless they have one. What was not sent yet will not be.
+    /// Completes a release, unless it has a result: withdraws its unsent attempts and notifies its callers.
     fn end(&mut self, token: Token, outcome: Outcome, links: &mut Links) {
         self.set_compensation(token, false);
         let Some(release) = self.requests.get_mut(&token) else { return };

@@ -2,7 +2,7 @@
 
 use crate::wire::extended::{Reason, Reply};
 
-/// The way a frame ended without a result.
+/// The outcome of a frame that got no definite result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SendOutcome {
     Unsent,

@@ -1,4 +1,4 @@
-//! What goes out over one connection, and the boundary between unsent and possibly sent (`CA-3`).
+//! Queues the output of one connection, and tracks which requests may have been sent (`CA-3`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use crate::id::{Owner, Token};
 use crate::limits::MAX_BATCH;
 use crate::time::Instant;
 
-/// A request, by what correlates its answer.
+/// A request, identified by the value that its reply carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Item {
     Release(Token),
@@ -25,28 +25,29 @@ impl Item {
     }
 }
 
-/// A request in the bytes of the latest poll.
+/// A request in the output of the latest poll.
 #[derive(Debug)]
 struct Offered {
-    /// `None` once it was answered: whether the transport took it does not matter any more.
+    /// `None` once the request is answered, because the write count then no longer matters.
     item: Option<Item>,
-    /// Where its frame ends in the offered bytes.
+    /// The end offset of the frame in the offered bytes.
     end: usize,
 }
 
-/// What goes out over one connection, in its order: releases and calls first (`CR-4`), then acquires.
+/// The output queue of one connection. Releases and calls go before acquires (`CR-4`).
 ///
-/// A request is *unsent* in a queue, *offered* between a poll and the word of how much was taken, and *sent* from
-/// its first byte on. An offered request counts as possibly sent.
+/// A request is *unsent* while queued, *offered* between a poll and the report of the write count, and *sent*
+/// once its first byte is written. An offered request counts as possibly sent.
 pub(super) struct Sender {
-    /// Bytes that go before everything else: what the handshake asks for, or the rest of a frame that was begun.
+    /// Bytes that precede all requests: the challenge response, a probe, or the rest of a partly written
+    /// frame.
     head: Vec<u8>,
     urgent: VecDeque<Item>,
     acquires: VecDeque<Item>,
     offered_bytes: Vec<u8>,
     offered: VecDeque<Offered>,
     offered_at: Instant,
-    /// With the moment just before its first byte was handed out (`CD-3`).
+    /// The unanswered requests, each with the time of the poll that sent it (`CD-3`).
     sent: BTreeMap<Item, Instant>,
     is_shut: bool,
 }
@@ -89,7 +90,7 @@ impl Sender {
         if item.is_acquire() { &mut self.acquires } else { &mut self.urgent }
     }
 
-    /// Takes an unsent request back; `false` if it may have been sent.
+    /// Removes an unsent request. Returns `false` if the request may have been sent.
     pub(super) fn withdraw(&mut self, item: Item) -> bool {
         !self.sent.contains_key(&item) && withdraw_from(self.queue(item), &item)
     }
@@ -111,9 +112,10 @@ impl Sender {
         !self.is_shut && (has_queued || !self.head.is_empty())
     }
 
-    /// What goes out next, at most [`MAX_BATCH`] requests; it is remembered as offered. `encode` appends a
-    /// request's frame; where it gives `false`, the request must not go out any more: an acquire stays unsent until
-    /// its own end takes it away, and a release is over already and leaves.
+    /// Returns the next output, with at most [`MAX_BATCH`] requests, and marks them as offered.
+    ///
+    /// `encode` appends a request's frame, or returns `false` if the request must no longer be sent. Such an
+    /// acquire stays queued until it is withdrawn. Any other request is dropped.
     pub(super) fn offer(
         &mut self,
         now: Instant,
@@ -138,8 +140,8 @@ impl Sender {
         &self.offered_bytes
     }
 
-    /// How much of the latest offer's bytes the transport took. Whatever was begun is sent; the rest is unsent
-    /// again. Gives what was taken back so: it is the first to go out next.
+    /// Records that the transport accepted `len` bytes of the latest offer. A partly written request counts
+    /// as sent. Unwritten requests return to the front of the queue, and are returned.
     pub(super) fn handle_transmitted(&mut self, len: usize) -> Vec<Item> {
         if self.is_shut {
             return Vec::new();
@@ -168,7 +170,7 @@ impl Sender {
         requeued
     }
 
-    /// Nothing goes out any more. Gives the unsent requests; what was offered counts as sent.
+    /// Stops sending, and returns the unsent requests. Offered requests count as sent.
     pub(super) fn shut(&mut self) -> impl Iterator<Item = Item> + use<> {
         self.is_shut = true;
         for offered in self.offered.drain(..) {
@@ -181,13 +183,13 @@ impl Sender {
         core::mem::take(&mut self.urgent).into_iter().chain(core::mem::take(&mut self.acquires))
     }
 
-    /// What may have been sent and is unanswered; nothing is left of it here. After [`shut`](Self::shut).
+    /// Removes and returns the unanswered requests that may have been sent. Call this after
+    /// [`shut`](Self::shut).
     pub(super) fn take_sent(&mut self) -> impl Iterator<Item = Item> + use<> {
         core::mem::take(&mut self.sent).into_keys()
     }
 
-    /// An answer came for this request: gives the moment just before its first byte was handed out, or `None` if it
-    /// was never sent over this connection.
+    /// Marks a request as answered. Returns its send time, or `None` if it was not sent on this connection.
     pub(super) fn answered(&mut self, item: Item) -> Option<Instant> {
         if let Some(at) = self.sent.remove(&item) {
             return Some(at);
@@ -197,14 +199,14 @@ impl Sender {
         Some(self.offered_at)
     }
 
-    /// The only request that may be unanswered at the server, if there is exactly one (`ER`).
+    /// Returns the unanswered request, if there is exactly one (`ER`).
     pub(super) fn only_unanswered(&self) -> Option<Item> {
         let mut unanswered = self.sent.keys().copied().chain(self.offered.iter().filter_map(|it| it.item));
         let first = unanswered.next()?;
         if unanswered.next().is_none() { Some(first) } else { None }
     }
 
-    /// The moment just before the first byte of a request was handed out that may have been sent, or `None`.
+    /// Returns the time of the poll that sent or offered a request, or `None` if it is unsent.
     pub(super) fn sent_at(&self, item: Item) -> Option<Instant> {
         let is_offered = || self.offered.iter().any(|offered| offered.item == Some(item));
         self.sent.get(&item).copied().or_else(|| is_offered().then_some(self.offered_at))
@@ -263,7 +265,7 @@ mod tests {
         Item::Release(Token::new(value).expect("nonzero"))
     }
 
-    /// Frames of four bytes, so that positions are easy to name.
+    /// Encodes four-byte frames, which keeps the offsets simple.
     fn encode(item: Item, out: &mut Vec<u8>) -> bool {
         match item {
             Item::Release(token) => out.extend_from_slice(&[b'R', token.value() as u8, b'.', b'\n']),

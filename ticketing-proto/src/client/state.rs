@@ -1,5 +1,4 @@
-//! What a client consists of, and the ways between its parts: what comes in goes to the one that it concerns, and what
-//! one of them has for another is handed on.
+//! Holds the client's components, and routes input, timeouts and results between them.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -46,15 +45,15 @@ pub(super) struct BrokerState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lifecycle {
     Open,
-    /// Releases are sent until then (`CC-6`).
+    /// Releases are still sent until this deadline (`CC-6`).
     Closing {
         until: Instant,
     },
-    /// Nothing is taken any more, and the last connections end.
+    /// No more requests are sent, and the remaining connections are closing.
     Closed,
 }
 
-/// Whose time is over. The order decides between equal times: answers' deadlines before anything new begins.
+/// A timer of one component. The order breaks ties, so that reply deadlines fire before new work starts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Timer {
     Acquire(Owner),
@@ -62,7 +61,7 @@ pub(super) enum Timer {
     Call(CallId),
     Recheck,
     Release(releases::Timer),
-    /// The connection with this index: backoff, handshake, drain.
+    /// The backoff, handshake or drain timeout of the connection with this index.
     Link(usize),
     /// The liveness check of the connection with this index.
     Probe(usize),
@@ -112,7 +111,7 @@ impl BrokerState {
         earlier(earlier(earlier(acquire, extension), earlier(release, link)), earlier(probe, close))
     }
 
-    /// Does what was due at `now`. New connections are made at `latest`, which may be later.
+    /// Fires the timers that were due at `now`. New connections start at `latest`, which may be later.
     pub(super) fn handle_timeout(&mut self, now: Instant, latest: Instant) {
         // After a long pause, one request passes through up to four timers.
         let requests = 4 * (self.acquires.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
@@ -161,11 +160,11 @@ impl BrokerState {
         }
     }
 
-    /// Bytes that came over a connection.
+    /// Decrypts and processes the bytes received on a connection.
     pub(super) fn receive(&mut self, now: Instant, link: usize, connection: ConnectionId, data: &[u8]) {
         let opening = self.links.decrypt(link, data);
         self.read(now, link, connection, &opening.plain);
-        // What was read may have ended the connection.
+        // A reply may have closed the connection.
         if self.links.connection(link) == Some(connection) {
             match opening.end {
                 None => {}
@@ -175,7 +174,7 @@ impl BrokerState {
         }
     }
 
-    /// Appends what goes out over a connection next.
+    /// Appends the connection's next output to `out`.
     pub(super) fn send(&mut self, now: Instant, link: usize, out: &mut Vec<u8>) {
         let Self { acquires, releases, links, calls, tickets, .. } = self;
         let (is_extended, stamp) = (links.is_extended(link), *links.stamp(link));
@@ -218,7 +217,7 @@ impl BrokerState {
                 Ok(None) => break,
                 Err(error) => self.end_session(now, link, Failure::Protocol(error)),
             }
-            // What it answered may have ended it; then nothing behind is looked at.
+            // If the message closed the connection, ignore the remaining input.
             if self.links.connection(link) != Some(connection) {
                 return;
             }
@@ -281,14 +280,15 @@ impl BrokerState {
         self.acquires.end_waits_for_leader();
     }
 
-    /// A connection has become usable, or is over: if it is the leader's, nobody waits for that any more.
+    /// Resumes the acquires that wait for the leader's connection, if `link` is that connection. Call this
+    /// when `link` becomes ready or closes.
     fn wake_leader_waiters(&mut self, link: usize) {
         if self.links.is_to_leader(link) {
             self.acquires.end_waits_for_leader();
         }
     }
 
-    /// Writing ends now; what the server had under way is read for a while (`CA-5`, `CA-9`).
+    /// Shuts down the write half, and keeps reading in-flight replies for a short time (`CA-5`, `CA-9`).
     pub(super) fn drain(&mut self, now: Instant, link: usize, failure: Failure) {
         let unsent = self.links.drain(now, link, failure);
         self.return_unsent(now, link, unsent);
@@ -301,7 +301,7 @@ impl BrokerState {
         }
     }
 
-    /// TLS has failed: its alert goes out, and nothing else ever will.
+    /// Closes a connection after a TLS error. Only the TLS alert is still sent.
     fn fail_tls(&mut self, now: Instant, link: usize, error: TlsError) {
         match self.links.flush(now, link, Failure::Tls(error)) {
             Some(unsent) => self.return_unsent(now, link, unsent),
@@ -309,7 +309,8 @@ impl BrokerState {
         }
     }
 
-    /// The connection is over: what it may have carried is unknown, what it has not is free to go elsewhere.
+    /// Closes a connection. Its unsent requests can move to another one, and the outcome of its sent requests
+    /// is unknown.
     pub(super) fn end_session(&mut self, now: Instant, link: usize, failure: Failure) {
         let Some(PendingRequests { unsent, sent }) = self.links.end(now, link, failure) else { return };
         self.return_unsent(now, link, unsent);
@@ -330,7 +331,7 @@ impl BrokerState {
         }
     }
 
-    /// A redirect says that nothing unanswered was executed (`RD-1`).
+    /// Handles a redirect, which proves that no unanswered request on the connection was executed (`RD-1`).
     fn redirect(&mut self, now: Instant, link: usize) {
         let PendingRequests { unsent, sent } = self.links.take_requests(link);
         self.return_unsent(now, link, unsent);
@@ -361,8 +362,8 @@ impl BrokerState {
         }
     }
 
-    /// Of what a connection might have sent, and has not after all, whatever nobody wants any more leaves it: acquires
-    /// whose callers went away meanwhile (`CA-11`), and releases that are over.
+    /// Drops the offered but unwritten requests that are no longer wanted: abandoned acquires (`CA-11`) and
+    /// completed releases.
     pub(super) fn drop_unwanted(&mut self, now: Instant, link: usize, mut requeued: Vec<Item>) {
         requeued.retain(|&item| match item {
             Item::Acquire(owner) => !self.acquires.has_caller(owner),
@@ -374,7 +375,8 @@ impl BrokerState {
         self.return_unsent(now, link, requeued);
     }
 
-    /// Grants that make no ticket are released (`CR-3`), each as soon as there is a place for that.
+    /// Releases the grants that did not become tickets (`CR-3`), as far as the limit on background releases
+    /// allows.
     fn release_unwanted(&mut self, now: Instant) {
         while self.releases.has_capacity()
             && let Some(Unwanted { key, token, from }) = self.acquires.poll_unwanted()
@@ -386,7 +388,8 @@ impl BrokerState {
         }
     }
 
-    /// The end of each input: what can go somewhere goes, and a closing client sees whether it is done.
+    /// Runs after every input. Assigns pending requests to connections, and stops a closing client that has
+    /// no work left.
     pub(super) fn dispatch(&mut self, now: Instant) {
         self.release_unwanted(now);
         self.releases.dispatch(now, &mut self.links);
@@ -407,7 +410,7 @@ impl BrokerState {
         }
     }
 
-    /// Ends all connections. With time left, those inside TLS say so.
+    /// Closes all connections. If `is_graceful` is set, TLS connections send `close_notify` first.
     fn stop(&mut self, now: Instant, is_graceful: bool) {
         self.lifecycle = Lifecycle::Closed;
         self.releases.close(&mut self.links);

@@ -34,7 +34,8 @@ pub(super) struct Renewal {
     limit: Option<Instant>,
 }
 
-/// Whether the loss of a ticket is reported. An extended ticket is always `Watched`, and is removed when lost.
+/// Whether the loss of a ticket is reported. An extended ticket is always `Watched`, and is removed when
+/// lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Watch {
     Unwatched,

@@ -2,7 +2,7 @@ use alloc::collections::BTreeSet;
 
 use crate::time::Instant;
 
-/// The deadlines of one machine, in their order: at most one for each `K`. Of equal ones the lesser `K` comes first.
+/// The deadlines of one component, at most one per key. Ordered by time, then by key.
 #[derive(Debug)]
 pub(super) struct Timers<K>(BTreeSet<(Instant, K)>);
 
@@ -13,7 +13,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Copy + Ord> Timers<K> {
-    /// Moves a deadline; `slot` is where its owner remembers it.
+    /// Sets or clears the deadline of `key`. `slot` stores the key's current deadline.
     pub(super) fn set(&mut self, slot: &mut Option<Instant>, key: K, at: Option<Instant>) {
         if *slot == at {
             return;

@@ -9,7 +9,8 @@ use super::{ClientTls, Opening, ServerTls, Stage, TlsError};
 /// Passes frames to and from the transport, and hides from clients and servers whether TLS is in use.
 ///
 /// A plaintext channel is a null pointer and buffers nothing: the sender keeps its frames until they are
-/// transmitted. A TLS channel commits to frames as soon as it encrypts them (see [`Self::buffered_plaintext`]).
+/// transmitted. A TLS channel commits to frames as soon as it encrypts them (see
+/// [`Self::buffered_plaintext`]).
 #[derive(Default, Debug)]
 pub(crate) struct Channel(Option<Box<Stage>>);
 
@@ -44,8 +45,8 @@ impl Channel {
         self.0.as_ref().is_none_or(|stage| stage.accepts_plaintext())
     }
 
-    /// Encrypts `frames`, or appends them to `out` without TLS. [`Self::buffered_plaintext`] is accurate even after
-    /// an error.
+    /// Encrypts `frames`, or appends them to `out` without TLS. [`Self::buffered_plaintext`] is accurate even
+    /// after an error.
     pub(crate) fn send(&mut self, frames: &[u8], out: &mut Vec<u8>) -> Result<(), TlsError> {
         match &mut self.0 {
             None => {

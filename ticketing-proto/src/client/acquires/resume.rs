@@ -1,4 +1,5 @@
-//! The extended protocol's retry rule: an acquire is resent until it is granted or known to hold nothing (`XA`).
+//! The extended protocol's retry rule: an acquire is resent until it is granted or known to hold nothing
+//! (`XA`).
 
 use core::time::Duration;
 
@@ -132,7 +133,8 @@ impl Acquires {
         }
     }
 
-    /// Stops requesting the lock, and makes sure that no copy keeps it. An acquire without copies ends immediately.
+    /// Stops requesting the lock, and makes sure that no copy keeps it. An acquire without copies ends
+    /// immediately.
     pub(super) fn give_up(&mut self, owner: Owner, ending: Ending, cx: &mut Context<'_>) {
         self.drop_unsent(owner, cx.links);
         let Some(acquire) = self.requests.get_mut(&owner) else { return };

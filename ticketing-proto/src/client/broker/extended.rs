@@ -45,8 +45,8 @@ impl Broker {
 
     /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
     ///
-    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the first
-    /// key in that order. Other calls accept any of the keys.
+    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the
+    /// first key in that order. Other calls accept any of the keys.
     ///
     /// # Errors
     /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `Unsupported`, `ClientCapacity` or any
@@ -71,15 +71,15 @@ impl Broker {
         self.state.acquires.position(id)
     }
 
-    /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the acquire found
-    /// the keys free, or found its own hold (`XA-2`).
+    /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the
+    /// acquire found the keys free, or found its own hold (`XA-2`).
     #[must_use]
     pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
         self.state.acquires.is_granted_from_queue(id)
     }
 
-    /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same
-    /// [request ID](LockOptions::request_id). Its waiter or unclaimed grant is withdrawn only after `delay`, unless a
+    /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same [request
+    /// ID](LockOptions::request_id). Its waiter or unclaimed grant is withdrawn only after `delay`, unless a
     /// repeat has taken it over (`XA-5`). No further copy is sent.
     ///
     /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
@@ -96,7 +96,8 @@ impl Broker {
         Some(self.state.tickets.find_watched(key, token)?.renewal?.request)
     }
 
-    /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has ended.
+    /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has
+    /// ended.
     #[must_use]
     pub fn valid_until(&self, key: &Key, token: Token) -> Option<Instant> {
         Some(self.state.tickets.find_watched(key, token)?.valid_until)
@@ -136,8 +137,8 @@ impl Broker {
 
     /// Starts to extend a ticket to at least `lease` from now (`XR-1`). `None` uses the acquire's lease.
     ///
-    /// [`Event::RenewEnded`] follows within 5 s. The caller must later call [`claim_renew`](Self::claim_renew)
-    /// or [`forget_call`](Self::forget_call).
+    /// [`Event::RenewEnded`] follows within 5 s. The caller must later call
+    /// [`claim_renew`](Self::claim_renew) or [`forget_call`](Self::forget_call).
     pub fn renew(&mut self, now: Instant, key: &Key, token: Token, lease: Option<Duration>) -> CallId {
         self.call(now, Event::RenewEnded, |now, BrokerState { tickets, calls, links, .. }| {
             let lease = lease.map(Lease::new).transpose()?;
@@ -163,7 +164,8 @@ impl Broker {
         })
     }
 
-    /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was claimed.
+    /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was
+    /// claimed.
     pub fn claim_renew(&mut self, id: CallId) -> Option<Result<Instant, CallError>> {
         self.state.results.claim(id, |answer| match answer {
             Answer::ValidUntil(valid_until) => Some(valid_until),
@@ -195,8 +197,8 @@ impl Broker {
 
     /// Starts a ping (`XF-4`), which checks a connection and the secret. Any node may answer it.
     ///
-    /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping) or
-    /// [`forget_call`](Self::forget_call).
+    /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping)
+    /// or [`forget_call`](Self::forget_call).
     pub fn ping(&mut self, now: Instant) -> CallId {
         self.call(now, Event::PingEnded, |now, state| Ok(begin(now, state, Op::Ping)))
     }

@@ -10,7 +10,7 @@ use crate::wire::extended::Features;
 
 /// How long a connection may take to connect, and then to receive a challenge (`CC-8`).
 const STALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same, until a leader hint shows that the address belongs to a cluster.
+/// The stall timeout until a leader hint shows that the address belongs to a cluster.
 const FIRST_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of consecutive failures after which these timeouts double.
 const STALLS_PER_DOUBLING: u32 = 4;
@@ -66,8 +66,8 @@ impl Links {
         self.timers.set(&mut self.links[link].timer, link, Some(at));
     }
 
-    /// Gives up a stalled handshake if another connection is ahead of it. The foremost one keeps its full timeout,
-    /// so a slow server stays reachable (`CC-8`).
+    /// Gives up a stalled handshake if another connection is ahead of it. The foremost one keeps its full
+    /// timeout, so a slow server stays reachable (`CC-8`).
     pub(super) fn check_stall(&mut self, now: Instant, link: usize) -> Option<Failure> {
         let own = (self.links[link].unanswered_until(), link);
         let is_ahead = |(index, other): (usize, &Link)| match (other.unanswered_until(), other.phase) {

@@ -15,7 +15,7 @@ const WAIT_FOR_OFFERS: Duration = Duration::from_millis(500);
 /// How often a busy client of a base cluster renegotiates an idle connection, to detect an upgrade.
 const RENEGOTIATE_AFTER: Duration = Duration::from_secs(60);
 
-/// Where a request that needs the extension can go.
+/// The routing decision for a request that needs the extension.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::client) enum Route {
     Link(usize),
@@ -119,7 +119,7 @@ impl Links {
         }
     }
 
-    /// Returns the usable connection that most likely reaches the leader, in turn among equals.
+    /// Returns the usable connection that most likely reaches the leader. Ties are broken round-robin.
     pub(super) fn route_by_rank(
         &mut self,
         avoids: impl Fn(usize) -> bool,

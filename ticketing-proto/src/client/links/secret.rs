@@ -7,7 +7,7 @@ use crate::client::link::{MAX_BACKOFF, Phase};
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
-/// Whether the adapter can supply another secret.
+/// The state of secret reloading.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::client) enum Reload {
     Disabled,
@@ -16,7 +16,8 @@ pub(in crate::client) enum Reload {
     Requested,
 }
 
-/// How many new secrets skip the backoff within one backoff period. A half-written file can take more than one.
+/// How many new secrets skip the backoff within one backoff period. A half-written file can take more than
+/// one.
 const MAX_RETRIES: u8 = 3;
 
 /// Keeps a source that never returns the same secret from causing a reconnect loop.
@@ -72,8 +73,9 @@ impl Links {
         }
     }
 
-    /// Returns whether a refused secret keeps requests from the leader. Unlike [`are_refused`](Self::are_refused),
-    /// this holds even if some servers are down, or a handshake has not been refused yet.
+    /// Returns whether a refused secret keeps requests from the leader. Unlike
+    /// [`are_refused`](Self::are_refused), this holds even if some servers are down, or a handshake has not
+    /// been refused yet.
     pub(in crate::client) fn is_locked_out(&self) -> bool {
         let is_refused = |link: usize| self.links[link].failure == Some(Failure::Auth);
         let is_accepted = |link: usize| self.links[link].is_ready() && !is_refused(link);

@@ -78,7 +78,8 @@ impl BrokerState {
         }
     }
 
-    /// Sends every acquire and call that has a connection, and replaces the connections that cannot carry them.
+    /// Sends every acquire and call that has a connection, and replaces the connections that cannot carry
+    /// them.
     pub(super) fn dispatch_extended(&mut self, now: Instant) {
         loop {
             if self.links.take_route_change() {
