@@ -25,14 +25,14 @@ use super::random::Random;
 use crate::history::{Operation, Outcome};
 
 /// The connect timeout for each address (`CC-4`).
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A wait that is long enough for every other client to hold the lock first.
 const LONG_WAIT: Duration = Duration::from_secs(200);
 /// The number of distinct lease durations that each client cycles through.
-const LEASES: u64 = 6;
+pub(crate) const LEASES: u64 = 6;
 /// The longest time that a random client keeps renewing.
 const LONGEST_JOB: Duration = Duration::from_secs(12);
-const SHORTEST_LEASE: u64 = 2;
+pub(crate) const SHORTEST_LEASE: u64 = 2;
 
 /// The settings shared by all clients of a run.
 #[derive(Clone)]
@@ -41,6 +41,9 @@ pub(crate) struct Service {
     pub(crate) clock: Clock,
     /// All nodes, future ones included (`CL-19`).
     pub(crate) addresses: Vec<String>,
+    /// The number of initial members.
+    pub(crate) nodes: u64,
+    /// The number of clients and HTTP callers.
     pub(crate) clients: u64,
     pub(crate) extended_clients: u64,
     pub(crate) keys: u64,

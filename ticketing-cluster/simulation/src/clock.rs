@@ -1,8 +1,9 @@
 //! Hosts' clocks, which run at slightly different rates.
 
+use std::future::pending;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// Converts between a host's monotonic clock and simulation time.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +20,8 @@ impl Clock {
         Self { started: Instant::now(), started_at: at, drift_ppm }
     }
 
-    /// Accounts for a jump of the host's clock. [`now`](Self::now) includes the jump only in copies made before it.
+    /// Accounts for a jump of the host's clock. [`now`](Self::now) includes the jump only in copies made
+    /// before it.
     pub(crate) fn jump(&mut self, by: Duration) {
         self.started += by;
     }
@@ -45,6 +47,14 @@ impl Clock {
     /// Returns the core's time. As in a real server, it starts at zero with each process.
     pub(crate) fn now(&self) -> ticketing_proto::time::Instant {
         ticketing_proto::time::Instant::from_origin(self.started.elapsed())
+    }
+
+    /// Sleeps until a core instant, or forever.
+    pub(crate) async fn sleep_until(self, due: Option<ticketing_proto::time::Instant>) {
+        match due {
+            Some(due) => sleep(due.saturating_since(self.now())).await,
+            None => pending().await,
+        }
     }
 
     /// Converts a core instant to simulation time.

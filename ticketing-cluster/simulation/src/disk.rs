@@ -43,7 +43,8 @@ struct DiskState {
     watermark: u64,
     durable_watermark: u64,
     snapshot: Option<Bytes>,
-    /// How many pending changes have certainly reached the page cache. The others may be buffered in the process.
+    /// How many pending changes have certainly reached the page cache. The others may be buffered in the
+    /// process.
     cached: usize,
     sync_time: RangeInclusive<Duration>,
     is_full: bool,

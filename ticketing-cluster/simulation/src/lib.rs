@@ -1,13 +1,15 @@
 //! A deterministic simulation of a Ticketing cluster.
 //!
-//! Nodes, disks, links, clients and an operator run on one thread in simulated time, so a [`plan::Plan`] fully
-//! determines a run. The nodes are the real `ticketing-cluster` crate, with storage, randomness, blocking work
-//! and the network injected.
+//! Nodes, disks, links, clients and an operator run on one thread in simulated time, so a [`plan::Plan`]
+//! fully determines a run. The nodes are the real `ticketing-cluster` crate, with storage, randomness,
+//! blocking work and the network injected.
 
+mod caller;
 mod client;
 mod clock;
 mod disk;
 mod frontend;
+mod gateway;
 // Included by path so that the mutation tests need not rebuild the testkit and every adapter.
 #[path = "../../../ticketing-testkit/src/history/mod.rs"]
 pub mod history;

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::clock::Clock;
 use super::disk::{Disk, Inline};
 use super::frontend::Server;
+use super::gateway;
 use super::network::Net;
 use super::oracle::Observer;
 use super::pipe::{Incoming, Interface};
@@ -57,7 +58,7 @@ pub(crate) fn addresses(id: u64) -> NodeAddresses {
 /// Runs a node's process until it exits.
 pub(crate) async fn run(
     id: u64,
-    Plan { nodes: initial_members, election_timeout, snapshot_after, .. }: Plan,
+    Plan { nodes: initial_members, election_timeout, snapshot_after, http_callers, .. }: Plan,
     disk: Disk,
     net: Net,
     clock: Clock,
@@ -87,7 +88,7 @@ pub(crate) async fn run(
         log_entries_kept: 20,
     };
     config.store = Some(Arc::new(disk));
-    config.network = Arc::new(Interface { net, host: id });
+    config.network = Arc::new(Interface { net: net.clone(), host: id });
     let node = match Node::start(config).await {
         Ok(node) => node,
         Err(error) => return process.end(Err(error.to_string())),
@@ -95,6 +96,11 @@ pub(crate) async fn run(
     process.0.lock().expect("the mutex is not poisoned").node = Some(node.handle());
     lead.offer_extension(node.offers_extension());
     tokio::spawn(Arc::clone(&shared).serve(incoming));
+    if http_callers > 0 {
+        let server = Arc::clone(&shared);
+        node.handle().accept_tunnels(move || server.connect_local());
+        tokio::spawn(gateway::run(node.handle(), clock, Incoming::to(&net, &gateway::address(id))));
+    }
     let driven = drive_frontend(&node, &lead, async { drop(shutdown.await) }).await;
     shared.call(|hub| hub.shut_down(clock.now()));
     process.0.lock().expect("the mutex is not poisoned").node = None;

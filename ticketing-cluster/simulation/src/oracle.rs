@@ -100,8 +100,11 @@ struct Acquire {
     lease: u16,
     began: Duration,
     token: Option<u64>,
-    /// Whether the grant was extended. It can then be revoked or cancelled, and a resumed acquire granted again.
+    /// Whether the grant was extended. It can then be revoked or cancelled, and a resumed acquire granted
+    /// again.
     is_extended: bool,
+    /// Whether a proxy may delay the acquire, so that a late grant is no violation.
+    is_proxied: bool,
     /// The definite failure that the acquire ended with. Its caller then assumes that it holds nothing.
     refusal: Option<String>,
 }
@@ -236,7 +239,7 @@ impl Oracle {
                 self.check_order(acquire);
                 let acquire = &mut self.acquires[acquire];
                 acquire.is_extended = labelled.is_some();
-                let client = acquire.client;
+                let (client, is_proxied) = (acquire.client, acquire.is_proxied);
                 let earlier = acquire.token.replace(token);
                 if let Some(refusal) = acquire.refusal.clone() {
                     self.fail(format_args!("client {client} was told {refusal}, and then got token {token}"));
@@ -247,7 +250,7 @@ impl Oracle {
                     ));
                 }
                 let free = self.free_since.get(&key).copied().unwrap_or_default();
-                if let Some(calm) = self.calm_since {
+                if let Some(calm) = self.calm_since.filter(|_| !is_proxied) {
                     let due = free.max(began).max(calm + MAX_RECONNECT_TIME) + MAX_GRANT_DELAY;
                     if now > due + self.slack {
                         let late = (now - due + MAX_GRANT_DELAY).as_secs_f64();
@@ -296,9 +299,17 @@ impl Oracle {
             began,
             token: None,
             is_extended: false,
+            is_proxied: false,
             refusal: None,
         });
         self.acquires.len() - 1
+    }
+
+    /// Like [`start_acquire`](Self::start_acquire), for an HTTP caller.
+    pub(crate) fn start_http_acquire(&mut self, client: u64, key: &str, lease: u16) -> usize {
+        let number = self.start_acquire(client, key, lease);
+        self.acquires[number].is_proxied = true;
+        number
     }
 
     /// Records that an acquire ended with a definite failure (`CL-10`).

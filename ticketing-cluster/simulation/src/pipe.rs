@@ -5,10 +5,12 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use ticketing_cluster::network::{Listener, Network, Stream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
+use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep};
 
 use super::network::{End, Net};
@@ -64,7 +66,7 @@ impl AsyncWrite for Pipe {
                 Err(wait) => ready!(self.blocked.insert(Box::pin(sleep(wait))).as_mut().poll(cx)),
             }
         };
-        Poll::Ready(self.write(&bytes[..len]).map(|()| len))
+        Poll::Ready(Self::write(&self, &bytes[..len]).map(|()| len))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -73,6 +75,32 @@ impl AsyncWrite for Pipe {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(self.shut_down())
+    }
+}
+
+/// The server's end of a connection. Writes never block.
+pub(crate) trait Socket: AsyncRead + Send + Unpin + 'static {
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()>;
+    fn half_close(&mut self) -> io::Result<()>;
+}
+
+impl Socket for Pipe {
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        Self::write(self, bytes)
+    }
+
+    fn half_close(&mut self) -> io::Result<()> {
+        self.shut_down()
+    }
+}
+
+impl Socket for DuplexStream {
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        unconstrained(self.write_all(bytes)).now_or_never().expect("the buffer has room")
+    }
+
+    fn half_close(&mut self) -> io::Result<()> {
+        unconstrained(self.shutdown()).now_or_never().expect("a shutdown does not block")
     }
 }
 

@@ -15,9 +15,12 @@ pub struct Plan {
     pub clients: u64,
     /// How many of the clients use the extended protocol.
     pub extended_clients: u64,
+    /// The number of additional clients that use the HTTP API.
+    pub http_callers: u64,
     /// If not empty, these replace the random clients.
     pub jobs: Vec<Job>,
-    /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires (`XA-7`).
+    /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires
+    /// (`XA-7`).
     pub keeps_order: bool,
     pub keys: u64,
     /// The maximum random delay added to each packet.
@@ -30,7 +33,8 @@ pub struct Plan {
     pub snapshot_after: usize,
     /// The share of locks that clients never release.
     pub abandon_percent: u64,
-    /// Whether clients work briefly and wait long, so that only a server failure makes an acquire indeterminate.
+    /// Whether clients work briefly and wait long, so that only a server failure makes an acquire
+    /// indeterminate.
     pub is_patient: bool,
     /// How long followers wait for the leader before they start an election.
     pub election_timeout: Duration,
@@ -77,8 +81,9 @@ pub enum Fault {
     DamageLog { node: u64, changes: usize, lasts: Duration },
     /// The monotonic clock jumps forward, unless the node is serving as the leader.
     ClockJump { node: u64, by: Duration },
-    /// The monotonic clock runs three times too fast. That may shorten leases on a leader, so the fault spares one,
-    /// and the process is restarted when it campaigns or the fault ends. One node is affected at a time.
+    /// The monotonic clock runs three times too fast. That may shorten leases on a leader, so the fault
+    /// spares one, and the process is restarted when it campaigns or the fault ends. One node is affected at
+    /// a time.
     FastClock { node: u64, lasts: Duration },
     /// The node's host has a defect for the rest of the run, so the other nodes must serve without it.
     Defect { node: u64, defect: Defect },
@@ -104,7 +109,8 @@ pub enum Defect {
 impl Defect {
     pub const ALL: [Self; 3] = [Self::NoNameResolution, Self::DropsLargePackets, Self::ResetsOnLargePackets];
 
-    /// Returns faults, starting at `at`, that give `node` this defect and make it a leader with large entries.
+    /// Returns faults, starting at `at`, that give `node` this defect and make it a leader with large
+    /// entries.
     #[must_use]
     pub fn on_leader(self, node: u64, at: Duration) -> [(Duration, Fault); 3] {
         [
@@ -124,6 +130,7 @@ impl Plan {
             nodes: 3,
             clients: 3,
             extended_clients: 0,
+            http_callers: 0,
             jobs: Vec::new(),
             keeps_order: false,
             keys: 8,
@@ -138,6 +145,12 @@ impl Plan {
             calm_from,
             has_leader_churn: false,
         }
+    }
+
+    /// Like [`new`](Self::new), with HTTP callers in place of most clients.
+    #[must_use]
+    pub fn with_http(seed: u64) -> Self {
+        Self { clients: 1, http_callers: 4, ..Self::new(seed) }
     }
 
     /// Generates a random plan from a seed.

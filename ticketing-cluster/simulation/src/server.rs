@@ -1,20 +1,25 @@
 //! The server in front of a node: the core's hub, and a task for each connection.
 
 use std::collections::BTreeMap;
-use std::future::{pending, poll_fn};
+use std::future::pending;
+use std::io;
 use std::sync::{Arc, Mutex};
 
+use ticketing_cluster::network::Stream;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::lock::{Leader, Locks, TokenRange};
 use ticketing_proto::server::{Connection, Hub, Role, ServerConfig};
-use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
+use tokio::io::{AsyncReadExt as _, duplex};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::clock::Clock;
-use super::pipe::{Incoming, Pipe};
+use super::pipe::{Incoming, Socket};
 use super::{oracle, random};
+
+/// The capacity of an in-process connection, which no run fills.
+const LOCAL_BUFFER: usize = 1 << 20;
 
 /// The state shared by a server's tasks.
 pub(crate) struct Shared<L = Leader> {
@@ -57,25 +62,29 @@ impl Shared {
                 biased;
                 call = incoming.next() => {
                     let Some(pipe) = call else { return pending().await };
-                    let nonce = [(); 32].map(|()| random::u64() as u8);
-                    let Ok(connection) = self.call(|hub| hub.accept(self.clock.now(), nonce)) else { continue };
-                    tokio::spawn(Arc::clone(&self).serve_connection(connection, pipe));
+                    self.accept(pipe);
                 }
-                () = self.until(due) => {}
+                () = self.clock.sleep_until(due) => {}
                 () = self.deadline_moved.notified() => {}
             }
         }
     }
 
-    async fn until(&self, due: Option<Instant>) {
-        match due {
-            Some(due) => sleep(due.saturating_since(self.clock.now())).await,
-            None => pending().await,
-        }
+    /// Accepts an in-process connection, as the end of a gateway's tunnel.
+    pub(crate) fn connect_local(self: &Arc<Self>) -> io::Result<Stream> {
+        let (near, far) = duplex(LOCAL_BUFFER);
+        self.accept(far).then(|| Box::new(near) as Stream).ok_or(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    /// Starts serving a connection, and returns whether the hub has admitted it.
+    fn accept(self: &Arc<Self>, socket: impl Socket) -> bool {
+        let nonce = [(); 32].map(|()| random::u64() as u8);
+        let accepted = self.call(|hub| hub.accept(self.clock.now(), nonce));
+        accepted.map(|connection| tokio::spawn(Arc::clone(self).serve_connection(connection, socket))).is_ok()
     }
 
     /// Serves one connection until it closes.
-    async fn serve_connection(self: Arc<Self>, mut connection: Connection, pipe: Pipe) {
+    async fn serve_connection(self: Arc<Self>, mut connection: Connection, mut pipe: impl Socket) {
         let wake = Arc::new(Notify::new());
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
         let (mut batch, mut buffer) = (Vec::new(), [0; 4096]);
@@ -92,7 +101,7 @@ impl Shared {
                     connection.handle_transmitted(self.clock.now(), 0);
                     break 'connected;
                 }
-                let taken = if pipe.write(&batch).is_ok() { batch.len() } else { 0 };
+                let taken = if pipe.send(&batch).is_ok() { batch.len() } else { 0 };
                 batch.clear();
                 connection.handle_transmitted(self.clock.now(), taken);
                 if taken == 0 {
@@ -100,7 +109,7 @@ impl Shared {
                 }
             }
             // After a successful half-close, keep reading until the client closes too.
-            if connection.poll_shutdown_write() && pipe.shut_down().is_err() {
+            if connection.poll_shutdown_write() && pipe.half_close().is_err() {
                 break;
             }
             if connection.is_closed() {
@@ -112,13 +121,13 @@ impl Shared {
             let wants_read = connection.wants_read();
             tokio::select! {
                 biased;
-                read = poll_fn(|cx| pipe.poll_read(cx, &mut buffer)), if wants_read => match read {
+                read = pipe.read(&mut buffer), if wants_read => match read {
                     Ok(0) => self.call(|hub| hub.receive_eof(self.clock.now(), &mut connection)),
                     Ok(len) => self.call(|hub| hub.receive(self.clock.now(), &mut connection, &buffer[..len])),
                     Err(_) => break,
                 },
                 () = wake.notified() => {}
-                () = self.until(connection.poll_timeout()) => {
+                () = self.clock.sleep_until(connection.poll_timeout()) => {
                     self.call(|hub| hub.handle_connection_timeout(self.clock.now(), &mut connection));
                 }
             }

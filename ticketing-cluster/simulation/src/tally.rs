@@ -33,6 +33,14 @@ pub struct Tally {
     pub transfers: u64,
     /// Completed membership changes.
     pub member_changes: u64,
+    /// Grants that reached HTTP callers.
+    pub http_tickets: u64,
+    /// Long polls that ended with `still_waiting`.
+    pub http_polls: u64,
+    /// Definite failures of HTTP acquires.
+    pub http_refusals: u64,
+    /// Confirmed cancels of HTTP acquires.
+    pub http_cancels: u64,
 }
 
 impl AddAssign for Tally {
@@ -51,5 +59,9 @@ impl AddAssign for Tally {
         self.refused_logs += other.refused_logs;
         self.transfers += other.transfers;
         self.member_changes += other.member_changes;
+        self.http_tickets += other.http_tickets;
+        self.http_polls += other.http_polls;
+        self.http_refusals += other.http_refusals;
+        self.http_cancels += other.http_cancels;
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use ticketing_cluster::Role;
 use tokio::sync::oneshot;
 
-use super::client;
 use super::disk::Disk;
 use super::host::Host;
 use super::job::Timeline;
@@ -17,12 +16,14 @@ use super::oracle::{self, Oracle};
 use super::plan::{Fault, Plan};
 use super::random::{self, Random};
 use super::tally::Tally;
+use super::{caller, client};
 
 /// The time after the faults end within which every client must finish and every lock must be free.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(240);
 /// The interval between leadership transfers if [`Plan::has_leader_churn`] is set.
 const CHURN_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the other nodes have to replace a leader with a defect, which may first show long after the faults end.
+/// How long the other nodes have to replace a leader with a defect, which may first show long after the
+/// faults end.
 const LEADER_REPLACEMENT_TIME: Duration = Duration::from_secs(10);
 
 /// The result of a run.
@@ -132,7 +133,8 @@ impl World {
             net: self.net.clone(),
             clock: clients.clock,
             addresses: (1..=self.plan.nodes + MAX_NEW_NODES).map(|id| node::addresses(id).client).collect(),
-            clients: self.plan.clients,
+            nodes: self.plan.nodes,
+            clients: self.plan.clients + self.plan.http_callers,
             extended_clients: self.plan.extended_clients,
             keys: self.plan.keys,
             abandon_percent: self.plan.abandon_percent,
@@ -140,13 +142,17 @@ impl World {
             calm_from: self.plan.calm_from + Duration::from_secs(1),
         };
         let count = if self.plan.jobs.is_empty() { self.plan.clients } else { self.plan.jobs.len() as u64 };
-        let tasks: Vec<_> = (0..count)
+        let mut tasks: Vec<_> = (0..count)
             .map(|number| {
                 let job = self.plan.jobs.get(number as usize).cloned();
                 let client = client::run(number, job, service.clone(), self.random.split());
                 clients.inside(|runtime| runtime.spawn(client))
             })
             .collect();
+        for number in count..count + self.plan.http_callers {
+            let caller = caller::run(number, service.clone(), self.random.split());
+            tasks.push(clients.inside(|runtime| runtime.spawn(caller)));
+        }
         let mut faults = self.plan.faults.clone().into_iter().peekable();
         let mut is_calm = false;
         while oracle::with(|oracle| oracle.violation.is_none()) {

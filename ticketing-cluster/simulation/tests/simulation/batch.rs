@@ -20,12 +20,16 @@ pub(crate) struct Results {
     pub(crate) violations: BTreeMap<u64, String>,
 }
 
-/// Runs the seeds, and stops early once `is_enough` returns true.
-pub(crate) fn run_all(seeds: Range<u64>, is_enough: impl Fn(&Results) -> bool + Sync) -> Results {
+/// Runs the plan of each seed, and stops early once `is_enough` returns true.
+pub(crate) fn run_all(
+    plan: fn(u64) -> Plan,
+    seeds: Range<u64>,
+    is_enough: impl Fn(&Results) -> bool + Sync,
+) -> Results {
     let (seeds, results) = (Mutex::new(seeds), Mutex::new(Results::default()));
     let work = || {
         while let Some(seed) = { seeds.lock().expect("the mutex is not poisoned").next() } {
-            let report = panic::catch_unwind(|| run(&Plan::new(seed), false));
+            let report = panic::catch_unwind(|| run(&plan(seed), false));
             let mut results = results.lock().expect("the mutex is not poisoned");
             match report {
                 Ok(report) => {

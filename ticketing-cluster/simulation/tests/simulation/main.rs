@@ -4,13 +4,14 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60) |
+//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60, and 30 in `http`) |
 //! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
 mod batch;
 mod defects;
 mod extension;
+mod http;
 mod mutants;
 mod scenarios;
 
@@ -58,30 +59,30 @@ fn run_traced(plan: &Plan) -> Report {
     report
 }
 
-fn run_seeds(first: u64, count: u64) -> Tally {
+fn run_seeds(plan: fn(u64) -> Plan, first: u64, count: u64) -> Tally {
     let batch::Results { total, violations } =
-        batch::run_all(first..first + count, |results| !results.violations.is_empty());
+        batch::run_all(plan, first..first + count, |results| !results.violations.is_empty());
     assert!(violations.is_empty(), "{violations:?}; to replay a seed, run `chosen_seed` with SIM_SEED");
     total
 }
 
 #[test]
 fn few_seeds() {
-    let total = run_seeds(1, 4);
+    let total = run_seeds(Plan::new, 1, 4);
     assert!(total.grants > 0 && total.crashes > 0, "{total:?}");
 }
 
 /// In this seed, a leader commits the start of its epoch before replication is blocked.
 #[test]
 fn an_earlier_commit_does_not_delay_a_resignation() {
-    run_seeds(76, 1);
+    run_seeds(Plan::new, 76, 1);
 }
 
 #[test]
 #[ignore = "runs 60 seeds"]
 fn many_seeds() {
     let (first, count) = (number("SIM_SEED").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
-    let total = run_seeds(first, count);
+    let total = run_seeds(Plan::new, first, count);
     println!("{count} seeds from {first}: {total:#?}");
     if count >= SEEDS {
         let least =

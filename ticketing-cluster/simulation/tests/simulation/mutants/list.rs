@@ -4,6 +4,7 @@ use crate::core_mutants::{BUGS, REPLICATED};
 use crate::planting::{Edit, edit};
 
 const SEEDS: &str = "many_seeds";
+const HTTP_SEEDS: &str = "http::many_seeds";
 const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
 const RENEWED: &str = "extension::a_new_leader_times_each_lease_from_its_last_renewal";
 
@@ -29,6 +30,10 @@ const fn mutant(name: &'static str, test: &'static str, edits: &'static [Edit]) 
 
 const fn in_core(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
     Mutant { name, test, package: "ticketing-proto", edits }
+}
+
+const fn in_gateway(name: &'static str, edits: &'static [Edit]) -> Mutant {
+    Mutant { name, test: HTTP_SEEDS, package: "ticketing-http", edits }
 }
 
 const CLUSTER: &[Mutant] = &[
@@ -190,6 +195,36 @@ const CLUSTER: &[Mutant] = &[
             "lock/table/lifecycle.rs",
             "self.leases.is_revocable(slot)",
             "(PLANTED || self.leases.is_revocable(slot))",
+        )],
+    ),
+    mutant(
+        "XA-4: finished request ids are not replicated",
+        HTTP_SEEDS,
+        &[edit(
+            "drive.rs",
+            "server.allow_format(node.lock_format());",
+            "if !PLANTED { server.allow_format(node.lock_format()); }",
+        )],
+    ),
+    in_core(
+        "XA-4: a shared copy fails before the leader has confirmed its leadership",
+        HTTP_SEEDS,
+        &[edit("lock/leader.rs", "=> pending.is_shared,", "=> pending.is_shared && !PLANTED,")],
+    ),
+    in_gateway(
+        "the gateway counts a grant's validity from its response",
+        &[edit(
+            "exchange.rs",
+            "validity(self.received, now, grant.valid_until)",
+            "validity(self.received, now, if PLANTED { grant.valid_until + now.saturating_since(self.received) } else { grant.valid_until })",
+        )],
+    ),
+    in_gateway(
+        "the gateway cancels the request id of a caller that disconnects",
+        &[edit(
+            "exchange.rs",
+            "Pending::Acquire(id, terms) if terms.may_repeat",
+            "Pending::Acquire(_, terms) if PLANTED => drop(broker.cancel_by_id(now, terms.request_id)),\n Pending::Acquire(id, terms) if terms.may_repeat",
         )],
     ),
     mutant(

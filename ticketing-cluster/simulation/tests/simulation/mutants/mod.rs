@@ -1,7 +1,8 @@
 //! Mutation tests: the simulation must detect each bug in [`list`].
 //!
 //! The test mirrors the workspace under `target/`, inserts every mutant behind a run-time switch, builds this
-//! test binary once from the mirror, and runs it once per mutant. The product contains no trace of the mutants.
+//! test binary once from the mirror, and runs it once per mutant. The product contains no trace of the
+//! mutants.
 
 mod list;
 

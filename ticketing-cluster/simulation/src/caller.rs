@@ -1,0 +1,205 @@
+//! A simulated HTTP caller, behind a proxy that duplicates and delays requests and can hide a disconnect.
+//!
+//! The caller follows `docs/http-api.md`, and reports to the oracle what the responses promise.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::time::{sleep, timeout};
+
+use super::client::{CONNECT_TIMEOUT, LEASES, SHORTEST_LEASE, Service};
+use super::network::{CLIENTS, Net};
+use super::pipe::Pipe;
+use super::random::Random;
+use super::{gateway, oracle};
+use crate::history::{Operation, Outcome};
+
+/// The time after which the caller and its proxy stop waiting for a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause before a request is repeated after an error.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The errors after which no copy of an acquire may hold the lock.
+const FINAL_ERRORS: [&str; 4] = ["locked", "busy", "storage_failed", "request_finished"];
+
+struct Caller {
+    number: u64,
+    service: Service,
+    random: Random,
+    /// The node that receives the next request.
+    node: u64,
+}
+
+/// An acquire, with the number that the oracle has given it.
+struct Acquire {
+    number: usize,
+    key: String,
+    lease: u64,
+    request_id: String,
+    began: Duration,
+}
+
+/// Takes locks until the faults end, and then one more.
+pub(crate) async fn run(number: u64, service: Service, random: Random) {
+    let mut caller = Caller { number, service, random, node: 1 };
+    for count in 0.. {
+        sleep(Duration::from_millis(caller.random.below(1000))).await;
+        let is_last = caller.is_calm();
+        let key = format!("key-{}", caller.random.below(caller.service.keys));
+        let lease = SHORTEST_LEASE + number + count % LEASES * caller.service.clients;
+        let acquire = Acquire {
+            number: oracle::with(|oracle| oracle.start_http_acquire(number, &key, lease as u16)),
+            key,
+            lease,
+            request_id: format!("{:016x}{:016x}", caller.random.next(), caller.random.next() | 1),
+            began: caller.time(),
+        };
+        let Some((token, valid_until)) = caller.acquire(&acquire, is_last).await else { continue };
+        caller.hold(&acquire, token, valid_until, is_last).await;
+        if is_last {
+            return;
+        }
+    }
+}
+
+impl Caller {
+    fn time(&self) -> Duration {
+        self.service.clock.time()
+    }
+
+    fn is_calm(&self) -> bool {
+        self.time() >= self.service.calm_from
+    }
+
+    fn any_node(&mut self) -> u64 {
+        self.random.between(1, self.service.nodes)
+    }
+
+    /// Sends a request through the proxy. Returns `Value::Null` if no response arrives.
+    async fn send(&mut self, operation: &str, body: &Value) -> Value {
+        let (line, net, is_faulty) =
+            (format!("{operation} {body}\n"), self.service.net.clone(), !self.is_calm());
+        if is_faulty && self.random.chance(25) {
+            let (node, delay) = (self.any_node(), self.random.pick(&[0, 100, 3000, 15_000]));
+            let delay = Duration::from_millis(self.random.below(delay + 1));
+            tokio::spawn(forward(net.clone(), node, delay, line.clone()));
+        }
+        if is_faulty && self.random.chance(50) {
+            self.node = self.any_node();
+        }
+        let delay = if is_faulty && self.random.chance(10) { self.random.below(4000) } else { 0 };
+        let mut proxy = tokio::spawn(forward(net, self.node, Duration::from_millis(delay), line));
+        let patience = match is_faulty && self.random.chance(20) {
+            true => Duration::from_millis(self.random.below(2000)),
+            false => RESPONSE_TIMEOUT,
+        };
+        let response = timeout(patience, &mut proxy).await.ok().and_then(|it| it.ok()?).unwrap_or_default();
+        if self.random.chance(50) {
+            proxy.abort();
+        }
+        let (number, node, time) = (self.number, self.node, self.time());
+        oracle::with(|it| {
+            it.note(time, format_args!("caller {number}, node {node}: {operation} {body}: {response}"))
+        });
+        if response.is_null() || matches!(response["status"].as_u64(), Some(500..)) {
+            self.node = self.node % self.service.addresses.len() as u64 + 1;
+            sleep(RETRY_PAUSE).await;
+        }
+        response
+    }
+
+    /// Sends an acquire or a renewal, and returns the response with the deadline that it promises.
+    async fn send_for_lease(&mut self, operation: &str, body: &Value) -> (Value, Option<Duration>) {
+        let sent_at = self.service.clock.now();
+        let response = self.send(operation, body).await;
+        let seconds = response["waited"].as_f64().zip(response["valid_for"].as_f64());
+        let deadline =
+            seconds.map(|(waited, valid_for)| sent_at + Duration::from_secs_f64(waited + valid_for));
+        (response, deadline.map(|deadline| self.service.clock.time_of_core(deadline)))
+    }
+
+    /// Repeats an acquire until it is granted, fails definitely or is cancelled.
+    async fn acquire(&mut self, acquire: &Acquire, is_last: bool) -> Option<(u64, Duration)> {
+        let Acquire { number, key, lease, request_id, began } = acquire;
+        let wait = Duration::from_secs(if is_last { 200 } else { self.random.pick(&[0, 1, 3, 10]) });
+        let mut body =
+            json!({"key": key, "lease": lease, "label": number.to_string(), "request_id": request_id});
+        if is_last || self.random.chance(60) {
+            body["poll"] = self.random.pick(&[1, 2, 5]).into();
+        }
+        let refusal = loop {
+            body["wait"] = (*began + wait).saturating_sub(self.time()).as_secs_f64().ceil().into();
+            let (response, deadline) = self.send_for_lease("acquire", &body).await;
+            if let Some(granted) = response["token"].as_u64().zip(deadline) {
+                return Some(granted);
+            }
+            if FINAL_ERRORS.iter().any(|&code| response["code"] == code) && response["definite"] == true {
+                oracle::with(|oracle| oracle.tally.http_refusals += 1);
+                break response["code"].to_string();
+            }
+            if response["code"] == "still_waiting" {
+                oracle::with(|oracle| oracle.tally.http_polls += 1);
+                body["position"] = response["position"].clone();
+            }
+            if !is_last && self.random.chance(25) {
+                let cancel = json!({"request_id": request_id});
+                while self.send("cancel", &cancel).await["cancelled"].is_null() {}
+                oracle::with(|oracle| oracle.tally.http_cancels += 1);
+                break "that its cancel succeeded".to_owned();
+            }
+        };
+        oracle::with(|oracle| oracle.refused(*number, refusal));
+        None
+    }
+
+    /// Uses a lock, renews it a few times, and releases it.
+    async fn hold(&mut self, acquire: &Acquire, token: u64, mut valid_until: Duration, is_last: bool) {
+        let Acquire { key, lease, request_id, began, .. } = acquire;
+        self.record(key, *began, Outcome::Granted { lease: *lease, token });
+        oracle::with(|oracle| oracle.tally.http_tickets += 1);
+        if valid_until > self.time() {
+            oracle::with(|oracle| oracle.ticket(self.number, key, token, valid_until));
+        }
+        let mut body = json!({"keys": [key], "token": token, "request_id": request_id});
+        for _ in 0..if is_last { 0 } else { self.random.below(3) } {
+            sleep(Duration::from_millis(self.random.below(1000))).await;
+            body["lease"] = (*lease).into();
+            let (response, deadline) = self.send_for_lease("renew", &body).await;
+            let is_valid = valid_until > self.time();
+            if is_valid && response["code"] == "not_held" {
+                oracle::with(|oracle| {
+                    oracle.fail(format_args!("token {token} is not held before its deadline"))
+                });
+            } else if let Some(deadline) = deadline.filter(|&deadline| is_valid && deadline > valid_until) {
+                valid_until = deadline;
+                oracle::with(|oracle| oracle.renewed(token, deadline));
+            }
+        }
+        oracle::with(|oracle| oracle.drop_ticket(token));
+        let (began, release) = (self.time(), json!({"key": key, "token": token}));
+        // A duplicate may have released the hold, so `false` proves nothing.
+        let is_released = self.send("release", &release).await["released"] == true;
+        self.record(
+            key,
+            began,
+            if is_released { Outcome::Released { token } } else { Outcome::Unconfirmed { token } },
+        );
+    }
+
+    fn record(&self, key: &str, began: Duration, outcome: Outcome) {
+        let [began, ended] = [began, self.time()].map(|at| at.as_nanos() as u64);
+        let operation = Operation { client: self.number, key: key.to_owned(), began, ended, outcome };
+        oracle::with(|oracle| oracle.history.push(operation));
+    }
+}
+
+/// Delivers one copy of a request after `delay`, and returns its response.
+async fn forward(net: Net, node: u64, delay: Duration, mut line: String) -> Option<Value> {
+    sleep(delay).await;
+    let pipe =
+        timeout(CONNECT_TIMEOUT, Pipe::connect(&net, CLIENTS, &gateway::address(node))).await.ok()?.ok()?;
+    pipe.write(line.as_bytes()).ok()?;
+    line.clear();
+    timeout(RESPONSE_TIMEOUT, BufReader::new(pipe).read_line(&mut line)).await.ok()?.ok()?;
+    serde_json::from_str(&line).ok()
+}
