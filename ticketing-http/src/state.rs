@@ -61,9 +61,4 @@ impl Slots {
     pub(crate) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_owned().ok()
     }
-
-    /// Waits until no slot is in use.
-    pub(crate) async fn drained(&self) {
-        drop(self.free.acquire_many(self.limit).await);
-    }
 }
