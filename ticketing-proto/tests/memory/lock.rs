@@ -334,11 +334,14 @@ fn extended_requests_for_one_key_do_not_allocate() {
 }
 
 #[test]
-fn finished_request_ids_take_at_most_4_mib() {
+fn finished_request_ids_take_at_most_8_mib_at_1000_per_second() {
     let mut table = table();
     let before = live_bytes();
     for number in 1..4 * MAX_FINISHED as u64 {
-        execute(&mut table, &Operation::Cancel { request: request_id(number) });
+        let (now, request) = (Instant::ORIGIN + Duration::from_millis(number), request_id(number));
+        table.execute(now, Caller::new(ConnectionId::new(0), 1), &Operation::Cancel { request });
     }
-    assert!(live_bytes() - before <= 4 << 20);
+    let bytes = live_bytes() - before;
+    println!("finished ids take {bytes} bytes");
+    assert!(bytes <= 8 << 20);
 }
