@@ -10,6 +10,7 @@ mod balancer;
 mod cluster;
 mod disks;
 mod failover;
+mod http;
 mod jobs;
 mod network;
 mod relay;

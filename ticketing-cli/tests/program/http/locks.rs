@@ -57,6 +57,50 @@ fn a_repeated_request_finds_its_position_then_its_grant_and_never_a_released_tok
 }
 
 #[test]
+fn the_fields_of_an_acquire_also_renew_and_release_it() {
+    let (_server, api) = Api::start(&[]);
+    let mut hold = json!({"keys": ["a", "b"], "request_id": ID});
+    hold["token"] = api.send("acquire", &hold).ok()["token"].take();
+    api.send("renew", &hold).ok();
+    assert_eq!(api.send("release", &hold).ok()["released"], true);
+}
+
+#[test]
+fn a_position_restores_the_place_of_a_withdrawn_poll() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let mut poll = json!({"key": "k", "wait": 600, "poll": "2s"});
+    assert_eq!(api.send("acquire", &poll).problem(400, "invalid_field")["field"], "request_id");
+    poll["request_id"] = ID.into();
+    let pending = api.send("acquire", &poll).problem(409, "still_waiting");
+    assert!(pending["definite"] == false && pending["wait"].as_u64().unwrap() <= 598, "{pending}");
+    api.await_waiters(0);
+    let _later = api.queue(None);
+    api.await_waiters(1);
+    let repeat = json!({"key": "k", "wait": 600, "request_id": ID, "position": pending["position"]});
+    let repeated = api.send("acquire", repeat);
+    api.await_waiters(2);
+    api.release("k", &holder);
+    repeated.ok();
+}
+
+#[test]
+fn a_late_grant_to_a_poll_is_withdrawn_unless_a_repeat_collects_it() {
+    let (_server, api) = Api::start(&[]);
+    let mut holder = api.take("k");
+    for (id, is_repeated) in [(ID, false), (OTHER_ID, true)] {
+        let poll = json!({"key": "k", "wait": 600, "poll": 300, "lease": 250, "request_id": id});
+        let waiting = api.send("acquire", &poll);
+        api.await_waiters(1);
+        thread::sleep(Duration::from_millis(1100));
+        api.release("k", &holder);
+        waiting.problem(409, "still_waiting");
+        holder = if is_repeated { api.send("acquire", &poll).ok()["token"].take() } else { api.take("k") };
+    }
+    assert!(api.release("k", &holder));
+}
+
+#[test]
 fn cancel_removes_a_waiter_or_releases_a_hold() {
     let (_server, api) = Api::start(&[]);
     let cancel = |id| api.send("cancel", json!({"request_id": id})).ok()["cancelled"].take();
