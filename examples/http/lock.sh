@@ -3,19 +3,21 @@
 set -euo pipefail
 
 lease=15
+poll=20       # The longest that one response may take. It must be below every proxy's timeout.
 step_budget=2 # The longest that one step of work may take, plus 1 s because `now` rounds down.
 now() { cut -d . -f 1 /proc/uptime; }
+field() { jq --raw-output ".$1 // empty" <<<"$reply" 2>/dev/null; }
 
 # post OPERATION FIELDS TIME_LIMIT [WAIT]: repeats a request until its outcome is definite or the time is up.
 # Sets $reply and $deadline, and succeeds if the request did.
 post() {
-    local start sent wait fields status
+    local start sent wait fields status position=
     start=$(now)
     while sent=$(now) && ((sent < start + $3)); do
         wait=$((start + ${4-0} - sent)) fields=$2
-        if ((wait > 0)); then fields+=",\"wait\":$wait"; else wait=0; fi
+        if ((wait > 0)); then fields+=",\"wait\":$wait,\"poll\":$poll$position"; else wait=0; fi
         # Other users can read process arguments, so the secret and the request id go through pipes.
-        if reply=$(curl --silent --show-error --max-time $((wait + 4)) --write-out '%{http_code}' \
+        if reply=$(curl --silent --show-error --max-time $(((wait < poll ? wait : poll) + 4)) --write-out '%{http_code}' \
             --header @<(echo "Authorization: Bearer ${TICKETING_SECRET-}") \
             --data @- "$TICKETING_URL/v1/$1" <<<"{$fields}"); then
             status=${reply: -3} reply=${reply%???}
@@ -23,7 +25,11 @@ post() {
                 deadline=$(jq "$sent + .waited + .valid_for | floor" <<<"$reply")
                 return
             fi
-            [ "$(jq .definite <<<"$reply" 2>/dev/null)" != true ] || return 1
+            if [ "$(field code)" = still_waiting ]; then
+                position=",\"position\":$(jq .position <<<"$reply")"
+                continue
+            fi
+            [ "$(field definite)" != true ] || return 1
         fi
         sleep 0.2
     done
@@ -42,14 +48,15 @@ id=$(printf '"request_id":"%s"' "$(cat /proc/sys/kernel/random/uuid)")
 trap 'post cancel "$id" 10 || true' EXIT
 
 if ! post acquire "$key,$id,\"lease\":$lease" $(($2 + 5)) "$2"; then
-    echo "not acquired: $(jq --raw-output .code <<<"$reply")" >&2
+    echo "not acquired: $(field code)" >&2
     exit 75
 fi
 token=$(jq .token <<<"$reply")
 end=$(($(now) + $3))
 while (($(now) <= end)); do
     if ((deadline - $(now) < lease * 2 / 3)); then
-        post renew "$key,$id,\"token\":$token,\"lease\":$lease" "$lease" || lost
+        # Any other failure, such as `busy`, leaves the deadline unchanged, and the next step tries again.
+        post renew "$key,$id,\"token\":$token,\"lease\":$lease" "$lease" || [ "$(field code)" != not_held ] || lost
     fi
     ((deadline - $(now) >= step_budget)) || lost
     echo "working with token $token"

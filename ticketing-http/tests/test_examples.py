@@ -1,15 +1,47 @@
 """The programs in examples/http, against a cluster behind nginx."""
 
+import json
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from deployment import ADMIN, CLIENT, HOST, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
 
 EXAMPLES = ROOT / "examples/http"
 VARIABLES = {"TICKETING_URL": f"http://{HOST}:{PROXY}", "TICKETING_SECRET": SECRET}
 LEASE = 15
+
+
+class Curl(unittest.TestCase):
+    def test_it_polls_with_its_position_and_outlasts_a_busy_renewal(self) -> None:
+        requests = []
+        replies = {
+            "/v1/acquire": [
+                (409, {"code": "still_waiting", "definite": False, "wait": 40, "position": "p"}),
+                (200, {"token": 7, "waited": 0, "valid_for": LEASE * 2 / 3 - 1}),
+            ],
+            "/v1/renew": [(429, {"code": "busy", "definite": True}), (200, {"waited": 0, "valid_for": 250})],
+            "/v1/cancel": [(200, {"cancelled": "hold"})],
+        }
+
+        class Scripted(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                requests.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                status, body = replies[self.path].pop(0)
+                self.send_response(status)
+                self.end_headers()
+                self.wfile.write(json.dumps(body).encode())
+
+        with Deployment() as site, HTTPServer((HOST, PROXY), Scripted) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            code = site.spawn("work", [f"{EXAMPLES}/lock.sh", "k", "60", "5"], **VARIABLES).wait(TIMEOUT)
+            server.shutdown()
+            self.assertEqual(code, 0)
+        self.assertFalse(any(replies.values()), replies)
+        self.assertEqual([(sent["poll"], sent.get("position")) for sent in requests[:2]], [(20, None), (20, "p")])
 
 
 class Examples(unittest.TestCase):
