@@ -1,4 +1,4 @@
-"""Ticketing nodes and nginx on loopback, for the end-to-end tests. `ticketing` must be on the PATH."""
+"""Ticketing nodes and proxies on loopback, for the end-to-end tests. `ticketing` must be on the PATH."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 SECRET = secrets.token_hex(16)
+HEADERS = {"Authorization": f"Bearer {SECRET}", "Content-Type": "application/json"}
 TIMEOUT = 120
 # An address that belongs to this process, so that the fixed ports below are free.
 HOST = f"127.8.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
@@ -37,6 +38,18 @@ def eventually(condition: Callable[[], Any]) -> Any:
                 return result
         time.sleep(0.05)
     raise TimeoutError("the condition never held")
+
+
+def documented(page: str, language: str) -> str:
+    """Returns the only code block in `language` on a page of the manual."""
+    (block,) = re.findall(rf"^```{language}\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
+    return str(block)
+
+
+def replaced(text: str, pattern: str, new: str | Callable[[re.Match[str]], str]) -> str:
+    text, count = re.subn(pattern, new, text)
+    assert count, f"the configuration lacks {pattern}"
+    return text
 
 
 class Deployment(contextlib.ExitStack):
@@ -62,7 +75,7 @@ class Deployment(contextlib.ExitStack):
         for arguments in (
             "-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",
             "-subj /CN=node -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key"
-            f" -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}",
+            f" -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST},DNS:locks.example",
         ):
             command = f"openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}"
             subprocess.run(command.split(), cwd=self.dir, check=True, capture_output=True)
@@ -103,28 +116,57 @@ class Deployment(contextlib.ExitStack):
     def await_ready(self) -> None:
         eventually(lambda: all(self.call(HTTP + node, "/readyz").get("ready") for node in self.nodes))
 
-    def start_nginx(self, *, tuned: bool) -> None:
+    def proxy_config(self, proxy: str, port: int, acquire_timeout: int) -> str:
+        """Returns the manual's configuration for `proxy`, with this deployment's addresses."""
+        config = documented("http-api.md", proxy)
+        config = replaced(config, r"10\.0\.0\.(\d):5280", lambda match: f"{HOST}:{HTTP + int(match[1])}")
+        config = replaced(config, "127.0.0.1:8080", f"{HOST}:{port}")
+        if self.tls:
+            row = re.search(rf"(?im)^\| {proxy} \|.*`(.+)` \|$", (ROOT / "docs/http-api.md").read_text())
+            assert row
+            settings = row[1].replace("/etc/ticketing", str(self.dir))
+            config = replaced(config, "listen .*;|default-server", rf"\g<0> {settings}").replace("http://", "https://")
+        return replaced(config, r"\b30s", f"{acquire_timeout}s")
+
+    def start_nginx(self, *, tuned: bool, port: int = PROXY, acquire_timeout: int = 30) -> None:
         """Starts nginx with the manual's configuration, or with only its `proxy_pass`."""
-        config = (ROOT / "docs/http-api.md").read_text().split("```nginx")[1].split("```")[0]
-        config, count = re.subn(r"10\.0\.0\.(\d):5280", lambda match: f"{HOST}:{HTTP + int(match[1])}", config)
-        assert count == config.count("    server ") == 3
-        config = re.sub("listen .*;", f"listen {HOST}:{PROXY};", config)
+        config = self.proxy_config("nginx", port, acquire_timeout)
         if not tuned:
-            config = re.sub(r"(proxy_(?!pass)|keepalive).*| max_fails=0", "", config)
+            config = replaced(config, r"(proxy_(?!pass)|keepalive).*| max_fails=0", "")
         paths = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        main = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}"
-        (self.dir / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths} {config} }}")
-        self.spawn("nginx", [shutil.which("nginx") or "/usr/sbin/nginx", "-p", str(self.dir), "-c", "nginx.conf"])
-        eventually(lambda: socket.create_connection((HOST, PROXY)).close() is None)
+        main = f"daemon off; master_process off; pid {port}.pid; error_log stderr; events {{}}"
+        (self.dir / f"{port}.conf").write_text(f"{main} http {{ access_log off; {paths} {config} }}")
+        self.start_proxy(port, "nginx", "-p", str(self.dir), "-c", f"{port}.conf")
+
+    def start_haproxy(self, *, tuned: bool, port: int = PROXY, acquire_timeout: int = 30) -> None:
+        """Starts HAProxy with Debian's defaults, and the manual's configuration or only its addresses."""
+        config = self.proxy_config("haproxy", port, acquire_timeout)
+        if not tuned:
+            config = replaced(config, r"(?m)^ +(?! |bind |server ).*", "")
+        defaults = re.search(r"(?m)^defaults\n(\s.*\n)+", Path("/etc/haproxy/haproxy.cfg").read_text())
+        assert defaults
+        self.run_haproxy(port, defaults[0] + config)
+
+    def run_haproxy(self, port: int, config: str) -> None:
+        (self.dir / f"{port}.conf").write_text(config)
+        self.start_proxy(port, "haproxy", "-db", "-n", "1000", "-f", f"{port}.conf")
+
+    def start_proxy(self, port: int, program: str, *arguments: str) -> None:
+        self.spawn(f"{program}{port}", [shutil.which(program) or f"/usr/sbin/{program}", *arguments])
+        eventually(lambda: socket.create_connection((HOST, port)).close() is None)
+
+    def connect(self, port: int, timeout: float = TIMEOUT) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection(HOST, port, timeout=timeout)
+        # The proxies serve plaintext.
+        if self.tls and port < PROXY:
+            connection = http.client.HTTPSConnection(HOST, port, timeout=timeout, context=self.tls)
+        return connection
 
     def send(self, port: int, path: str, **body: object) -> Callable[[], Any]:
         """Sends a request, and returns a function that reads the response."""
-        connection = http.client.HTTPConnection(HOST, port, timeout=TIMEOUT)
-        if self.tls:
-            connection = http.client.HTTPSConnection(HOST, port, timeout=TIMEOUT, context=self.tls)
+        connection = self.connect(port)
         self.callback(connection.close)
-        headers = {"Authorization": f"Bearer {SECRET}", "Content-Type": "application/json"}
-        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, HEADERS)
 
         def receive() -> Any:
             with contextlib.closing(connection):

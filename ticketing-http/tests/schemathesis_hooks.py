@@ -1,6 +1,9 @@
-"""Adapts schemathesis to long polling, and to the limits that the schema states only in prose."""
+"""Adapts schemathesis to long polling, and to the rules that the schema states only in prose."""
+
+from typing import Any
 
 import schemathesis
+from schemathesis.core.failures import AcceptedNegativeData
 from schemathesis.openapi.checks import RejectedPositiveData
 
 
@@ -19,13 +22,29 @@ def after_call(_context, case, response):
 
 @schemathesis.hook
 def filter_failure(_context, failure, case, response):
-    """Permits the rejection of text over 128 bytes, the nil UUID, and tokens that are floats or exceed 64 bits."""
-    if not isinstance(failure, RejectedPositiveData):
+    """Returns whether a failure is real."""
+    if isinstance(failure, AcceptedNegativeData):
+        return not any(is_lenient_form(name, value) for name, value in case.body.items())
+    if isinstance(failure, RejectedPositiveData):
+        return not breaks_a_rule_in_prose(case.body, response.json().get("field"))
+    return True
+
+
+def is_lenient_form(name: str, value: object) -> bool:
+    """Returns whether the server may accept this value although the schema gives the field another type."""
+    if name == "token" and isinstance(value, int):
+        return 2**63 <= value < 2**64
+    return value is None or (name in ("wait", "poll", "lease", "token") and isinstance(value, str))
+
+
+def breaks_a_rule_in_prose(body: dict[str, Any], field: str) -> bool:
+    value = body.get(field)
+    if field in ("key", "keys") and ("key" in body) == ("keys" in body):
         return True
-    field = response.json().get("field")
-    value = case.body.get(field)
     if field in ("key", "keys", "label"):
-        return all(len(text.encode()) <= 128 for text in (value if field == "keys" else [value]))
+        return any(len(text.encode()) > 128 for text in (value if field == "keys" else [value]))
     if field == "token":
-        return not isinstance(value, float) and int(value) < 2**64
-    return field != "request_id" or bool(value.strip("0-"))
+        return isinstance(value, float) or value >= 2**64
+    if field in ("poll", "request_id") and "poll" in body and "request_id" not in body:
+        return True
+    return field == "position" or (field == "request_id" and not value.strip("0-"))

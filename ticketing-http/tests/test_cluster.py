@@ -4,7 +4,7 @@ import signal
 import unittest
 import uuid
 
-from deployment import ADMIN, HOST, HTTP, PEER, PROXY, TIMEOUT, Deployment, eventually
+from deployment import ADMIN, CLIENT, HOST, HTTP, PEER, PROXY, SECRET, TIMEOUT, Deployment, eventually
 
 
 class Forwarding(unittest.TestCase):
@@ -90,6 +90,28 @@ class Forwarding(unittest.TestCase):
             self.assert_granted_in_order(site, HTTP + 1, held, waiting)
             site.spawn("curl", ["curl", f"http://{HOST}:{HTTP + 1}/readyz"]).wait(TIMEOUT)
             self.assertIn("use https://", (site.dir / "curl.out").read_text())
+            eventually(lambda: "received plaintext HTTP" in (site.dir / "node1.log").read_text())
+
+    def test_live_holders_are_not_shown_as_disconnected_after_a_leader_change(self):
+        with Deployment() as site:
+            site.start(3)
+            follower = max(site.nodes.keys() - {site.leader()})
+            held = site.call(HTTP + follower, "/v1/acquire", key="http", lease=250, wait=60)
+            command = f"ticketing run --server {HOST}:{CLIENT + follower} --renew --lease 15 --wait 60 tcp -- sleep 600"
+            holder = site.spawn("run", command.split(), TICKETING_SECRET=SECRET)
+
+            def origin(key):
+                lock = site.call(ADMIN + site.leader(), f"/api/locks/{key}")
+                return lock.get("peer") or lock.get("via")
+
+            self.assertEqual(origin("http"), "http")
+            eventually(lambda: origin("tcp"))
+            site.replace_leader(signal.SIGTERM)
+            renewal = {"key": "http", "token": held["token"], "request_id": held["request_id"]}
+            eventually(lambda: "valid_for" in site.call(HTTP + follower, "/v1/renew", **renewal))
+            self.assertEqual(origin("http"), "http")
+            eventually(lambda: origin("tcp"))
+            self.assertIsNone(holder.poll())
 
     def test_a_request_that_got_locked_is_never_granted_through_another_node(self):
         with Deployment() as site:

@@ -1,0 +1,191 @@
+"""The manual's proxy configurations, and the proxies' defaults, against real nginx and HAProxy."""
+
+import contextlib
+import http.client
+import json
+import re
+import signal
+import threading
+import time
+import unittest
+import uuid
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+from deployment import (
+    ADMIN,
+    CLIENT,
+    HEADERS,
+    HOST,
+    PROXY,
+    ROOT,
+    SECRET,
+    TIMEOUT,
+    Deployment,
+    documented,
+    eventually,
+    replaced,
+)
+
+NGINX, HAPROXY, DEFAULT_NGINX, DEFAULT_HAPROXY = range(PROXY, PROXY + 4)
+LEASE = 15
+# Longer than the default timeouts of nginx (60 s) and of Debian's HAProxy (50 s).
+LONG_WAIT = 65
+
+
+class Callers(contextlib.ExitStack):
+    """Holders and waiters that follow the manual, each on its own thread."""
+
+    def __init__(self, site: Deployment) -> None:
+        super().__init__()
+        self.site = site
+        self.threads = self.enter_context(ThreadPoolExecutor(max_workers=64))
+        self.finishing, self.closed = threading.Event(), threading.Event()
+        self.callback(self.closed.set)
+        self.callback(self.finishing.set)
+        # The ports that returned a network error or an error page.
+        self.failed: set[int] = set()
+
+    def post(self, port: int, operation: str, body: dict[str, Any]) -> Any:
+        assert not self.closed.is_set()
+        try:
+            with contextlib.closing(self.site.connect(port)) as connection:
+                connection.request("POST", f"/v1/{operation}", json.dumps(body), HEADERS)
+                return json.load(connection.getresponse())
+        except (OSError, ValueError, http.client.HTTPException):
+            self.failed.add(port)
+            time.sleep(0.2)
+            return {"code": "unknown", "definite": False}
+
+    def repeat(self, port: int, operation: str, **body: Any) -> Any:
+        """Repeats a request until its outcome is definite."""
+        while (reply := self.post(port, operation, body)).get("definite") is False:
+            body |= {name: reply[name] for name in ("wait", "position") if name in reply}
+        return reply
+
+    def hold(self, port: int, key: str) -> Future[None]:
+        """Takes a lock and renews it until `finishing` is set. The future fails if the deadline ever passes."""
+        hold = {"key": key, "request_id": str(uuid.uuid4())}
+        token = self.repeat(port, "acquire", **hold, lease=LEASE, wait=60)["token"]
+
+        def renew() -> None:
+            deadline = time.monotonic() + LEASE
+            while not self.finishing.wait(1):
+                sent = time.monotonic()
+                reply = self.post(port, "renew", hold | {"token": token, "lease": LEASE})
+                assert time.monotonic() < deadline and reply.get("code") != "not_held", f"{key} was lost: {reply}"
+                if "valid_for" in reply:
+                    deadline = sent + reply["waited"] + reply["valid_for"]
+            self.repeat(port, "release", **hold, token=token)
+
+        return self.threads.submit(renew)
+
+    def queue(self, port: int, key: str, *, poll: int | None) -> list[Future[int]]:
+        """Queues three waiters in order. Each releases the lock when it gets it, and returns its token."""
+
+        def wait() -> int:
+            held = self.repeat(port, "acquire", key=key, wait=600, poll=poll, lease=LEASE, request_id=str(uuid.uuid4()))
+            assert "token" in held, held
+            self.repeat(port, "release", key=key, token=held["token"])
+            return int(held["token"])
+
+        waiters = []
+        for count in (1, 2, 3):
+            waiters.append(self.threads.submit(wait))
+            self.site.await_waiters(key, count)
+        return waiters
+
+    def finish(self, holders: list[Future[None]]) -> None:
+        self.finishing.set()
+        for holder in holders:
+            holder.result(TIMEOUT)
+
+
+class Proxies(unittest.TestCase):
+    def test_these_tests_cover_every_configuration_in_the_manual(self) -> None:
+        pages = [
+            *ROOT.glob("*.md"),
+            *(page for top in ("docs", "deploy", "examples") for page in ROOT.glob(f"{top}/**/*.md")),
+        ]
+        found = [(page.name, proxy) for page in pages for proxy in re.findall("```(nginx|haproxy)", page.read_text())]
+        self.assertCountEqual(found, [("http-api.md", "nginx"), ("http-api.md", "haproxy"), ("cluster.md", "haproxy")])
+
+    def test_waits_outlast_the_timeouts_while_holders_renew(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            site.start(3)
+            site.start_nginx(tuned=False, port=DEFAULT_NGINX)
+            site.start_haproxy(tuned=False, port=DEFAULT_HAPROXY)
+            # The second pair serves callers without `poll`, whose waits time out on every node.
+            polled = [NGINX, HAPROXY, DEFAULT_NGINX, DEFAULT_HAPROXY]
+            unpolled = [NGINX + 10, HAPROXY + 10]
+            for nginx, haproxy in (polled[:2], unpolled):
+                site.start_nginx(tuned=True, port=nginx)
+                site.start_haproxy(tuned=True, port=haproxy)
+            holders = [callers.hold(port, f"k{port}") for port in polled + unpolled]
+            queues = {
+                port: callers.queue(port, f"k{port}", poll=20 if port in polled else None) for port in polled + unpolled
+            }
+            time.sleep(LONG_WAIT)
+            self.assertFalse(callers.failed.intersection(polled))
+            callers.finish(holders)
+            for port, waiters in queues.items():
+                tokens = [waiter.result(TIMEOUT) for waiter in waiters]
+                if port in polled:
+                    self.assertEqual(tokens, sorted(tokens), f"the waiters on port {port} lost their order")
+
+    def test_a_waiter_that_has_left_does_not_keep_the_lock(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            site.start(3)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+            site.start_haproxy(tuned=False, port=DEFAULT_HAPROXY)
+            for port, poll in ((NGINX, None), (HAPROXY, None), (DEFAULT_HAPROXY, 40)):
+                key = f"k{port}"
+                held = callers.repeat(port, "acquire", key=key, lease=250, wait=60)
+                request = {"key": key, "wait": 600, "lease": 250, "poll": poll, "request_id": str(uuid.uuid4())}
+                with contextlib.closing(site.connect(port)) as departed:
+                    departed.request("POST", "/v1/acquire", json.dumps(request), HEADERS)
+                    site.await_waiters(key, 1)
+                time.sleep(6)
+                waiters = site.call(ADMIN + site.leader(), f"/api/locks/{key}")["waiters"]
+                self.assertEqual(waiters, int(port == DEFAULT_HAPROXY), "only default HAProxy hides a disconnect")
+                callers.repeat(port, "release", key=key, token=held["token"])
+                self.assertIn("token", site.call(port, "/v1/acquire", key=key, wait=20))
+
+    def test_holders_and_waiters_survive_a_killed_or_frozen_node(self) -> None:
+        for how, is_leader, tls in (
+            (signal.SIGKILL, True, True),
+            (signal.SIGSTOP, True, False),
+            (signal.SIGSTOP, False, False),
+        ):
+            with self.subTest(how=how, is_leader=is_leader), Deployment(tls=tls) as site, Callers(site) as callers:
+                site.start(3)
+                # The poll and its timeout are scaled down to shorten the test.
+                site.start_nginx(tuned=True, port=NGINX, acquire_timeout=5)
+                site.start_haproxy(tuned=True, port=HAPROXY, acquire_timeout=5)
+                holders = [callers.hold(port, f"k{port}") for port in (NGINX, HAPROXY)]
+                waiters = [waiter for port in (NGINX, HAPROXY) for waiter in callers.queue(port, f"k{port}", poll=3)]
+                leader = site.leader()
+                site.nodes.pop(leader if is_leader else leader % 3 + 1).send_signal(how)
+                time.sleep(LEASE + 5)
+                self.assertFalse(any(waiter.done() for waiter in waiters))
+                callers.finish(holders)
+                self.assertEqual(len({waiter.result(TIMEOUT) for waiter in waiters}), len(waiters))
+
+    def test_a_job_behind_the_tcp_configuration_survives_a_killed_leader(self) -> None:
+        config = replaced(documented("cluster.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
+        config = replaced(
+            config,
+            r"127\.0\.0\.1:531(\d) port 532\d",
+            lambda match: f"{HOST}:{CLIENT + int(match[1])} port {ADMIN + int(match[1])}",
+        )
+        with Deployment() as site:
+            site.start(3)
+            site.run_haproxy(PROXY, config)
+            command = f"ticketing run --server {HOST}:{PROXY} --renew --lease {LEASE} --wait 60 k -- sh -c".split()
+            job = site.spawn("job", [*command, f"touch started; sleep {LEASE + 5}"], TICKETING_SECRET=SECRET)
+            eventually((site.dir / "started").exists)
+            lock = site.call(ADMIN + site.leader(), "/api/locks/k")
+            self.assertTrue(lock["peer"] or lock.get("via") == "follower", lock)
+            site.stop(site.leader())
+            self.assertEqual(job.wait(TIMEOUT), 0)
