@@ -22,7 +22,7 @@ fail() {
     exit 1
 }
 
-# Ends the current step because a prerequisite is missing. With CI=true the step fails; otherwise it is skipped.
+# Ends the current step because a prerequisite is missing. It fails with CI=true, and is otherwise skipped.
 missing() {
     [ "${CI-}" != true ] || fail "this step needs $*"
     echo "needs $*" >"$scratch/$current_step.skipped"
@@ -88,6 +88,6 @@ run_tests() {
 
 # Builds `ticketing`, `ticketing-mio` and `ticketing-conformance` into $CARGO_TARGET_DIR/debug.
 build_programs() {
-    # Selecting an example enables the features of dev-dependencies, so this shares its artifacts with `cargo test`.
+    # Selecting an example enables dev-dependency features, so this shares artifacts with `cargo test`.
     cargo build --locked --workspace --bins --example=soak
 }

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Prerequisites of CI steps. System packages are installed only with CI=true. Other tools go into a per-user cache.
+# Prerequisites of CI steps. System packages are installed only with CI=true. Other tools go into a
+# per-user cache.
 
 tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
@@ -16,7 +17,7 @@ need_debian() {
         apt-get -qq install --yes --no-install-recommends "$@" >/dev/null
 }
 
-# use_tool INSTALLER ARGUMENT...: runs `INSTALLER DIRECTORY ARGUMENT...` once, and puts DIRECTORY/bin on the PATH.
+# use_tool INSTALLER ARGUMENT...: runs `INSTALLER DIRECTORY ARGUMENT...` once, and adds DIRECTORY/bin to PATH.
 use_tool() {
     local directory lock
     directory=$tools/${2%%[=@]*}-$(cksum <<<"$*" | cut -d ' ' -f 1)

@@ -206,7 +206,7 @@ pub(crate) fn first_responsive<T>(
 mod tests {
     use std::net::TcpListener;
 
-    use ticketing_testkit::peer::{PATIENCE, Peer};
+    use ticketing_testkit::peer::{Peer, TEST_TIMEOUT};
     use ticketing_testkit::port::Port;
 
     use super::*;
@@ -217,15 +217,15 @@ mod tests {
         let [frozen, live] = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
         let [_never_accepts, listener] = listeners;
         thread::spawn(move || {
-            let mut peer = Peer::over(listener.accept().expect("a client").0);
-            peer.challenge_client();
+            let mut peer = Peer::from_stream(listener.accept().expect("a client").0);
+            peer.send_challenge();
             peer.line();
         });
         let closed = Port::reserve();
         let dial = |sockets: &[SocketAddr]| {
             let result = first_responsive(sockets, |socket| {
-                let timeout = if socket == frozen { Duration::from_millis(50) } else { PATIENCE };
-                let mut connection = Connection::connect(socket, PATIENCE)?;
+                let timeout = if socket == frozen { Duration::from_millis(50) } else { TEST_TIMEOUT };
+                let mut connection = Connection::connect(socket, TEST_TIMEOUT)?;
                 connection
                     .authenticate(&Secret::new(*b""), timeout)
                     .map_err(|why| Failed(Step::Authenticate, why))?;

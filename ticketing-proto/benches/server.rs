@@ -3,12 +3,12 @@
 //! Measures the time per request for decoding a batch, executing it and polling the replies. This is
 //! everything that an adapter does except for system calls.
 
-#[path = "support/fed.rs"]
-mod fed;
+#[path = "support/in_memory.rs"]
+mod in_memory;
 
 use std::time::{Duration, Instant as Clock};
 
-use fed::Fed;
+use in_memory::InMemoryServer;
 
 /// The number of keys acquired and released per round.
 const KEYS: usize = 4096;
@@ -31,19 +31,19 @@ fn main() {
 
 /// Returns the nanoseconds per acquire and per release.
 fn round(depth: usize) -> [f64; 2] {
-    let mut fed = Fed::new();
+    let mut server = InMemoryServer::new();
     let (mut acquiring, mut releasing) = (Duration::ZERO, Duration::ZERO);
     for first in (0..KEYS).step_by(depth) {
-        acquiring += time(&mut fed, &fed::acquires(first, depth));
-        let releases = fed.releases();
-        releasing += time(&mut fed, &releases);
-        fed.assert_released(depth);
+        acquiring += time(&mut server, &in_memory::acquires(first, depth));
+        let releases = server.releases();
+        releasing += time(&mut server, &releases);
+        server.assert_released(depth);
     }
     [acquiring, releasing].map(|time| time.as_nanos() as f64 / KEYS as f64)
 }
 
-fn time(fed: &mut Fed, input: &[u8]) -> Duration {
+fn time(server: &mut InMemoryServer, input: &[u8]) -> Duration {
     let start = Clock::now();
-    fed.serve(input);
+    server.serve(input);
     start.elapsed()
 }

@@ -92,7 +92,7 @@ fn compare() -> io::Result<()> {
     let trust = trust(&authority)?;
     let servers = start_all(&files)?;
 
-    for (connections, depth) in load::wanted_shapes(&SHAPES) {
+    for (connections, depth) in load::selected_shapes(&SHAPES) {
         let mut measured = vec![Vec::new(); servers.len()];
         for _ in 0..rounds {
             for (server, measured) in servers.iter().zip(&mut measured) {

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::process::ExitCode;
 
-use ticketing_testkit::history::{judge, read};
+use ticketing_testkit::history::{check, read};
 
 fn main() -> ExitCode {
     let mut history = Vec::new();
@@ -24,8 +24,10 @@ fn main() -> ExitCode {
             }
         }
     }
-    match judge(&history) {
-        Ok(judged) => println!("{} operations, {} grants: no violations", judged.operations, judged.grants),
+    match check(&history) {
+        Ok(summary) => {
+            println!("{} operations, {} grants: no violations", summary.operations, summary.grants)
+        }
         Err(violation) => {
             println!("VIOLATION: {violation}");
             return ExitCode::FAILURE;

@@ -82,10 +82,10 @@ pub fn single_threaded() -> Runtime {
 }
 
 /// Runs `act` in the current tokio runtime's context, or in that of a shared runtime if there is none.
-pub(crate) fn inside<T>(act: impl FnOnce() -> T) -> T {
+pub(crate) fn in_tokio_context<T>(act: impl FnOnce() -> T) -> T {
     static SHARED: LazyLock<Runtime> =
         LazyLock::new(|| Builder::new_multi_thread().enable_all().build().expect("a runtime"));
-    let _inside = Handle::try_current().is_err().then(|| SHARED.enter());
+    let _guard = Handle::try_current().is_err().then(|| SHARED.enter());
     act()
 }
 

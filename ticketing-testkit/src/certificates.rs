@@ -33,7 +33,7 @@ impl Authority {
 
     /// Returns a client configuration that trusts only this CA.
     pub fn trust(&self, time: Arc<dyn TimeProvider>) -> ClientTls {
-        ClientTls::with_roots(Roots::Pem(self.pem().as_bytes()), time).expect("an authority")
+        ClientTls::with_roots(Roots::Pem(self.pem().as_bytes()), time).expect("a test CA")
     }
 
     /// Issues a server certificate for these names and addresses, valid from 1975 to 4096.
@@ -46,13 +46,13 @@ impl Authority {
         self.sign(names, |params| params.not_after = date_time_ymd(2000, 1, 1))
     }
 
-    /// Issues a server certificate with the parameter changes made by `but`.
-    pub fn sign(&self, names: &[&str], but: impl FnOnce(&mut CertificateParams)) -> Identity {
+    /// Issues a server certificate with the parameter changes made by `edit`.
+    pub fn sign(&self, names: &[&str], edit: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
-        let mut params = CertificateParams::new(names).expect("good names");
-        params.distinguished_name.push(DnType::CommonName, "a server of a test");
+        let mut params = CertificateParams::new(names).expect("valid names");
+        params.distinguished_name.push(DnType::CommonName, "test server");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        but(&mut params);
+        edit(&mut params);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.0).expect("a certificate");
         Identity { certificate: certificate.pem(), key: key.serialize_pem() }

@@ -20,7 +20,7 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use tokio::sync::oneshot;
 
-use crate::adapter::{Adapter, inside};
+use crate::adapter::{Adapter, in_tokio_context};
 
 /// A future for an operation that starts at the call, whether or not it is polled.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -267,7 +267,9 @@ impl ClientBuilder {
     /// Builds the client. The tokio client uses the current runtime, or a shared one if there is none.
     pub fn build(self) -> io::Result<Client> {
         Ok(match self {
-            Self::Tokio(builder) => Client::Tokio(inside(|| builder.build()).map_err(io::Error::other)?),
+            Self::Tokio(builder) => {
+                Client::Tokio(in_tokio_context(|| builder.build()).map_err(io::Error::other)?)
+            }
             Self::Mio(builder) => Client::Mio(builder.build()?),
             Self::AsyncStd(builder) => Client::AsyncStd(builder.build().map_err(io::Error::other)?),
         })

@@ -12,7 +12,6 @@ pub mod openssl;
 pub mod own_loop;
 pub mod peer;
 pub mod port;
-#[cfg(target_os = "linux")]
 pub mod process;
 #[cfg(unix)]
 pub mod programs;

@@ -3,15 +3,17 @@
 use std::io::{self, BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use crate::process::Process;
+
 /// An `openssl s_server` process that is killed on drop.
 pub struct Server {
     pub address: SocketAddr,
-    _process: Ended,
+    _process: Process,
 }
 
 impl Server {
@@ -19,7 +21,7 @@ impl Server {
     pub fn start(certificate: &Path, key: &Path) -> Self {
         let mut command = Command::new("openssl");
         command.args(["s_server", "-accept", "127.0.0.1:0", "-cert"]).arg(certificate).arg("-key").arg(key);
-        let mut process = Ended::spawn(command);
+        let mut process = Process::start_piped(command);
         let mut out = BufReader::new(process.0.stdout.take().expect("a pipe"));
         let (found, address) = mpsc::channel();
         thread::spawn(move || {
@@ -36,23 +38,5 @@ impl Server {
         });
         let address = address.recv_timeout(Duration::from_secs(60)).expect("openssl prints its address");
         Self { address, _process: process }
-    }
-}
-
-/// A child process that is killed on drop.
-pub struct Ended(pub Child);
-
-impl Ended {
-    pub fn spawn(mut command: Command) -> Self {
-        // Keep stdin open, because `openssl` exits at EOF.
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        Self(command.spawn().unwrap_or_else(|error| panic!("failed to start {command:?}: {error}")))
-    }
-}
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        _ = (self.0.kill(), self.0.wait());
     }
 }

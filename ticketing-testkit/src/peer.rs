@@ -10,11 +10,11 @@ use ticketing_proto::wire::auth::{self, Secret};
 pub use ticketing_conformance::wire::{Reply, Request, acquire, release};
 
 /// The timeout for events that a test expects.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A reply or the end of the connection, as received from a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Said {
+pub enum Received {
     Reply(Reply),
     /// The end of the stream.
     End,
@@ -22,7 +22,7 @@ pub enum Said {
     Reset,
 }
 
-impl Said {
+impl Received {
     /// Returns an `E` reply with this reason.
     pub fn error(reason: &str) -> Self {
         Self::Reply(Reply::error(reason))
@@ -51,12 +51,12 @@ pub struct Peer {
 
 impl Peer {
     pub fn connect(address: SocketAddr) -> Self {
-        Self::over(TcpStream::connect_timeout(&address, PATIENCE).unwrap())
+        Self::from_stream(TcpStream::connect_timeout(&address, TEST_TIMEOUT).unwrap())
     }
 
-    pub fn over(stream: TcpStream) -> Self {
+    pub fn from_stream(stream: TcpStream) -> Self {
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         Self { stream, decoder: Decoder::default(), is_reset: false }
     }
 
@@ -76,15 +76,15 @@ impl Peer {
 
     /// Performs the server side of the handshake, accepting any response.
     pub fn greet(&mut self) {
-        self.challenge_client();
-        self.take_response();
+        self.send_challenge();
+        self.read_response();
     }
 
-    pub fn challenge_client(&mut self) {
+    pub fn send_challenge(&mut self) {
         self.send(format!("sha256 {}\n", "n".repeat(auth::TEXT_LEN)).as_bytes());
     }
 
-    pub fn take_response(&mut self) {
+    pub fn read_response(&mut self) {
         assert_eq!(self.line().expect("a response").len(), auth::TEXT_LEN);
     }
 
@@ -93,23 +93,23 @@ impl Peer {
     }
 
     /// Sends a reply, acting as the server.
-    pub fn say(&mut self, reply: &Reply) {
+    pub fn send_reply(&mut self, reply: &Reply) {
         self.send(&reply.encode());
     }
 
-    pub fn ask(&mut self, wait: u8, lease: u8, owner: u64, key: &str) {
+    pub fn send_acquire(&mut self, wait: u8, lease: u8, owner: u64, key: &str) {
         self.send(&acquire(wait, lease, owner, key));
     }
 
     /// Sends an acquire, asserts that it is granted, and returns the token.
-    pub fn take(&mut self, wait: u8, lease: u8, owner: u64, key: &str) -> u64 {
-        self.ask(wait, lease, owner, key);
+    pub fn acquire(&mut self, wait: u8, lease: u8, owner: u64, key: &str) -> u64 {
+        self.send_acquire(wait, lease, owner, key);
         self.granted(owner, key)
     }
 
     pub fn granted(&mut self, expected_owner: u64, expected_key: &str) -> u64 {
-        match self.hear() {
-            Said::Reply(Reply::Acquired { token, owner, key })
+        match self.receive() {
+            Received::Reply(Reply::Acquired { token, owner, key })
                 if owner == expected_owner && key == expected_key.as_bytes() =>
             {
                 token
@@ -118,32 +118,32 @@ impl Peer {
         }
     }
 
-    pub fn release(&mut self, token: u64, key: &str) -> Said {
+    pub fn release(&mut self, token: u64, key: &str) -> Received {
         self.send(&release(token, key));
-        self.hear()
+        self.receive()
     }
 
     /// Sends a sentinel request and asserts that its reply comes next, which shows that no other reply was
     /// pending.
     pub fn sentinel(&mut self, name: &str) {
         let key = format!("sentinel-{}", name.replace(' ', "-"));
-        assert_eq!(self.release(1, &key), Said::not_held(1, &key));
+        assert_eq!(self.release(1, &key), Received::not_held(1, &key));
     }
 
     /// Receives the server's next reply, EOF or reset.
-    pub fn hear(&mut self) -> Said {
+    pub fn receive(&mut self) -> Received {
         match self.message() {
-            Some(reply) => Said::Reply(reply),
-            None if self.is_reset => Said::Reset,
-            None => Said::End,
+            Some(reply) => Received::Reply(reply),
+            None if self.is_reset => Received::Reset,
+            None => Received::End,
         }
     }
 
     /// Receives everything up to and including the EOF or reset.
-    pub fn hear_all(&mut self) -> Vec<Said> {
-        let mut all = vec![self.hear()];
+    pub fn receive_all(&mut self) -> Vec<Received> {
+        let mut all = vec![self.receive()];
         while !all[all.len() - 1].is_end() {
-            all.push(self.hear());
+            all.push(self.receive());
         }
         all
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::peer::PATIENCE;
+use crate::peer::TEST_TIMEOUT;
 
 /// A port on 127.0.0.1, reserved by a socket that is bound but never listens. The OS does not assign the port
 /// to other sockets, but a server can bind it explicitly with `SO_REUSEADDR`, as Ticketing's servers do.
@@ -21,7 +21,7 @@ impl Port {
         socket.set_reuse_address(true).expect("TCP");
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
         let address = socket.local_addr().expect("a bound socket");
-        Self { address: address.as_socket().expect("an address of IPv4"), _socket: socket }
+        Self { address: address.as_socket().expect("an IPv4 address"), _socket: socket }
     }
 
     pub const fn address(&self) -> SocketAddr {
@@ -33,13 +33,13 @@ impl Port {
 ///
 /// A child forked by a concurrent test has copies of all sockets until it calls `exec`. A stopped server's
 /// port can therefore stay open for a moment.
-pub fn without_copies<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+pub fn retry_until_free<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(it) = attempt() {
             return it;
         }
-        assert!(start.elapsed() < PATIENCE, "the port is never free");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the port was not freed in time");
         thread::sleep(Duration::from_millis(2));
     }
 }

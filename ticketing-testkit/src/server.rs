@@ -35,7 +35,7 @@ pub enum Flavour {
 
 impl Adapter {
     /// Returns the mode that most applications use.
-    pub const fn usual(self) -> Flavour {
+    pub const fn default_flavour(self) -> Flavour {
         match self {
             Self::Tokio => Flavour::MultiThread,
             Self::Mio => Flavour::OwnLoop,
@@ -232,7 +232,7 @@ impl Running {
     }
 
     /// Connects a peer without starting the handshake.
-    pub fn stranger(&self) -> Peer {
+    pub fn unauthenticated_peer(&self) -> Peer {
         Peer::connect(self.address())
     }
 

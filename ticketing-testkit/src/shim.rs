@@ -36,10 +36,10 @@ impl From<NotImplemented> for ExitCode {
 pub fn serve(
     adapter: Adapter,
     commands: impl BufRead,
-    answers: impl Write + Send + 'static,
+    responses: impl Write + Send + 'static,
 ) -> Result<(), NotImplemented> {
-    let answers = Answers::new(answers);
-    let mut shim = Shim { adapter, client: None, acquires: HashMap::new(), answers };
+    let responses = Responses::new(responses);
+    let mut shim = Shim { adapter, client: None, acquires: HashMap::new(), responses };
     for line in commands.lines().map_while(Result::ok) {
         let command: Value = serde_json::from_str(&line).map_err(|_| NotImplemented)?;
         shim.execute(&command).ok_or(NotImplemented)?;
@@ -51,13 +51,13 @@ struct Shim {
     adapter: Adapter,
     client: Option<Client>,
     acquires: HashMap<u64, Arc<Mutex<State>>>,
-    answers: Answers,
+    responses: Responses,
 }
 
 enum State {
     Acquiring(Boxed<Result<Ticket, AcquireError>>),
     Held(Ticket),
-    Over,
+    Done,
 }
 
 impl Shim {
@@ -67,32 +67,32 @@ impl Shim {
         match command.get("do")?.as_str()? {
             "open" => {
                 self.client = Some(self.open(command)?);
-                self.answers.say(&json!({"id": number("id")?, "result": "opened"}));
+                self.responses.send(&json!({"id": number("id")?, "result": "opened"}));
             }
             "acquire" => self.acquire(number("id")?, command)?,
             "release" => {
-                let (id, answers) = (number("id")?, self.answers.clone());
+                let (id, responses) = (number("id")?, self.responses.clone());
                 if let Some(ticket) = self.take_ticket(number("of")?) {
                     let releasing = ticket.release();
-                    thread::spawn(move || answers.say(&with_id(id, released(block_on(releasing)))));
+                    thread::spawn(move || responses.send(&with_id(id, released(block_on(releasing)))));
                 }
             }
             "drop" => {
                 drop(self.take_ticket(number("of")?));
-                self.answers.say(&json!({"id": number("id")?, "result": "dropped"}));
+                self.responses.send(&json!({"id": number("id")?, "result": "dropped"}));
             }
             "cancel" => {
                 if let Some(state) = self.acquires.remove(&number("of")?) {
-                    *lock(&state) = State::Over;
+                    *lock(&state) = State::Done;
                 }
-                self.answers.say(&json!({"id": number("id")?, "result": "cancelled"}));
+                self.responses.send(&json!({"id": number("id")?, "result": "cancelled"}));
             }
             "close" => {
-                let (id, answers) = (number("id")?, self.answers.clone());
+                let (id, responses) = (number("id")?, self.responses.clone());
                 let closing = self.client.as_ref()?.close();
                 thread::spawn(move || {
                     block_on(closing);
-                    answers.say(&json!({"id": id, "result": "closed"}));
+                    responses.send(&json!({"id": id, "result": "closed"}));
                 });
             }
             _ => return None,
@@ -134,7 +134,7 @@ impl Shim {
         };
         let state = Arc::new(Mutex::new(State::Acquiring(acquiring)));
         self.acquires.insert(id, Arc::clone(&state));
-        let answers = self.answers.clone();
+        let responses = self.responses.clone();
         thread::spawn(move || {
             let waker = Waker::from(Arc::new(Unpark(thread::current())));
             loop {
@@ -142,9 +142,9 @@ impl Shim {
                 // The acquire was cancelled.
                 let State::Acquiring(acquiring) = &mut *state else { return };
                 if let Poll::Ready(outcome) = acquiring.as_mut().poll(&mut Context::from_waker(&waker)) {
-                    let answer = with_id(id, acquired(&outcome));
-                    *state = outcome.map_or(State::Over, State::Held);
-                    return answers.say(&answer);
+                    let response = with_id(id, acquired(&outcome));
+                    *state = outcome.map_or(State::Done, State::Held);
+                    return responses.send(&response);
                 }
                 drop(state);
                 thread::park();
@@ -155,9 +155,9 @@ impl Shim {
 
     fn take_ticket(&mut self, id: u64) -> Option<Ticket> {
         let state = self.acquires.remove(&id)?;
-        match std::mem::replace(&mut *lock(&state), State::Over) {
+        match std::mem::replace(&mut *lock(&state), State::Done) {
             State::Held(ticket) => Some(ticket),
-            State::Acquiring(_) | State::Over => None,
+            State::Acquiring(_) | State::Done => None,
         }
     }
 }
@@ -168,23 +168,23 @@ fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The shared writer for response lines.
 #[derive(Clone)]
-struct Answers(Arc<Mutex<dyn Write + Send>>);
+struct Responses(Arc<Mutex<dyn Write + Send>>);
 
-impl Answers {
-    fn new(answers: impl Write + Send + 'static) -> Self {
-        Self(Arc::new(Mutex::new(answers)))
+impl Responses {
+    fn new(responses: impl Write + Send + 'static) -> Self {
+        Self(Arc::new(Mutex::new(responses)))
     }
 
-    fn say(&self, answer: &Value) {
-        let mut answers = lock(&self.0);
+    fn send(&self, response: &Value) {
+        let mut responses = lock(&self.0);
         // The suite may have closed the pipe.
-        let _ = answers.write_all(format!("{answer}\n").as_bytes()).and_then(|()| answers.flush());
+        let _ = responses.write_all(format!("{response}\n").as_bytes()).and_then(|()| responses.flush());
     }
 }
 
-fn with_id(id: u64, mut answer: Value) -> Value {
-    answer["id"] = id.into();
-    answer
+fn with_id(id: u64, mut response: Value) -> Value {
+    response["id"] = id.into();
+    response
 }
 
 fn acquired(outcome: &Result<Ticket, AcquireError>) -> Value {
@@ -197,7 +197,7 @@ fn acquired(outcome: &Result<Ticket, AcquireError>) -> Value {
         }
         Err(error) => error,
     };
-    let mut answer = match error {
+    let mut response = match error {
         AcquireError::InvalidKey(invalid) => {
             let (rule, bytes) = match *invalid {
                 InvalidKey::Empty => ("empty", None),
@@ -232,8 +232,8 @@ fn acquired(outcome: &Result<Ticket, AcquireError>) -> Value {
         AcquireError::Indeterminate => json!({"result": "indeterminate"}),
         other => json!({"result": other.to_string()}),
     };
-    answer["certain"] = error.is_certain().into();
-    answer
+    response["certain"] = error.is_certain().into();
+    response
 }
 
 fn released(outcome: Result<Released, ReleaseError>) -> Value {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{PATIENCE, Peer, acquire, release};
+use ticketing_testkit::peer::{Peer, TEST_TIMEOUT, acquire, release};
 use ticketing_testkit::server::Running;
 
 on_each_adapter! {
@@ -65,8 +65,8 @@ fn flooding_connections_do_not_starve_others(adapter: Adapter) {
     let (mut holder, mut waiter, mut quiet) = (server.peer(), server.peer(), server.peer());
     let before = written();
     for round in 1..=2 {
-        holder.take(0, 1, round, "lease");
-        waiter.ask(60, 60, round, "lease");
+        holder.acquire(0, 1, round, "lease");
+        waiter.send_acquire(60, 60, round, "lease");
         for _ in 0..50 {
             quiet.sentinel("meanwhile");
         }
@@ -75,7 +75,7 @@ fn flooding_connections_do_not_starve_others(adapter: Adapter) {
     }
     let start = Instant::now();
     while before.iter().zip(written()).any(|(before, after)| *before == after) {
-        assert!(start.elapsed() < PATIENCE, "{before:?} {:?}", written());
+        assert!(start.elapsed() < TEST_TIMEOUT, "{before:?} {:?}", written());
         thread::sleep(Duration::from_millis(10));
     }
     floods.into_iter().for_each(Flood::end);
@@ -85,7 +85,7 @@ fn flooding_connections_do_not_starve_others(adapter: Adapter) {
 fn non_reading_connections_do_not_delay_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut holder = server.peer();
-    holder.take(0, 250, 1, "hot");
+    holder.acquire(0, 250, 1, "hot");
     let frames = acquire(0, 1, 1, "hot").repeat(10_000);
     let stalled: Vec<Peer> = (0..50).map(|_| server.peer()).collect();
     for client in &stalled {
@@ -120,7 +120,7 @@ fn saturated_connections_do_not_stall(adapter: Adapter) {
                 let mut space = vec![0; 16 * 1024];
                 let mut read = 0;
                 while satisfied.load(Ordering::Relaxed) < CONNECTIONS {
-                    let len = reader.read(&mut space).expect("it stalls");
+                    let len = reader.read(&mut space).expect("input before the timeout");
                     assert_ne!(len, 0);
                     if (ENOUGH - len..ENOUGH).contains(&read) {
                         satisfied.fetch_add(1, Ordering::Relaxed);

@@ -12,7 +12,7 @@ use tracing_subscriber::filter::LevelFilter;
 use ticketing_testkit::adapter::{Adapter, block_on};
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{PATIENCE, Peer, Said, acquire, response};
+use ticketing_testkit::peer::{Peer, Received, TEST_TIMEOUT, acquire, response};
 use ticketing_testkit::port::Port;
 use ticketing_testkit::server::{Running, config};
 
@@ -70,11 +70,11 @@ fn assert_logs_once(adapter: Adapter, address: &str, cause: &str) {
     };
     LOG.0.lock().unwrap().clear();
     let client = Client::builder(adapter).address(address).build().unwrap();
-    let _waiting = client.acquire_with(&["k"], &LockOptions::new(Duration::ZERO).wait(PATIENCE));
+    let _waiting = client.acquire_with(&["k"], &LockOptions::new(Duration::ZERO).wait(TEST_TIMEOUT));
     let wait_until = |is_done: &dyn Fn() -> bool| {
         let start = Instant::now();
         while !is_done() {
-            assert!(start.elapsed() < PATIENCE, "{:?}", warnings());
+            assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", warnings());
             thread::sleep(Duration::from_millis(20));
         }
     };
@@ -98,14 +98,14 @@ fn errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adap
 
     let start = Instant::now();
     let mut responses = Vec::new();
-    let mut strangers = Vec::new();
+    let mut unauthenticated_peers = Vec::new();
     for _ in 0..200 {
         let mut client = Peer::connect(address);
-        strangers.push(format!("peer={} ", client.stream.local_addr().unwrap()));
+        unauthenticated_peers.push(format!("peer={} ", client.stream.local_addr().unwrap()));
         let nonce = client.challenge();
         let wrong = response(&Secret::new(*b"wrong"), &nonce);
         client.send(&wrong);
-        assert_eq!(client.hear_all(), [Said::error("auth_failed"), Said::End]);
+        assert_eq!(client.receive_all(), [Received::error("auth_failed"), Received::End]);
         responses.push(String::from_utf8(wrong).unwrap().trim_end().to_owned());
     }
     let seconds = start.elapsed().as_secs() + 1;
@@ -114,19 +114,22 @@ fn errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adap
     let nonce = client.challenge();
     let good = response(&Secret::new(SECRET.as_bytes()), &nonce);
     client.send(&good);
-    client.take(0, 60, 1, "evil\u{1b}[2J\r\u{2028}\u{202e}");
+    client.acquire(0, 60, 1, "evil\u{1b}[2J\r\u{2028}\u{202e}");
     for _ in 0..1000 {
         client.send(&acquire(0, 60, 2, "a bad key"));
-        assert_eq!(client.hear(), Said::error("bad_key"));
+        assert_eq!(client.receive(), Received::error("bad_key"));
     }
     client.send(b"\x1b");
-    assert_eq!(client.hear_all(), [Said::error("bad_op"), Said::End]);
+    assert_eq!(client.receive_all(), [Received::error("bad_op"), Received::End]);
     drop(server);
 
     let bytes = LOG.0.lock().unwrap().clone();
     let text = String::from_utf8(bytes).unwrap();
     let failures: Vec<&str> = text.lines().filter(|line| line.contains("wrong secret")).collect();
-    assert!(strangers.iter().any(|stranger| failures[0].contains(stranger)), "{text}");
+    assert!(
+        unauthenticated_peers.iter().any(|unauthenticated| failures[0].contains(unauthenticated)),
+        "{text}"
+    );
     assert!(failures.len() as u64 <= 10 * (seconds + 1), "{} lines in {seconds} s", failures.len());
     assert!(!text.contains(SECRET) && !text.contains('\u{1b}') && !text.contains('\u{202e}'), "{text}");
     // Keys appear only in the debug-level lines about individual locks.

@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_testkit::peer::{Peer, Reply, Said};
+use ticketing_testkit::peer::{Peer, Received, Reply};
 use ticketing_testkit::port::Port;
 use ticketing_testkit::process::Process;
 
@@ -201,7 +201,7 @@ impl Cluster {
 
     pub(crate) fn connect(&self, id: usize) -> Peer {
         let mut peer = Peer::authenticated(self.node(id).client.address(), &Secret::default());
-        assert!(matches!(peer.hear(), Said::Reply(Reply::LeaderChanged { .. })));
+        assert!(matches!(peer.receive(), Received::Reply(Reply::LeaderChanged { .. })));
         peer
     }
 

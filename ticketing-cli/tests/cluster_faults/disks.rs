@@ -3,7 +3,7 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
-use ticketing_testkit::peer::{Reply, Said};
+use ticketing_testkit::peer::{Received, Reply};
 
 use crate::cluster::{Cluster, IDS, current, others, wait_until};
 
@@ -15,17 +15,17 @@ fn a_restarted_follower_does_not_acknowledge_unsynced_entries() {
     let [follower, stopped] = others(leader);
     cluster.stop(stopped, Signal::SIGKILL);
     let mut client = cluster.connect(leader);
-    client.take(0, 60, 1, "synced");
+    client.acquire(0, 60, 1, "synced");
 
     cluster.delay_fsync(follower, u32::MAX, ".wal");
     let last_entry = || cluster.status(follower)["node"]["last_entry"].as_u64();
     let before = last_entry();
-    client.ask(0, 60, 2, "unsynced");
+    client.send_acquire(0, 60, 2, "unsynced");
     wait_until("the follower has received the entry", || last_entry() > before);
     cluster.stop(follower, Signal::SIGKILL);
     cluster.start(follower, &current());
-    let reply = client.hear();
-    assert!(!matches!(reply, Said::Reply(Reply::Acquired { .. })), "granted with one durable copy");
+    let reply = client.receive();
+    assert!(!matches!(reply, Received::Reply(Reply::Acquired { .. })), "granted with one durable copy");
 
     cluster.delay_fsync(follower, 0, ".wal");
     wait_until("the follower is ready", || cluster.admin(follower, "status").status.success());
@@ -73,7 +73,7 @@ fn a_follower_whose_synced_tail_was_zeroed_does_not_help_to_grant_a_lock_twice()
     cluster.stop(outdated, Signal::SIGKILL);
     let mut client = cluster.connect(leader);
     for owner in 1..=200 {
-        client.take(0, 250, owner, &format!("{owner:0120}"));
+        client.acquire(0, 250, owner, &format!("{owner:0120}"));
     }
     let token = cluster.acquire("k", 250);
     for id in [leader, damaged] {

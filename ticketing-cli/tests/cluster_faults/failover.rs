@@ -85,7 +85,7 @@ fn contending_jobs_survive_kills_freezes_and_partitions() {
             1 => {
                 cluster.process(leader).stop();
                 outage(&cluster);
-                cluster.process(leader).go_on();
+                cluster.process(leader).resume();
             }
             _ => {
                 cluster.isolate(Some(leader));

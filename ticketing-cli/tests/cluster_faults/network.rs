@@ -46,7 +46,7 @@ fn a_follower_catches_up_at_4_mbit_without_retransmissions() {
     let mut token = 0;
     for batch in owners.chunks(BATCH) {
         for &owner in batch {
-            client.ask(0, 250, owner, &format!("{owner:0KEY_LEN$}"));
+            client.send_acquire(0, 250, owner, &format!("{owner:0KEY_LEN$}"));
         }
         for &owner in batch {
             token = client.granted(owner, &format!("{owner:0KEY_LEN$}"));

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use ticketing_testkit::peer::Said;
+use ticketing_testkit::peer::Received;
 use ticketing_testkit::process::Process;
 
 use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
@@ -49,7 +49,7 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
     assert_eq!(refused.status.code(), Some(78), "{refused:?}");
     switch(&mut cluster, 3, &current());
     wait_until("the feature level rises", || level_has_risen(&cluster));
-    assert_eq!(cluster.connect(3).release(token, "held"), Said::released(token, "held"));
+    assert_eq!(cluster.connect(3).release(token, "held"), Received::released(token, "held"));
     let renewed = Holder::start(&cluster, "renewed");
 
     for finish in jobs {

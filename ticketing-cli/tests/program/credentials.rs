@@ -3,7 +3,7 @@
 use std::thread;
 
 use nix::sys::signal::Signal;
-use ticketing_testkit::peer::{Reply, Said};
+use ticketing_testkit::peer::{Received, Reply};
 
 use crate::frames::{Frames, field};
 use crate::input::{assert_exit, check_config};
@@ -28,10 +28,10 @@ fn connect(fixture: &AdminServer, secret: &str) -> Wire {
     let mut client = Wire::connect(&fixture.server.address(), secret.as_bytes());
     // A cluster node first announces its leader.
     let mut first = client.peer.release(0, "k");
-    if matches!(first, Said::Reply(Reply::LeaderChanged { .. })) {
-        first = client.peer.hear();
+    if matches!(first, Received::Reply(Reply::LeaderChanged { .. })) {
+        first = client.peer.receive();
     }
-    assert_eq!(first, Said::not_held(0, "k"));
+    assert_eq!(first, Received::not_held(0, "k"));
     client
 }
 
@@ -45,8 +45,8 @@ pub(crate) fn reload(fixture: &AdminServer, file: &str, content: &str, outcome: 
 }
 
 fn lock_and_unlock(client: &mut Wire, key: &str) {
-    let token = client.peer.take(0, 250, 1, key);
-    assert_eq!(client.peer.release(token, key), Said::released(token, key));
+    let token = client.peer.acquire(0, 250, 1, key);
+    assert_eq!(client.peer.release(token, key), Received::released(token, key));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn every_tcp_protocol_enforces_the_prefixes() {
         assert_eq!(t2.acquired(key).0, reply);
     }
     for client in [&mut base, &mut t2] {
-        assert_eq!(client.peer.release(token, "b/held"), Said::not_held(token, "b/held"));
+        assert_eq!(client.peer.release(token, "b/held"), Received::not_held(token, "b/held"));
     }
 
     let mut v3 = Frames::v3(v3, OLD);
@@ -126,7 +126,7 @@ fn rotate(fixture: &AdminServer) {
     let replace = |content: &str, outcome| reload(fixture, "credentials", content, outcome);
     assert!(is_rejected(NEW) && is_rejected(""));
     let mut old = connect(fixture, OLD);
-    let token = old.peer.take(0, 250, 1, "a/job");
+    let token = old.peer.acquire(0, 250, 1, "a/job");
     under_load(fixture, OLD, || {
         replace("", "the file is empty");
         replace(&format!("team-a {NEW} a/\n{OLD}\n"), "line 2: expected");
@@ -141,7 +141,7 @@ fn rotate(fixture: &AdminServer) {
     under_load(fixture, NEW, || replace(&format!("team-a {NEW} a/ b/\n"), "credentials reloaded"));
     assert_eq!(old.final_error().as_deref(), Some("not_active"));
     assert!(is_rejected(OLD) && is_rejected(""));
-    assert_eq!(new.peer.release(token, "a/job"), Said::released(token, "a/job"));
+    assert_eq!(new.peer.release(token, "a/job"), Received::released(token, "a/job"));
     lock_and_unlock(&mut new, "b/job");
     assert!(!fixture.evidence.read("log").contains("hunter2"));
 }
@@ -180,7 +180,7 @@ fn the_read_only_token_reads_but_changes_nothing() {
     let tokens = ["--admin-token-file", &full, "--admin-read-token-file", &read];
     let fixture = AdminServer::with(files, &[&node[..], &tokens].concat());
     eventually("ready", || fixture.get("/readyz").0 == 200);
-    connect(&fixture, "").peer.take(0, 250, 1, "k");
+    connect(&fixture, "").peer.acquire(0, 250, 1, "k");
     let status = |request: &str, token: &str| {
         fixture.ask(&format!("{request} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}"), "").0
     };

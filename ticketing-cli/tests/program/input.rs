@@ -58,7 +58,7 @@ fn a_secret_keeps_its_invisible_bytes_and_the_server_names_them() {
         let arguments = ["--secret-file", &files.write("secret", &secret)];
         assert_exit(&check_config(&arguments), 0, hint);
         let fixture = AdminServer::start(&arguments);
-        Wire::connect(&fixture.server.address(), secret.as_bytes()).peer.take(0, 9, 1, "k");
+        Wire::connect(&fixture.server.address(), secret.as_bytes()).peer.acquire(0, 9, 1, "k");
     }
 }
 
@@ -111,7 +111,7 @@ fn show_and_break_accept_the_keys_that_list_prints() {
     let unchanged = ["हिन्दी", ".", "..", "-x", r"a\b", "a/break", "%2e+?#"].map(|key| (key, key));
     let escaped = [("a\u{202e}\t", r"a\u{202e}\u{9}"), (r"a\u{9}", r"a\u{5c}u{9}")];
     for (key, printed) in unchanged.into_iter().chain(escaped) {
-        let token = holder.take(0, 99, 1, key).to_string();
+        let token = holder.acquire(0, 99, 1, key).to_string();
         let listed = stdout(&fixture.run(&["locks", "list", &format!("--prefix={printed}")]));
         assert_eq!(listed.split_whitespace().last(), Some(printed));
         for (command, key) in
@@ -130,7 +130,7 @@ fn a_held_key_that_looks_escaped_is_found_as_typed() {
     let fixture = AdminServer::start(&[]);
     let mut holder = Wire::connect(&fixture.server.address(), b"").peer;
     let typed = r"a\u{9}";
-    let [literal, decoded] = [typed, "a\t"].map(|key| holder.take(0, 99, 1, key).to_string());
+    let [literal, decoded] = [typed, "a\t"].map(|key| holder.acquire(0, 99, 1, key).to_string());
     let assert_finds = |arguments: &[&str], token: &str| {
         let output = fixture.run(&[&["locks"], arguments].concat());
         assert!(stdout(&output).contains(token), "{arguments:?}: {output:?}");
@@ -138,12 +138,12 @@ fn a_held_key_that_looks_escaped_is_found_as_typed() {
     assert_finds(&["show", typed], &literal);
     assert_finds(&["list", "--prefix", typed], &literal);
     assert_finds(&["break", "-y", "--token", &decoded, typed], &decoded);
-    holder.take(0, 99, 1, "a\t");
+    holder.acquire(0, 99, 1, "a\t");
     assert_finds(&["break", "-y", typed], &literal);
     assert_eq!(fixture.run(&["locks", "break", "-y", "--literal", typed]).status.code(), Some(75));
 
     // The printed form can exceed the length limit of a key.
-    let (token, printed) = (holder.take(0, 99, 1, &"\t".repeat(128)).to_string(), r"\u{9}".repeat(128));
+    let (token, printed) = (holder.acquire(0, 99, 1, &"\t".repeat(128)).to_string(), r"\u{9}".repeat(128));
     assert_finds(&["show", &printed], &token);
     assert_finds(&["list", "--prefix", &printed], &token);
 }

@@ -15,13 +15,13 @@ use crate::support::{Wire, eventually};
 
 const SECRET: &[u8] = b"a secret of all clients";
 /// Long enough that only the test can cause a leader change.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the configuration of a node with in-memory storage.
 fn config(cluster: &Cluster, id: u64) -> NodeConfig {
     let file = ClusterConfig::read(Path::new(&cluster.evidence.text("cluster.toml"))).expect("it is good");
     let mut config = NodeConfig::new(file, id, Storage::Memory, Token::new(1));
-    (config.cluster.election_timeout, config.proposal_timeout) = (PATIENCE, PATIENCE);
+    (config.cluster.election_timeout, config.proposal_timeout) = (TEST_TIMEOUT, TEST_TIMEOUT);
     config.founding_delay = Duration::ZERO;
     config
 }
@@ -60,7 +60,7 @@ fn a_grant_to_a_disconnected_client_is_released_before_the_transfer() {
     let driving = here.spawn(async move { drive(&driven, &lead, async { drop(leaves.await) }).await });
     eventually("the server leads", || clients.readiness().is_ok());
 
-    let ((paused, is_paused), (go_on, goes_on)) = (mpsc::channel(), mpsc::channel::<()>());
+    let ((paused, is_paused), (resume, goes_on)) = (mpsc::channel(), mpsc::channel::<()>());
     there.spawn(async move {
         paused.send(()).expect("the test waits");
         goes_on.recv().expect("the test resumes the node");
@@ -73,7 +73,7 @@ fn a_grant_to_a_disconnected_client_is_released_before_the_transfer() {
     eventually("the client has gone", || clients.connections() == 0);
     leave.send(()).expect("it is driven");
     eventually("the leader leaves", || clients.readiness().is_err());
-    go_on.send(()).expect("the node waits");
+    resume.send(()).expect("the node waits");
 
     assert_eq!(here.block_on(driving).expect("no panic"), Ok(()));
     there.block_on(leads(&next));

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use ticketing_testkit::certificates::Authority;
 
-use crate::support::{Evidence, PATIENCE, Running, Server, Wire, eventually, stderr, stdout, ticketing};
+use crate::support::{Evidence, Running, Server, TEST_TIMEOUT, Wire, eventually, stderr, stdout, ticketing};
 
 /// A server with the admin API enabled. It logs to the file `log`.
 pub(crate) struct AdminServer {
@@ -42,7 +42,7 @@ impl AdminServer {
     /// Sends an HTTP request and returns the response's status and body.
     pub(crate) fn ask(&self, head: &str, body: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.admin).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
         let len = body.len();
         write!(stream, "{head}\r\nContent-Length: {len}\r\n\r\n{body}").expect("sent");
         let mut answer = String::new();
@@ -189,7 +189,7 @@ fn oversized_requests_are_rejected() {
     // The server does not read an oversized request to its end, so a reset may follow the response.
     let status = |request: &str| {
         let mut stream = TcpStream::connect(&fixture.admin).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
         stream.write_all(request.as_bytes()).expect("sent");
         let mut line = [0; "HTTP/1.1 200".len()];
         stream.read_exact(&mut line).expect("an answer");

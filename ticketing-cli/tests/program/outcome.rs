@@ -33,7 +33,7 @@ fn lose(options: &[&str], script: &str) -> (Option<i32>, String) {
     let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
     assert_eq!(server.read_release_of_k(), 7);
-    server.peer.say(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
+    server.peer.send_reply(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
     (run.code(), run.stderr())
 }
 
@@ -63,7 +63,7 @@ fn not_held_after_a_resent_release_is_not_reported_as_lost() {
     drop(server);
     let mut next = Wire::greet(&listener);
     assert_eq!(next.read_release_of_k(), 7);
-    next.peer.say(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
+    next.peer.send_reply(&Reply::NotHeld { token: 7, key: b"k".to_vec() });
     assert_eq!((run.code(), run.stderr()), (Some(0), String::new()));
     assert!(evidence.read("report").contains("\"lost\":null"));
 }
@@ -112,7 +112,7 @@ fn a_command_stopped_at_lease_expiry_is_followed_by_a_release() {
     server.grant_k(7, owner);
     assert_eq!(server.read_release_of_k(), 7);
     assert!(!Path::new("/proc").join(evidence.line("pid")).exists(), "released under a live command");
-    server.peer.say(&Reply::Released { token: 7, key: b"k".to_vec() });
+    server.peer.send_reply(&Reply::Released { token: 7, key: b"k".to_vec() });
     assert_eq!(run.code(), Some(79));
 }
 

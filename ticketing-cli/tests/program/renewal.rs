@@ -181,7 +181,7 @@ fn a_job_that_ends_during_an_election_releases_its_lock() {
 
 /// Accepts a connection as an extended server. Returns it with the op and body of its first request.
 pub(crate) fn first_request(listener: &TcpListener) -> (Peer, u8, Vec<u8>) {
-    let mut peer = Peer::over(listener.accept().expect("a client").0);
+    let mut peer = Peer::from_stream(listener.accept().expect("a client").0);
     peer.send(format!("sha256 Tkt-Ext_AB{}\n", "A".repeat(33)).as_bytes());
     // The 47-byte response line precedes the frame header.
     let mut head = [0; 47 + 3];

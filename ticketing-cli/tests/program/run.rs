@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
 use crate::support::{
-    Evidence, PATIENCE, Reply, Running, Server, Wire, eventually, pid, reset_signals, stderr, stdout, stop,
-    ticketing,
+    Evidence, Reply, Running, Server, TEST_TIMEOUT, Wire, eventually, pid, reset_signals, stderr, stdout,
+    stop, ticketing,
 };
 
 #[test]
@@ -183,7 +183,7 @@ fn without_a_server_it_is_69_at_the_deadline() {
         .expect("it starts");
     assert_eq!(output.status.code(), Some(69));
     assert!(stderr(&output).contains("no server"), "{}", stderr(&output));
-    assert!((Duration::from_secs(1)..PATIENCE).contains(&start.elapsed()), "{:?}", start.elapsed());
+    assert!((Duration::from_secs(1)..TEST_TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
 
 #[test]
@@ -459,7 +459,7 @@ fn a_timeout_that_arrived_while_run_was_stopped_is_definite() {
     let mut run = Running::spawn(command);
     let (mut wire, owner) = Wire::accept_acquire_of_k(&listener);
     run.stop();
-    wire.peer.say(&Reply::TimedOut { owner, key: b"k".to_vec() });
+    wire.peer.send_reply(&Reply::TimedOut { owner, key: b"k".to_vec() });
     // Longer than the wait plus the response grace period.
     std::thread::sleep(Duration::from_secs(13));
     run.signal(Signal::SIGCONT);

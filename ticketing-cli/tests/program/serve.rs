@@ -16,7 +16,7 @@ use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
 use crate::support::{
-    Evidence, PATIENCE, Server, Wire, eventually, pid, quiet_serve, stderr, stdout, stop, ticketing,
+    Evidence, Server, TEST_TIMEOUT, Wire, eventually, pid, quiet_serve, stderr, stdout, stop, ticketing,
 };
 
 /// Returns the files of a one-node cluster that has not been started.
@@ -99,7 +99,7 @@ fn sigterm_and_sigint_shut_down_gracefully() {
         let status = server.child.wait().expect("it ends");
         assert_eq!(status.code(), Some(0), "{signal}");
         // Shutdown does not wait for the waits and leases to expire.
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TEST_TIMEOUT);
     }
 }
 
@@ -132,7 +132,7 @@ fn a_suspended_server_does_not_time_out_peers_that_kept_reading() {
     let mut space = vec![0; 1 << 16];
     stream.set_read_timeout(Some(Duration::from_secs(11))).expect("TCP");
     while stream.read(&mut space).is_ok() {}
-    stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
     server.signal(Signal::SIGCONT);
     for _ in 0..10 {
         assert_ne!(stream.read(&mut space).expect("the server keeps sending"), 0);

@@ -6,7 +6,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use nix::sys::signal::Signal;
 
-use crate::support::{Evidence, PATIENCE, Server, Wire, eventually, quiet_serve, ticketing};
+use crate::support::{Evidence, Server, TEST_TIMEOUT, Wire, eventually, quiet_serve, ticketing};
 
 /// A fake service manager's notification socket.
 struct Manager(UnixDatagram);
@@ -29,7 +29,7 @@ impl Manager {
 fn the_service_manager_is_notified_of_start_status_reload_and_stop() {
     let evidence = Evidence::new();
     let socket = UnixDatagram::bind(evidence.path("notify")).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
     let manager = Manager(socket);
     let mut command = quiet_serve();
     command.args(["--listen", "127.0.0.1:0"]);
@@ -56,7 +56,7 @@ fn an_abstract_notify_socket_receives_notifications() {
     let name = format!("ticketing-test-{:x}", fastrand::u64(..));
     let address = SocketAddr::from_abstract_name(&name).expect("a short name");
     let socket = UnixDatagram::bind_addr(&address).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
     let mut command = quiet_serve();
     command.args(["--listen", "127.0.0.1:0"]).env("NOTIFY_SOCKET", format!("@{name}"));
     let _server = Server::spawn(command);

@@ -13,8 +13,8 @@ use nix::sys::signal::{SigHandler, Signal, kill, signal};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
-pub(crate) use ticketing_testkit::peer::{PATIENCE, Reply};
-use ticketing_testkit::peer::{Peer, Request, Said, release, response};
+use ticketing_testkit::peer::{Peer, Received, Request, release, response};
+pub(crate) use ticketing_testkit::peer::{Reply, TEST_TIMEOUT};
 
 /// Returns a `ticketing` command that inherits no `TICKETING_*` variables.
 pub(crate) fn ticketing(subcommand: &str) -> Command {
@@ -207,7 +207,7 @@ pub(crate) fn pid(child: &Child) -> Pid {
 pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "timed out waiting for: {what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting for: {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -313,7 +313,7 @@ impl Wire {
 
     /// Connects without sending anything.
     pub(crate) fn silent(address: &str) -> Self {
-        Self { peer: Peer::over(TcpStream::connect(address).expect("the server listens")) }
+        Self { peer: Peer::from_stream(TcpStream::connect(address).expect("the server listens")) }
     }
 
     /// Accepts a client and reads its acquire of `k`. Returns the connection and the acquire's owner.
@@ -332,7 +332,7 @@ impl Wire {
             // Connections left by a dead process close immediately.
             if let Some(request) = wire.peer.request() {
                 let token = release_token(request);
-                wire.peer.say(&Reply::Released { token, key: b"k".to_vec() });
+                wire.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
                 return token;
             }
         }
@@ -346,8 +346,8 @@ impl Wire {
             accepted = listener.accept().ok();
             accepted.is_some()
         });
-        let mut peer = Peer::over(accepted.expect("checked above").0);
-        peer.challenge_client();
+        let mut peer = Peer::from_stream(accepted.expect("checked above").0);
+        peer.send_challenge();
         // Skip the response, which is missing if the client has closed the connection.
         peer.line();
         Self { peer }
@@ -355,7 +355,7 @@ impl Wire {
 
     /// Sends a grant of `k`.
     pub(crate) fn grant_k(&mut self, token: u64, owner: u64) {
-        self.peer.say(&Reply::Acquired { token, owner, key: b"k".to_vec() });
+        self.peer.send_reply(&Reply::Acquired { token, owner, key: b"k".to_vec() });
     }
 
     /// Reads a release of `k` without replying, and returns its token.
@@ -366,12 +366,12 @@ impl Wire {
     /// Reads and confirms a release of `k`, and returns its token.
     pub(crate) fn confirm_release_of_k(&mut self) -> u64 {
         let token = self.read_release_of_k();
-        self.peer.say(&Reply::Released { token, key: b"k".to_vec() });
+        self.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
         token
     }
 
     pub(crate) fn acquire(&mut self, wait: u8, lease: u8, owner: u64, key: &str) {
-        self.peer.ask(wait, lease, owner, key);
+        self.peer.send_acquire(wait, lease, owner, key);
     }
 
     pub(crate) fn release(&mut self, token: u64, key: &str) {
@@ -380,10 +380,10 @@ impl Wire {
 
     /// Reads the reply to an acquire. Returns its opcode, and the token if it is a grant.
     pub(crate) fn acquired(&mut self, expected: &str) -> (u8, Option<u64>) {
-        let (op, token, key) = match self.peer.hear() {
-            Said::Reply(Reply::Acquired { token, key, .. }) => (b'A', Some(token), key),
-            Said::Reply(Reply::TimedOut { key, .. }) => (b'T', None, key),
-            Said::Reply(Reply::Busy { key, .. }) => (b'B', None, key),
+        let (op, token, key) = match self.peer.receive() {
+            Received::Reply(Reply::Acquired { token, key, .. }) => (b'A', Some(token), key),
+            Received::Reply(Reply::TimedOut { key, .. }) => (b'T', None, key),
+            Received::Reply(Reply::Busy { key, .. }) => (b'B', None, key),
             other => panic!("expected a reply to the acquire of {expected}, got {other:?}"),
         };
         assert_eq!(key, expected.as_bytes());
@@ -392,9 +392,9 @@ impl Wire {
 
     /// Reads the reply to a release and returns its opcode.
     pub(crate) fn released(&mut self, expected: &str) -> u8 {
-        let (op, key) = match self.peer.hear() {
-            Said::Reply(Reply::Released { key, .. }) => (b'R', key),
-            Said::Reply(Reply::NotHeld { key, .. }) => (b'N', key),
+        let (op, key) = match self.peer.receive() {
+            Received::Reply(Reply::Released { key, .. }) => (b'R', key),
+            Received::Reply(Reply::NotHeld { key, .. }) => (b'N', key),
             other => panic!("expected a reply to the release of {expected}, got {other:?}"),
         };
         assert_eq!(key, expected.as_bytes());
@@ -403,12 +403,12 @@ impl Wire {
 
     /// Reads the error that precedes EOF. Returns `None` if the server closes without one.
     pub(crate) fn final_error(&mut self) -> Option<String> {
-        let text = match self.peer.hear() {
-            Said::Reply(Reply::Error { reason }) => String::from_utf8(reason).expect("UTF-8"),
-            Said::End => return None,
+        let text = match self.peer.receive() {
+            Received::Reply(Reply::Error { reason }) => String::from_utf8(reason).expect("UTF-8"),
+            Received::End => return None,
             other => panic!("expected an error or EOF, got {other:?}"),
         };
-        assert_eq!(self.peer.hear(), Said::End, "after {text}");
+        assert_eq!(self.peer.receive(), Received::End, "after {text}");
         Some(text)
     }
 

@@ -14,7 +14,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use crate::frames::Frames;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop,
+    Evidence, Server, TEST_TIMEOUT, Wire, eventually, pid, process_state, reset_signals, send, stop,
 };
 
 /// A session leader on its own pseudo-terminal.
@@ -79,7 +79,7 @@ impl Session {
     fn wait_for(&self, text: &str) {
         let start = std::time::Instant::now();
         while !self.screen().contains(text) {
-            assert!(start.elapsed() < PATIENCE, "no {text:?} in {:?}", self.screen());
+            assert!(start.elapsed() < TEST_TIMEOUT, "no {text:?} in {:?}", self.screen());
             thread::sleep(std::time::Duration::from_millis(2));
         }
     }

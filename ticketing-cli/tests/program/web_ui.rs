@@ -6,12 +6,12 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use crate::operate::AdminServer;
-use crate::support::{Evidence, PATIENCE, Wire};
+use crate::support::{Evidence, TEST_TIMEOUT, Wire};
 
 /// Sends a GET request with extra header `fields`. Returns the response head and a reader for the body.
 fn ask(fixture: &AdminServer, path: &str, fields: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(&fixture.admin).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
     // HTTP/1.0 avoids chunked encoding.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n{fields}\r\n", fixture.admin).expect("sent");
     let (mut head, mut answer) = (String::new(), BufReader::new(stream));

@@ -111,7 +111,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
     };
     world.run();
     oracle::with(|oracle| {
-        if let Err(violation) = crate::history::judge(&oracle.history) {
+        if let Err(violation) = crate::history::check(&oracle.history) {
             oracle.violation.get_or_insert_with(|| violation.to_string());
         }
         Report {

@@ -9,8 +9,8 @@ mod baseline;
 #[path = "../../tests/support/counting.rs"]
 #[expect(dead_code, reason = "it is the tests', which ask for more")]
 mod counting;
-#[path = "../../benches/support/fed.rs"]
-mod fed;
+#[path = "../../benches/support/in_memory.rs"]
+mod in_memory;
 mod meter;
 mod paths;
 

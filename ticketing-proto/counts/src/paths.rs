@@ -13,7 +13,7 @@ use ticketing_proto::lock::{
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{self, Decoder, FromClient, Reply, Request};
 
-use crate::fed::{self, Fed};
+use crate::in_memory::{self, InMemoryServer};
 use crate::meter::Meter;
 
 const NOW: Instant = Instant::ORIGIN;
@@ -37,15 +37,15 @@ pub(crate) fn walk(meter: &mut Meter) {
 
 /// Acquires and releases, in batches of so many.
 fn connection(name: &'static str, depth: usize, meter: &mut Meter) {
-    let mut fed = Fed::new();
-    fed.serve(&fed::acquires(1 << 20, HELD));
+    let mut server = InMemoryServer::new();
+    server.serve(&in_memory::acquires(1 << 20, HELD));
     for is_counted in [false, true] {
         for first in (0..ROUNDS).step_by(depth) {
-            let acquires = fed::acquires(first, depth);
-            meter.count_if(is_counted, || fed.serve(&acquires));
-            let releases = fed.releases();
-            meter.count_if(is_counted, || fed.serve(&releases));
-            fed.assert_released(depth);
+            let acquires = in_memory::acquires(first, depth);
+            meter.count_if(is_counted, || server.serve(&acquires));
+            let releases = server.releases();
+            meter.count_if(is_counted, || server.serve(&releases));
+            server.assert_released(depth);
         }
     }
     meter.end(name, 2 * ROUNDS);
@@ -53,7 +53,7 @@ fn connection(name: &'static str, depth: usize, meter: &mut Meter) {
 
 /// Decodes requests, and encodes an answer to each.
 fn codec(meter: &mut Meter) {
-    let input = fed::acquires(0, ROUNDS);
+    let input = in_memory::acquires(0, ROUNDS);
     let mut out = Vec::with_capacity(2 * input.len());
     let token = Token::new(7).expect("not 0");
     meter.count_if(true, || {
@@ -64,7 +64,7 @@ fn codec(meter: &mut Meter) {
             }
         }
     });
-    assert_eq!(out.len(), ROUNDS * fed::LEN_OF_A, "each is answered");
+    assert_eq!(out.len(), ROUNDS * in_memory::GRANT_LEN, "each is answered");
     meter.end("a request decoded and its answer encoded", ROUNDS);
 }
 

@@ -1,6 +1,6 @@
 //! Black-box tests of the server, using raw bytes and virtual time.
 
-mod acts;
+mod actions;
 mod back_pressure;
 mod compat;
 mod credentials;

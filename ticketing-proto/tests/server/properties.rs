@@ -10,7 +10,7 @@ use ticketing_proto::server::{Server, ServerEvent};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{Decoder, FromServer, Reply};
 
-use crate::acts::{self, Act};
+use crate::actions::{self, Action};
 use crate::rig::*;
 
 /// Generates a valid frame, a nearly valid one, or noise.
@@ -69,30 +69,30 @@ proptest! {
     }
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     let at = || 0..1000_usize;
     prop_oneof![
-        2 => Just(Act::Connect),
-        4 => Just(Act::Login),
-        20 => (at(), stream()).prop_map(|(at, data)| Act::Data(at, data)),
-        4 => (at(), vec(any::<u8>(), 0..300)).prop_map(|(at, data)| Act::Data(at, data)),
-        2 => at().prop_map(Act::Eof),
-        2 => at().prop_map(Act::Disconnect),
-        8 => at().prop_map(Act::Poll),
-        8 => (at(), 0..200_usize).prop_map(|(at, len)| Act::Report(at, len)),
-        8 => Just(Act::Timeout),
-        8 => (0..4_000_u64).prop_map(|span| Act::Time(millis(span))),
-        1 => (0..20_000_u64).prop_map(|span| Act::TimeGoesBack(millis(span))),
-        8 => (0..10_usize).prop_map(Act::Events),
-        1 => prop_oneof![19 => Just(Act::Timeout), 1 => Just(Act::ShutDown)],
+        2 => Just(Action::Connect),
+        4 => Just(Action::Login),
+        20 => (at(), stream()).prop_map(|(at, data)| Action::Data(at, data)),
+        4 => (at(), vec(any::<u8>(), 0..300)).prop_map(|(at, data)| Action::Data(at, data)),
+        2 => at().prop_map(Action::Eof),
+        2 => at().prop_map(Action::Disconnect),
+        8 => at().prop_map(Action::Poll),
+        8 => (at(), 0..200_usize).prop_map(|(at, len)| Action::Report(at, len)),
+        8 => Just(Action::Timeout),
+        8 => (0..4_000_u64).prop_map(|span| Action::Time(millis(span))),
+        1 => (0..20_000_u64).prop_map(|span| Action::TimeGoesBack(millis(span))),
+        8 => (0..10_usize).prop_map(Action::Events),
+        1 => prop_oneof![19 => Just(Action::Timeout), 1 => Just(Action::ShutDown)],
     ]
 }
 
 proptest! {
     #[test]
-    fn arbitrary_actions_neither_panic_nor_leak(acts in vec(act(), 0..150)) {
+    fn arbitrary_actions_neither_panic_nor_leak(actions in vec(action(), 0..150)) {
         let limits = Limits { acquires_per_connection: 20, keys: 4, waiters: 30, ..Limits::default() };
-        acts::run(limits, acts);
+        actions::run(limits, actions);
     }
 }
 

@@ -78,7 +78,8 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
     config.limits = limits(options.workers());
     config.tls = server_tls;
-    let server = Running::on(options.server.usual(), &[SocketAddr::from(([127, 0, 0, 1], 0))], config)?;
+    let server =
+        Running::on(options.server.default_flavour(), &[SocketAddr::from(([127, 0, 0, 1], 0))], config)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let is_good = runtime.block_on(run(&options, server.address(), client_tls.as_ref()))?;
     server.handle.shut_down();

@@ -11,7 +11,7 @@ pub use server::{Kind, Server, Terms, spawn};
 /// The secret that clients authenticate with.
 pub const SECRET: &str = "the secret of these tests";
 /// The timeout for expected events, generous enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Generates one test per server kind for each listed function, which takes the kind as its argument.
 #[macro_export]

@@ -17,7 +17,7 @@ pub struct Proxy {
 impl Proxy {
     pub async fn start(server: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("a bound socket");
         let passing = Arc::<Mutex<Vec<AbortHandle>>>::default();
         let all = Arc::clone(&passing);
         let accepting = tokio::spawn(async move {
@@ -27,7 +27,7 @@ impl Proxy {
                     let mut server = TcpStream::connect(server).await?;
                     tokio::io::copy_bidirectional(&mut client, &mut server).await
                 });
-                all.lock().expect("nobody panics").push(pass.abort_handle());
+                all.lock().expect("not poisoned").push(pass.abort_handle());
             }
         });
         Self { address, passing, accepting }
@@ -35,7 +35,7 @@ impl Proxy {
 
     /// Closes all current connections. New ones are still accepted.
     pub fn cut(&self) {
-        self.passing.lock().expect("nobody panics").drain(..).for_each(|pass| pass.abort());
+        self.passing.lock().expect("not poisoned").drain(..).for_each(|pass| pass.abort());
     }
 }
 

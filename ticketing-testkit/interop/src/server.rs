@@ -15,8 +15,8 @@ use ticketing_proto::tls::rustls::time_provider::DefaultTimeProvider;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Identity;
-use ticketing_testkit::openssl::Ended;
-use ticketing_testkit::port::without_copies;
+use ticketing_testkit::port::retry_until_free;
+use ticketing_testkit::process::Process;
 use ticketing_testkit::programs::Program;
 use ticketing_testkit::server::Running;
 
@@ -62,7 +62,7 @@ pub struct Server {
 }
 
 enum Runs {
-    Program(Ended),
+    Program(Process),
     Library(Running),
 }
 
@@ -95,7 +95,8 @@ impl Server {
             Kind::Library(adapter) => {
                 let start = || {
                     let secret = Secret::new(SECRET.as_bytes());
-                    let mut config = ServerConfig::new(secret, fresh_tokens().expect("time and chance"));
+                    let mut config =
+                        ServerConfig::new(secret, fresh_tokens().expect("a clock and OS randomness"));
                     config.listen = vec![(Wire::V3, v3), (Wire::T2, t2)];
                     config.wires.v3_early_timeout = Duration::from_millis(EARLY);
                     config.limits.waiters_per_key =
@@ -104,12 +105,12 @@ impl Server {
                         terms.identity.map(|identity| identity.server(Arc::new(DefaultTimeProvider)));
                     match Running::on(adapter.flavours()[0], &[ANY_PORT], config) {
                         Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
-                        running => Some(running.expect("it starts")),
+                        running => Some(running.expect("the server starts")),
                     }
                 };
                 // The tokio server creates its own runtime, which cannot be nested in the test's.
-                let running = thread::scope(|scope| scope.spawn(|| without_copies(start)).join());
-                let running = running.expect("it starts");
+                let running = thread::scope(|scope| scope.spawn(|| retry_until_free(start)).join());
+                let running = running.expect("the server starts");
                 let [v3, t2] = [Wire::V3, Wire::T2].map(|wire| running.address_of(wire));
                 Self { v3, t2, running: Runs::Library(running), _files: files }
             }
@@ -121,21 +122,21 @@ impl Server {
         match self.running {
             Runs::Program(mut process) => {
                 let kill = Command::new("kill").arg(process.0.id().to_string()).status();
-                assert!(kill.is_ok_and(|status| status.success()), "it can be told");
-                let status = process.0.wait().expect("it ends");
+                assert!(kill.is_ok_and(|status| status.success()), "failed to signal the server");
+                let status = process.0.wait().expect("the process exits");
                 assert!(status.success(), "{status}");
             }
             Runs::Library(running) => {
                 running.handle.shut_down();
-                running.join().expect("it ends well");
+                running.join().expect("the server stops cleanly");
             }
         }
     }
 }
 
 /// Starts a server binary, and returns it with its V3 and T2 addresses.
-pub fn spawn(command: Command) -> (Ended, [SocketAddr; 2]) {
-    let mut process = Ended::spawn(command);
+pub fn spawn(command: Command) -> (Process, [SocketAddr; 2]) {
+    let mut process = Process::start_piped(command);
     let mut line = String::new();
     let stdout = process.0.stdout.take().expect("a pipe");
     BufReader::new(stdout).read_line(&mut line).expect("a line of UTF-8");

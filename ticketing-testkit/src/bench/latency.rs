@@ -35,34 +35,34 @@ pub fn compare(serve: Serve) -> io::Result<()> {
     let address = listening.recv().expect("the server listens");
 
     let mut holder = Peer::authenticated(address, &Secret::default());
-    holder.take(0, 250, 2, "hot");
+    holder.acquire(0, 250, 2, "hot");
     let mut quiet = connect(address)?;
     println!("                    |  median us |     p99 us | median ratio");
-    let alone = requests(&mut quiet)?;
-    print("alone", &alone, &alone);
+    let idle = requests(&mut quiet)?;
+    print("idle", &idle, &idle);
     let flooding = [vec![b'\n'; 1 << 16], TRY.repeat(4000)];
     let flooding = flooding.map(|bytes| connect(address).map(|stream| flood(stream, bytes)));
-    print("2 loud connections", &requests(&mut quiet)?, &alone);
+    print("2 flooding clients", &requests(&mut quiet)?, &idle);
     for stream in flooding {
         stream?.shutdown(Shutdown::Both)?;
     }
     let stalled = (0..STALLED).map(|_| stall(connect(address)?)).collect::<io::Result<Vec<_>>>()?;
-    print("50 deaf connections", &requests(&mut quiet)?, &alone);
+    print("50 stalled clients", &requests(&mut quiet)?, &idle);
     drop(stalled);
 
     let one_by_one = (0..100).map(|_| burst(address, 1)).collect::<io::Result<Vec<_>>>()?.concat();
-    print("a connect alone", &one_by_one, &one_by_one);
+    print("1 connect", &one_by_one, &one_by_one);
     print("3000 connects", &burst(address, BURST)?, &one_by_one);
     Ok(())
 }
 
-fn print(what: &str, times: &[Duration], alone: &[Duration]) {
-    let [times, alone] = [times, alone].map(|times| {
+fn print(what: &str, times: &[Duration], idle: &[Duration]) {
+    let [times, idle] = [times, idle].map(|times| {
         let mut times: Vec<f64> = times.iter().map(|time| time.as_secs_f64() * 1e6).collect();
         times.sort_by(f64::total_cmp);
         times
     });
-    let (median, usual) = (times[times.len() / 2], alone[alone.len() / 2]);
+    let (median, usual) = (times[times.len() / 2], idle[idle.len() / 2]);
     println!("{what:19} | {median:10.0} | {:10.0} | {:.1}", times[times.len() * 99 / 100], median / usual);
 }
 

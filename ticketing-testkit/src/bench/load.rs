@@ -37,7 +37,7 @@ impl Link for TcpStream {
 }
 
 /// Returns the shapes selected on the command line (such as `64x1`), or all of them by default.
-pub fn wanted_shapes(of: &[(usize, usize)]) -> Vec<(usize, usize)> {
+pub fn selected_shapes(of: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| is_shape(argument)).collect();
     let is_wanted = |(connections, depth): &(usize, usize)| {
         wanted.is_empty() || wanted.contains(&format!("{connections}x{depth}"))

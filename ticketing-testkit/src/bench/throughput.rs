@@ -29,7 +29,7 @@ pub fn compare(ours: Serve, ceiling: Serve) {
     let (rounds, span) = load::rounds();
     let (ours, ceiling) = (start("ours", ours), start("ceiling", ceiling));
     println!("  C x W |   ceiling |      ours | op/s ratio | CPU ratio | us/request of ours");
-    for (connections, depth) in load::wanted_shapes(&SHAPES) {
+    for (connections, depth) in load::selected_shapes(&SHAPES) {
         let mut measured = [Vec::new(), Vec::new()];
         for _ in 0..rounds {
             for (server, measured) in [&ceiling, &ours].into_iter().zip(&mut measured) {

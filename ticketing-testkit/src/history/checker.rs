@@ -9,7 +9,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// The summary of a valid history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Judged {
+pub struct Summary {
     pub operations: usize,
     pub grants: usize,
 }
@@ -26,11 +26,11 @@ pub struct Violation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// Two grants have the same token.
-    TokenTwice,
+    DuplicateToken,
     /// A grant has a smaller token than one that completed before it was requested.
-    TokenNotRisen,
+    TokenNotIncreasing,
     /// A key was granted while an earlier hold was neither released nor expired.
-    HeldTwice,
+    OverlappingHolds,
     /// A hold ended before its lease expired, without a release.
     EndedEarly,
     /// Two non-overlapping releases both ended the same hold.
@@ -38,19 +38,19 @@ pub enum Fault {
     /// A release ended a hold that had not been granted.
     NeverGranted,
     /// An acquire timed out although the key cannot have been held during it.
-    TimedOutAlone,
+    TimedOutOnFreeKey,
 }
 
 /// A grant and its earliest possible linearization point.
 #[derive(Clone, Copy)]
-struct Placed<'a> {
+struct LinearizedGrant<'a> {
     grant: &'a Operation,
     at: u64,
 }
 
 /// A hold's grant, and bounds on when it ended. `latest_end` is `u64::MAX` if unknown.
 struct Hold<'a> {
-    grant: Placed<'a>,
+    grant: LinearizedGrant<'a>,
     earliest_end: u64,
     latest_end: u64,
 }
@@ -59,7 +59,7 @@ struct Hold<'a> {
 ///
 /// # Errors
 /// Returns the first violation found.
-pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
+pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
     let mut releases: HashMap<u64, Vec<&Operation>> = HashMap::new();
     let mut grants = Vec::new();
     // The earliest indeterminate acquire of each key. From then on, the key may have an unobserved hold.
@@ -82,21 +82,21 @@ pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
     grants.sort_unstable_by_key(|&(token, ..)| token);
 
     let mut holds: HashMap<&str, Vec<Hold<'_>>> = HashMap::new();
-    let mut last: Option<(u64, Placed<'_>)> = None;
+    let mut last: Option<(u64, LinearizedGrant<'_>)> = None;
     for &(token, lease, grant) in &grants {
         if let Some((_, last)) = last.filter(|&(last, _)| last == token) {
-            return violation(Fault::TokenTwice, [last.grant, grant]);
+            return violation(Fault::DuplicateToken, [last.grant, grant]);
         }
         let of_key = holds.entry(&grant.key).or_default();
         let after = last.map_or(0, |(_, last)| last.at);
         let free = of_key.last().map_or(0, |hold| hold.earliest_end);
         if let Some(hold) = of_key.last().filter(|_| free > grant.ended) {
-            return violation(Fault::HeldTwice, [hold.grant.grant, grant]);
+            return violation(Fault::OverlappingHolds, [hold.grant.grant, grant]);
         }
         if let Some((_, last)) = last.filter(|_| after > grant.ended) {
-            return violation(Fault::TokenNotRisen, [grant, last.grant]);
+            return violation(Fault::TokenNotIncreasing, [grant, last.grant]);
         }
-        let placed = Placed { grant, at: grant.began.max(after).max(free) };
+        let placed = LinearizedGrant { grant, at: grant.began.max(after).max(free) };
         let hold = hold(placed, lease, &releases.remove(&token).unwrap_or_default())?;
         if let Some(before) = of_key.last_mut() {
             before.latest_end = before.latest_end.min(grant.ended);
@@ -107,26 +107,26 @@ pub fn judge(history: &[Operation]) -> Result<Judged, Violation> {
 
     // The remaining releases have tokens of no observed grant.
     for release in releases.into_values().flatten() {
-        let may_be = unknown.get(&*release.key).is_some_and(|unknown| unknown.began <= release.ended);
-        if matches!(release.outcome, Outcome::Released { .. }) && !may_be {
+        let may_be_held = unknown.get(&*release.key).is_some_and(|unknown| unknown.began <= release.ended);
+        if matches!(release.outcome, Outcome::Released { .. }) && !may_be_held {
             return violation(Fault::NeverGranted, [release]);
         }
     }
     for late in history.iter().filter(|operation| operation.outcome == Outcome::TimedOut) {
-        let may_be = unknown.get(&*late.key).is_some_and(|unknown| unknown.began <= late.ended);
+        let may_be_held = unknown.get(&*late.key).is_some_and(|unknown| unknown.began <= late.ended);
         let of_key = holds.get(&*late.key).map_or(&[][..], Vec::as_slice);
         // A key's holds do not overlap, so only the last one that began by then matters.
         let begun = of_key.partition_point(|hold| hold.grant.at <= late.ended);
         let is_held = begun > 0 && of_key[begun - 1].latest_end >= late.began;
-        if !may_be && !is_held {
-            return violation(Fault::TimedOutAlone, [late]);
+        if !may_be_held && !is_held {
+            return violation(Fault::TimedOutOnFreeKey, [late]);
         }
     }
-    Ok(Judged { operations: history.len(), grants: grants.len() })
+    Ok(Summary { operations: history.len(), grants: grants.len() })
 }
 
 /// Bounds the end of a hold using all releases of its token.
-fn hold<'a>(grant: Placed<'a>, lease: u64, releases: &[&Operation]) -> Result<Hold<'a>, Violation> {
+fn hold<'a>(grant: LinearizedGrant<'a>, lease: u64, releases: &[&Operation]) -> Result<Hold<'a>, Violation> {
     let is_confirmed = |release: &&&Operation| matches!(release.outcome, Outcome::Released { .. });
     let at = |release: &Operation| release.began.max(grant.at);
     let (earliest_end, latest_end) =
@@ -144,10 +144,10 @@ fn hold<'a>(grant: Placed<'a>, lease: u64, releases: &[&Operation]) -> Result<Ho
             }
             None => {
                 // Allow for 0.1% of clock drift between hosts (`CD-3`).
-                let run_out = grant.at + lease * (SECOND - SECOND / 1000);
+                let expiry = grant.at + lease * (SECOND - SECOND / 1000);
                 let unconfirmed =
                     releases.iter().filter(|release| matches!(release.outcome, Outcome::Unconfirmed { .. }));
-                (unconfirmed.map(|release| at(release)).fold(run_out, u64::min), u64::MAX)
+                (unconfirmed.map(|release| at(release)).fold(expiry, u64::min), u64::MAX)
             }
         };
     let is_early = |release: &&&Operation| {
@@ -166,13 +166,13 @@ fn violation<T, const N: usize>(fault: Fault, evidence: [&Operation; N]) -> Resu
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.fault {
-            Fault::TokenTwice => "two grants have one token",
-            Fault::TokenNotRisen => "a token is smaller than one that was granted before it was asked for",
-            Fault::HeldTwice => "a key was granted while it was held",
-            Fault::EndedEarly => "a hold was over before its lease, and nobody had released it",
+            Fault::DuplicateToken => "two grants have the same token",
+            Fault::TokenNotIncreasing => "a grant has a smaller token than an earlier grant",
+            Fault::OverlappingHolds => "a key was granted while it was held",
+            Fault::EndedEarly => "a hold ended before its lease expired, without a release",
             Fault::ReleasedTwice => "a hold was released twice",
-            Fault::NeverGranted => "a hold was released before anybody had it",
-            Fault::TimedOutAlone => "an acquire timed out, and nobody held the key",
+            Fault::NeverGranted => "a hold was released before it was granted",
+            Fault::TimedOutOnFreeKey => "an acquire timed out on a free key",
         })?;
         for operation in &self.evidence {
             let Operation { client, key, began, ended, outcome } = operation;

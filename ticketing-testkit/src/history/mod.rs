@@ -11,7 +11,7 @@
 //! The history must be complete for its keys. Omitting a release or an indeterminate acquire can make a
 //! correct service look wrong.
 //!
-//! [`judge`] finds a linearization point within each operation such that the sequence is valid for locks that
+//! [`check`] finds a linearization point within each operation such that the sequence is valid for locks that
 //! end by release or expiry. General checkers search all orders, which takes exponential time, and typically
 //! do not model expiry. Here the tokens order the grants of all keys, so one pass can assign each its
 //! earliest possible point.
@@ -24,7 +24,7 @@ use std::io::{self, BufRead};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::checker::{Fault, Judged, Violation, judge};
+pub use self::checker::{Fault, Summary, Violation, check};
 
 /// One client call, from invocation to completion.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Pairs of nearly identical histories, of which one is valid and the other is not.
 
-use super::{Fault, Operation, Outcome, judge, read};
+use super::{Fault, Operation, Outcome, check, read};
 
 const MILLI: u64 = 1_000_000;
 
@@ -35,37 +35,37 @@ fn valid_and_invalid_histories_are_distinguished() {
         (
             "k 0..9 granted 1, k 10..20 released 1, k 0..10 granted 2",
             "k 0..9 granted 1, k 10..20 released 1, k 0..9 granted 2",
-            Fault::HeldTwice,
+            Fault::OverlappingHolds,
         ),
         (
             "k 5..9 granted 1, k 20..9995 granted 2",
             "k 5..9 granted 1, k 20..9994 granted 2",
-            Fault::HeldTwice,
+            Fault::OverlappingHolds,
         ),
         (
             "k 0..9 granted 1, k 30..40 unconfirmed 1, k 20..30 granted 2",
             "k 0..9 granted 1, k 30..40 unconfirmed 1, k 20..29 granted 2",
-            Fault::HeldTwice,
+            Fault::OverlappingHolds,
         ),
         // A successful release proves that the hold had not expired.
         (
             "k 0..9 granted 1, k 20000..20005 released 1, k 10..20000 granted 2",
             "k 0..9 granted 1, k 20000..20005 released 1, k 10..19999 granted 2",
-            Fault::HeldTwice,
+            Fault::OverlappingHolds,
         ),
         // The third grant must follow the earliest possible grant and release of the second.
         (
             "k 0..9 granted 1, k 10..20 released 1, k 5..30 granted 2, k 0..30 released 2, k 0..10 granted 3",
             "k 0..9 granted 1, k 10..20 released 1, k 5..30 granted 2, k 0..30 released 2, k 0..9 granted 3",
-            Fault::HeldTwice,
+            Fault::OverlappingHolds,
         ),
         // Tokens increase across all keys for acquires that do not overlap.
         (
             "a 10..20 granted 1, b 0..10 granted 2",
             "a 11..20 granted 1, b 0..10 granted 2",
-            Fault::TokenNotRisen,
+            Fault::TokenNotIncreasing,
         ),
-        ("a 0..9 granted 1, b 0..9 granted 2", "a 0..9 granted 1, b 0..9 granted 1", Fault::TokenTwice),
+        ("a 0..9 granted 1, b 0..9 granted 2", "a 0..9 granted 1, b 0..9 granted 1", Fault::DuplicateToken),
         // An unconfirmed release may explain an early end.
         (
             "k 0..9 granted 1, k 10..30 unconfirmed 1, k 20..25 not-held 1",
@@ -97,29 +97,33 @@ fn valid_and_invalid_histories_are_distinguished() {
         (
             "k 0..9 granted 1, k 10..20 released 1, k 20..25 timed-out",
             "k 0..9 granted 1, k 10..20 released 1, k 21..25 timed-out",
-            Fault::TimedOutAlone,
+            Fault::TimedOutOnFreeKey,
         ),
-        ("k 5..9 granted 1, k 0..5 timed-out", "k 5..9 granted 1, k 0..4 timed-out", Fault::TimedOutAlone),
+        (
+            "k 5..9 granted 1, k 0..5 timed-out",
+            "k 5..9 granted 1, k 0..4 timed-out",
+            Fault::TimedOutOnFreeKey,
+        ),
         (
             "k 5..9 indeterminate, k 90..95 timed-out",
             "k 96..99 indeterminate, k 90..95 timed-out",
-            Fault::TimedOutAlone,
+            Fault::TimedOutOnFreeKey,
         ),
     ];
     for (right, wrong, fault) in cases {
         // The result must not depend on the order of the operations.
-        let judged = |text| {
+        let checked = |text| {
             let mut history = history(text);
-            let forwards = judge(&history);
+            let forwards = check(&history);
             history.reverse();
             assert_eq!(
-                judge(&history).map_err(|found| found.fault),
+                check(&history).map_err(|found| found.fault),
                 forwards.clone().map_err(|found| found.fault)
             );
             forwards
         };
-        assert!(judged(right).is_ok(), "{right}\n{}", judged(right).unwrap_err());
-        assert_eq!(judged(wrong).map_err(|found| found.fault), Err(fault), "{wrong}");
+        assert!(checked(right).is_ok(), "{right}\n{}", checked(right).unwrap_err());
+        assert_eq!(checked(wrong).map_err(|found| found.fault), Err(fault), "{wrong}");
     }
 }
 
@@ -133,8 +137,8 @@ fn json_lines_round_trip_and_violations_list_their_evidence() {
     let written: Vec<_> = history.iter().map(|operation| serde_json::to_string(operation).unwrap()).collect();
     assert_eq!(written.join("\n"), file);
     assert_eq!(
-        judge(&history).unwrap_err().to_string(),
-        "an acquire timed out, and nobody held the key\n  0.005000 s to 0.006000 s, client 4, key \"k\": TimedOut"
+        check(&history).unwrap_err().to_string(),
+        "an acquire timed out on a free key\n  0.005000 s to 0.006000 s, client 4, key \"k\": TimedOut"
     );
     let error = read("{\"client\":3}\n".as_bytes()).unwrap_err();
     assert_eq!(error.to_string(), "line 1: missing field `key` at line 1 column 12");

@@ -78,7 +78,7 @@ fn black_hole() -> (SocketAddr, Vec<Socket>) {
         let _ = socket.connect(&address);
         sockets.push(socket);
     }
-    (address.as_socket().expect("it is IPv4"), sockets)
+    (address.as_socket().expect("an IPv4 address"), sockets)
 }
 
 /// The first address is a proxy without a backend, or a node that is not the leader.
@@ -112,7 +112,7 @@ async fn a_hanging_lookup_does_not_outlive_the_deadline(adapter: Adapter) {
         .expect("a valid configuration");
     let began = Instant::now();
     let outcome = soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await;
-    assert!(outcome.expect_err("nobody serves").unreached().is_some());
+    assert!(outcome.expect_err("no server is serving").unreached().is_some());
     assert_took(began, Duration::from_secs(1));
 }
 
@@ -142,7 +142,7 @@ async fn names_are_resolved_again_for_each_connect(adapter: Adapter) {
         }
     })
     .await;
-    drop(soon(client.acquire("k", OPTIONS)).await.expect("the service has moved"));
+    drop(soon(client.acquire("k", OPTIONS)).await.expect("the client follows the new address"));
     assert!(lookups.load(Ordering::Relaxed) > 2);
 }
 

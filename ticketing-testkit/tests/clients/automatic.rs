@@ -107,7 +107,7 @@ impl Automatic {
             tokio::time::sleep(pause).await;
         }
         let mut frozen = self.frozen.subscribe();
-        frozen.wait_for(|&is_frozen| !is_frozen).await.expect("the server has the other end");
+        frozen.wait_for(|&is_frozen| !is_frozen).await.expect("the server keeps the sender");
     }
 
     async fn answer(&self, peer: &mut Peer, asked: &Request) -> std::io::Result<()> {

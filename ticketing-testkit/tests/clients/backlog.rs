@@ -26,7 +26,7 @@ async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
     const IN_FLIGHT: usize = 64;
     let server = Automatic::start(adapter).await;
     let client = server.client().max_in_flight(IN_FLIGHT).build().expect("a valid configuration");
-    soon(client.wait_ready()).await.expect("it is open");
+    soon(client.wait_ready()).await.expect("the client is open");
     let tasks = Handle::current().metrics().num_alive_tasks();
     server.freeze(true);
     for number in 0..COUNT {
@@ -35,7 +35,7 @@ async fn cancelled_acquires_do_not_pile_up(adapter: Adapter) {
         drop(acquiring);
     }
     // Allow for the tasks of the client's second connection, which may have opened since.
-    assert!(Handle::current().metrics().num_alive_tasks() < tasks + 8, "an acquire costs no task");
+    assert!(Handle::current().metrics().num_alive_tasks() < tasks + 8, "an acquire must not spawn a task");
     server.freeze(false);
     soon(client.close()).await;
     let ledger = server.ledger();

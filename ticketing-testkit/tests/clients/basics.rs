@@ -49,7 +49,7 @@ async fn a_refused_secret_is_reported(adapter: Adapter) {
     let (mut one, mut other) = (scripted.accept_greeted().await, scripted.accept_greeted().await);
     one.send(b"Eauth_failed\n").await;
     other.send(b"Eauth_failed\n").await;
-    assert_eq!(soon(acquiring).await.expect_err("it is refused"), AcquireError::Auth);
+    assert_eq!(soon(acquiring).await.expect_err("the secret is refused"), AcquireError::Auth);
     assert_eq!(client.last_failure(), Some(Failure::Auth));
     assert!(
         !format!("{client:?} {:?}", Client::builder(adapter).secret(Secret::new(*b"wrong")))
@@ -85,7 +85,7 @@ async fn a_connect_error_is_reported(adapter: Adapter) {
         soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("the peer is gone");
     assert_eq!(client.last_failure(), Some(Failure::Lost));
     let message = client.connect_error().expect("a connect error");
-    let unreached = error.unreached().expect("nobody was reached");
+    let unreached = error.unreached().expect("no server was reached");
     assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&message), Some(Failure::Lost)));
     assert!(error.to_string().contains(&*message), "{error}");
     assert!(message.starts_with(&format!("127.0.0.1:{port}: ")), "{message}");
@@ -110,7 +110,7 @@ async fn close_handles_an_unclaimed_grant(adapter: Adapter) {
         assert_eq!(soon(releasing).await, Ok(Released::Released), "no pending release delays the close");
         let closing = client.close();
         if is_fetched {
-            let releasing = soon(granted).await.expect("it was granted").release();
+            let releasing = soon(granted).await.expect("the acquire was granted").release();
             peer.confirm_next("k", 7).await;
             assert_eq!(soon(releasing).await, Ok(Released::Released));
         } else {
@@ -148,7 +148,7 @@ async fn idle_connections_use_tcp_keepalive(adapter: Adapter) {
     // The retransmission timer runs first, until the handshake response is acknowledged.
     soon(async {
         loop {
-            let table = std::fs::read_to_string("/proc/self/net/tcp").expect("Linux has it");
+            let table = std::fs::read_to_string("/proc/self/net/tcp").expect("procfs is mounted");
             let is_probed = |line: &&str| {
                 let fields: Vec<_> = line.split_whitespace().collect();
                 fields.get(2) == Some(&remote.as_str())
@@ -203,7 +203,7 @@ async fn a_grant_claimed_after_the_deadline_is_released(adapter: Adapter) {
     peer.grant_next("slow", 7).await;
     peer.confirm_next("slow", 7).await;
     assert_took(began, Duration::from_secs(10));
-    assert_eq!(soon(slow).await.expect_err("too late"), AcquireError::Indeterminate);
+    assert_eq!(soon(slow).await.expect_err("the deadline has passed"), AcquireError::Indeterminate);
 }
 
 /// `CA-9`
@@ -216,5 +216,5 @@ async fn replies_before_a_reset_are_processed(adapter: Adapter) {
     peer.next().await.expect("an acquire");
     peer.reset();
     drop(soon(answered).await.expect("a grant"));
-    assert_eq!(soon(unanswered).await.expect_err("it may be granted"), AcquireError::Indeterminate);
+    assert_eq!(soon(unanswered).await.expect_err("the outcome is unknown"), AcquireError::Indeterminate);
 }

@@ -45,7 +45,7 @@ fn threads_exclude_each_other_and_tokens_increase() {
 fn a_dropped_ticket_is_released() {
     let client = client();
     let ticket = client.acquire("k", OPTIONS).expect("a grant");
-    let held = client.acquire("k", AcquireOptions::new(Duration::ZERO)).expect_err("it is held");
+    let held = client.acquire("k", AcquireOptions::new(Duration::ZERO)).expect_err("the key is held");
     assert_eq!(held, AcquireError::Timeout { unreached: None });
     drop(ticket);
     // The 30 s lease is longer than this wait, so only a release can free the key in time.
@@ -58,11 +58,11 @@ fn close_wakes_blocked_callers() {
     let holder = client.acquire("k", OPTIONS).expect("a grant");
     let waiter = client.begin("k", OPTIONS);
     let waiting = thread::spawn(move || waiter.wait());
-    client.wait_ready().expect("it is open");
+    client.wait_ready().expect("the client is open");
     client.begin_close();
     let error = waiting.join().expect("no panic").expect_err("the client is closed");
     assert!(matches!(error, AcquireError::Closed | AcquireError::Indeterminate), "{error}");
     drop(holder);
     client.close();
-    client.wait_ready().expect_err("it is closed");
+    client.wait_ready().expect_err("the client is closed");
 }

@@ -49,12 +49,12 @@ async fn a_cancelled_acquire_does_not_affect_the_next(adapter: Adapter) {
         let ticket = soon(client.acquire(&key, OPTIONS)).await.expect("a grant");
         assert_eq!(ticket.key(), key);
         let granted = server.ledger().live.get(&ticket.token().value()).cloned();
-        assert_eq!(granted.as_ref(), Some(&key), "round {round}: the token is of another key");
+        assert_eq!(granted.as_ref(), Some(&key), "round {round}: the token belongs to another key");
         assert_eq!(soon(ticket.release()).await, Ok(Released::Released));
     }
     soon(client.close()).await;
     let ledger = server.ledger();
-    assert!(ledger.acquires > 1100, "hardly any cancelled acquire was sent: {}", ledger.acquires);
+    assert!(ledger.acquires > 1100, "too few cancelled acquires were sent: {}", ledger.acquires);
     assert!(ledger.live.is_empty(), "cancelled acquires still hold locks: {:?}", ledger.live);
 }
 
@@ -117,7 +117,7 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
     })
     .await;
     let ledger = server.ledger();
-    assert!(ledger.acquires > CLIENTS * 20, "hardly anything was sent");
+    assert!(ledger.acquires > CLIENTS * 20, "too few acquires were sent");
     assert!(ledger.live.is_empty(), "{:?}", ledger.live);
 }
 

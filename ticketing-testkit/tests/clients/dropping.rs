@@ -46,9 +46,9 @@ async fn a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic(adap
     let ticket = granted(&client, &mut peer, "unwinding", 3).await;
     let unwound = catch_unwind(AssertUnwindSafe(move || {
         let _held = ticket;
-        std::panic::resume_unwind(Box::new("a panic of the application"));
+        std::panic::resume_unwind(Box::new("application panic"));
     }));
-    unwound.expect_err("it panics");
+    unwound.expect_err("the closure panics");
     peer.confirm_next("unwinding", 3).await;
 
     let ticket = granted(&client, &mut peer, "aborted", 4).await;
@@ -79,5 +79,5 @@ async fn destructors_do_not_block(adapter: Adapter) {
     peer.confirm_next("k", 1).await;
     peer.grant(&asked, 3).await;
     peer.confirm_next("cancelled", 3).await;
-    assert_eq!(peer.next().await, None, "then the client ends");
+    assert_eq!(peer.next().await, None, "the client closes after the release");
 }

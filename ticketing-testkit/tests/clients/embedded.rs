@@ -13,7 +13,7 @@ use ticketing_mio::{
 };
 
 use ticketing_testkit::own_loop::Loop;
-use ticketing_testkit::peer::{PATIENCE, Peer};
+use ticketing_testkit::peer::{Peer, TEST_TIMEOUT};
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
@@ -33,7 +33,7 @@ impl ClientLoop {
             if let Some(outcome) = claim() {
                 return outcome;
             }
-            assert!(start.elapsed() < Duration::from_secs(30), "it does not come");
+            assert!(start.elapsed() < Duration::from_secs(30), "timed out waiting for the event");
             self.round(connections);
         }
     }
@@ -59,9 +59,9 @@ fn results_can_be_claimed_after_the_loop_runs() {
     let mut event_loop = ClientLoop(Loop::start());
     let (client, mut connections) = event_loop.client(&server());
     let (mut first, mut second) = (client.begin("k", OPTIONS), client.begin("k", OPTIONS));
-    assert!(first.claim().is_none(), "the loop has not begun");
+    assert!(first.claim().is_none(), "the event loop has not run yet");
     let ticket = event_loop.until(&mut connections, || first.claim()).expect("a grant");
-    assert!(second.claim().is_none(), "it waits");
+    assert!(second.claim().is_none(), "the second acquire is still waiting");
     // The poll timeout is capped because it may stop during a host suspend, while the deadline does not.
     assert!(connections.next_timeout().unwrap() <= Duration::from_secs(1));
     let mut releasing = ticket.begin_release();
@@ -138,7 +138,7 @@ fn dropping_the_loop_rejects_a_late_grant() {
     let (client, mut connections) = event_loop.client(&listener.local_addr().unwrap().to_string());
     let _sent = client.begin("k", OPTIONS);
     let asked = thread::spawn(move || {
-        let mut peer = Peer::over(listener.accept().unwrap().0);
+        let mut peer = Peer::from_stream(listener.accept().unwrap().0);
         peer.greet();
         peer.request().expect("an acquire");
         peer
@@ -153,7 +153,7 @@ fn an_invalid_embedding_is_rejected() {
     let event_loop = ClientLoop(Loop::start());
     let embed = |client: ClientBuilder, tokens| {
         let embedded = client.embed(event_loop.0.poll.registry(), tokens, Arc::clone(&event_loop.0.waker));
-        let error = embedded.expect_err("it can't work");
+        let error = embedded.expect_err("the configuration is invalid");
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         error.to_string()
     };
@@ -177,6 +177,6 @@ fn the_loop_renews_and_expiry_is_still_reported_after_it_stops() {
     let (sender, losses) = mpsc::channel();
     ticket.on_loss(move |loss| sender.send((loss, ticketing_mio::now() >= expiry)).unwrap()).unwrap();
     drop(connections);
-    assert_eq!(losses.recv_timeout(PATIENCE), Ok((Loss::Expired, true)));
+    assert_eq!(losses.recv_timeout(TEST_TIMEOUT), Ok((Loss::Expired, true)));
     assert_eq!(ticket.remaining(), Duration::ZERO);
 }

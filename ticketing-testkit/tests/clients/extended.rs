@@ -12,7 +12,7 @@ use ticketing_proto::key::KeyRef;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::PATIENCE;
+use ticketing_testkit::peer::TEST_TIMEOUT;
 use ticketing_testkit::port::Port;
 use ticketing_testkit::server::Running;
 use tokio::time::sleep;
@@ -177,5 +177,5 @@ fn a_blocking_client_renews_while_its_caller_is_busy() {
     ticket.on_loss(move |loss| sender.send(loss).unwrap()).unwrap();
     break_lock(&server, "k", ticket.token());
     assert_eq!(ticket.renew(), Err(CallError::NotHeld));
-    assert_eq!((losses.recv_timeout(PATIENCE), ticket.wait_lost()), (Ok(Loss::NotHeld), Loss::NotHeld));
+    assert_eq!((losses.recv_timeout(TEST_TIMEOUT), ticket.wait_lost()), (Ok(Loss::NotHeld), Loss::NotHeld));
 }

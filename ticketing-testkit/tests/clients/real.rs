@@ -59,7 +59,8 @@ fn many_tasks_exclude_each_other(adapter: Adapter) {
             let (client, latest) = (clients[number % 2].clone(), Arc::clone(&latest));
             tasks.spawn(async move {
                 for _ in 0..20 {
-                    let ticket = soon(client.acquire("shared", OPTIONS)).await.expect("its turn comes");
+                    let ticket =
+                        soon(client.acquire("shared", OPTIONS)).await.expect("the waiter is granted");
                     let token = ticket.token().value();
                     // The value is odd while the lock is held, which reveals a second holder.
                     let before = latest.swap(2 * token + 1, Ordering::SeqCst);

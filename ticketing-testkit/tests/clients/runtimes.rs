@@ -38,7 +38,7 @@ fn tickets_outlive_their_runtime() {
     let (inside, dropped, released) = (take("inside", 1), take("dropped", 2), take("released", 3));
     let kept = take("kept", 4);
     let sent = client.acquire("sent", OPTIONS);
-    server.block_on(peer.next()).expect("it is sent");
+    server.block_on(peer.next()).expect("the acquire is sent");
     // This ticket is dropped during the runtime's shutdown.
     runtime.spawn(async move {
         let _held = inside;
@@ -49,7 +49,7 @@ fn tickets_outlive_their_runtime() {
     let began = Instant::now();
     drop(dropped);
     assert_eq!(server.block_on(released.release()), Err(ReleaseError::Unconfirmed));
-    assert_eq!(server.block_on(sent).expect_err("it may be granted"), AcquireError::Indeterminate);
+    assert_eq!(server.block_on(sent).expect_err("the outcome is unknown"), AcquireError::Indeterminate);
     let late = server.block_on(client.acquire("late", OPTIONS));
     assert_eq!(late.expect_err("the client has stopped"), AcquireError::Closed);
     server.block_on(client.close());
@@ -90,18 +90,18 @@ fn a_ticket_dropped_just_before_its_runtime_is_released() {
     let serving = thread::spawn(move || {
         single_threaded().block_on(async {
             let scripted = Scripted::bind(Adapter::Tokio).await;
-            sender.send(scripted.client()).expect("the test waits for it");
+            sender.send(scripted.client()).expect("the receiver is alive");
             let (mut peer, _silent) = (scripted.accept_greeted().await, scripted.accept().await);
             peer.grant_next("k", 7).await;
             peer.confirm_next("k", 7).await;
         });
     });
-    let client = builder.recv().expect("it listens");
+    let client = builder.recv().expect("the server listens");
     single_threaded().block_on(async {
         let client = client.build().expect("a valid configuration");
         drop(client.acquire("k", OPTIONS).await.expect("a grant"));
     });
-    serving.join().expect("the release comes");
+    serving.join().expect("the server receives the release");
 }
 
 /// OP-7: the server's write must fail, because no client is left to release a grant.

@@ -12,13 +12,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 /// The timeout for events that a test expects.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
 
-/// Awaits `what`, and panics after `PATIENCE`.
+/// Awaits `what`, and panics after `TEST_TIMEOUT`.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("completion before the timeout")
+    timeout(TEST_TIMEOUT, what).await.expect("completion before the timeout")
 }
 
 /// Asserts that `wanted` has elapsed since `began`, with 10 s of slack for a busy machine.
@@ -69,7 +69,7 @@ impl Scripted {
     }
 
     pub(crate) async fn accept_ever(&self) -> Peer {
-        let (stream, _) = self.listener.accept().await.expect("it can accept");
+        let (stream, _) = self.listener.accept().await.expect("a connection");
         stream.set_nodelay(true).expect("a connected socket");
         Peer { stream, decoder: Decoder::default() }
     }
@@ -87,7 +87,7 @@ impl Scripted {
         let client = client.build().expect("a valid configuration");
         let usable = self.accept_greeted().await;
         let silent = self.accept().await;
-        soon(client.wait_ready()).await.expect("it is open");
+        soon(client.wait_ready()).await.expect("the client is open");
         (client, usable, silent)
     }
 }

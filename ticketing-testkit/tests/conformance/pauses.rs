@@ -19,7 +19,7 @@ on_each_adapter! {
 /// timeout.
 fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     // The test re-executes itself to run the shim in a process that it can suspend.
-    if process::asked().is_some() {
+    if process::child_argument().is_some() {
         return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("every command is supported");
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -32,7 +32,7 @@ fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     ));
     let mut commands = shim.0.stdin.take().unwrap();
     writeln!(commands, r#"{{"do":"open","id":1,"addresses":["{address}"]}}"#).unwrap();
-    let [mut greeted, mut other] = [(); 2].map(|()| Peer::over(listener.accept().unwrap().0));
+    let [mut greeted, mut other] = [(); 2].map(|()| Peer::from_stream(listener.accept().unwrap().0));
     greeted.greet();
     writeln!(
         commands,
@@ -41,12 +41,12 @@ fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     .unwrap();
     let Some(Request::Acquire { owner, key, .. }) = greeted.request() else { panic!("no acquire") };
     shim.stop();
-    greeted.say(&Reply::TimedOut { owner, key });
-    other.challenge_client();
+    greeted.send_reply(&Reply::TimedOut { owner, key });
+    other.send_challenge();
     // Exceed both the wait and the 10 s handshake timeout.
     thread::sleep(Duration::from_secs(11));
-    shim.go_on();
+    shim.resume();
     let answer = shim.lines().map(Result::unwrap).find(|line| line.contains(r#""id":2"#)).unwrap();
     assert!(answer.contains(r#""result":"timeout""#), "{answer}");
-    other.take_response();
+    other.read_response();
 }

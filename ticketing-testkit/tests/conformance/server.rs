@@ -98,7 +98,7 @@ fn run_plain(
 }
 
 fn run_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
-    let authority = Authority::new("an authority");
+    let authority = Authority::new("a test CA");
     let mut config = config(SECRET);
     config.limits = limits;
     config.tls = Some(authority.identity(&["localhost"]).server(Arc::new(DefaultTimeProvider)));

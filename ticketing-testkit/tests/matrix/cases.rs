@@ -91,13 +91,13 @@ fn a_released_or_dropped_lock_passes_to_the_waiter() {
             let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
             let token = held.token();
             thread::scope(|scope| {
-                let waiter = scope.spawn(|| waiting.acquire("k", OPTIONS).expect("it is handed over"));
+                let waiter = scope.spawn(|| waiting.acquire("k", OPTIONS).expect("the waiter is granted"));
                 if is_dropped {
                     drop(held);
                 } else {
                     assert_eq!(held.release(), Ok(Released::Released));
                 }
-                let ticket = waiter.join().expect("it does not panic");
+                let ticket = waiter.join().expect("no panic");
                 assert!(ticket.token() > token);
                 assert_eq!(ticket.release(), Ok(Released::Released));
             });

@@ -24,16 +24,16 @@ use ticketing_tokio::tls::{ClientTls, system_time};
 
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::{Authority, Identity};
-use ticketing_testkit::port::{Port, without_copies};
+use ticketing_testkit::port::{Port, retry_until_free};
 use ticketing_testkit::programs::Program;
 
 use clients::Client;
 use servers::{Server, ServerKind, Settings};
 
 /// The timeout for operations that should be quick.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
-const OPTIONS: AcquireOptions = AcquireOptions::new(SECOND).wait(PATIENCE);
+const OPTIONS: AcquireOptions = AcquireOptions::new(SECOND).wait(TEST_TIMEOUT);
 
 /// The CA that clients trust.
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("own"));
@@ -106,9 +106,9 @@ impl Pair {
     }
 
     fn start_at(self, port: &Port) -> Server {
-        without_copies(|| match self.server.start_at(port.address(), self.security.settings()) {
+        retry_until_free(|| match self.server.start_at(port.address(), self.security.settings()) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
-            started => Some(started.expect("it starts")),
+            started => Some(started.expect("the server starts")),
         })
     }
 
@@ -136,16 +136,16 @@ fn with_each<P: std::fmt::Debug + Copy + Send>(of: Vec<P>, case: impl Fn(P) + Sy
     };
     let failed: Vec<P> = thread::scope(|scope| {
         let workers = [(); WORKERS].map(|()| scope.spawn(work));
-        workers.into_iter().flat_map(|worker| worker.join().expect("its panics are caught")).collect()
+        workers.into_iter().flat_map(|worker| worker.join().expect("workers catch their panics")).collect()
     });
     assert!(failed.is_empty(), "with {failed:?}");
 }
 
-/// Polls until the condition holds, and panics after `PATIENCE`.
+/// Polls until the condition holds, and panics after `TEST_TIMEOUT`.
 fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(2));
     }
 }

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::{Authority, Identity};
 use ticketing_testkit::openssl;
+use ticketing_testkit::process::Process;
 use ticketing_tokio::tls::TlsError;
 
 use super::clients::Client;
@@ -42,7 +43,7 @@ fn the_openssl_client_receives_the_certificate_and_challenge() {
         let mut command = Command::new("openssl");
         command.args(["s_client", "-tls1_3", "-verify_return_error", "-CAfile"]).arg(&authority);
         command.args(["-connect", &server.address().to_string()]);
-        let mut client = openssl::Ended::spawn(command);
+        let mut client = Process::start_piped(command);
         let mut seen = String::new();
         let mut lines = BufReader::new(client.0.stdout.take().expect("a pipe")).lines();
         while !seen.lines().last().is_some_and(|line| line.starts_with("sha256 ")) {

@@ -11,7 +11,7 @@ use ticketing_tokio::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_tokio::tls::rustls::pki_types::{CertificateDer, ServerName};
 use ticketing_tokio::tls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use super::{AUTHORITY, PATIENCE, Security};
+use super::{AUTHORITY, Security, TEST_TIMEOUT};
 
 pub(crate) enum Raw {
     Plain(TcpStream),
@@ -85,13 +85,15 @@ impl Write for Raw {
 
 pub(crate) fn tcp(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the server listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
     stream
 }
 
 /// Returns a root store that contains `AUTHORITY`.
 pub(crate) fn roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(AUTHORITY.pem().as_bytes()).expect("PEM")).expect("a root");
+    roots
+        .add(CertificateDer::from_pem_slice(AUTHORITY.pem().as_bytes()).expect("PEM"))
+        .expect("a valid root certificate");
     roots
 }

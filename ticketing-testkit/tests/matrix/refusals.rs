@@ -9,7 +9,7 @@ use ticketing_tokio::{AcquireError, Failure, ProtocolError, Released};
 
 use super::clients::Client;
 use super::servers::Settings;
-use super::{AUTHORITY, IDENTITY, OPTIONS, PATIENCE, Pair, SECOND, Security, trust, with_each};
+use super::{AUTHORITY, IDENTITY, OPTIONS, Pair, SECOND, Security, TEST_TIMEOUT, trust, with_each};
 
 #[test]
 fn a_wrong_secret_is_refused_and_reported() {
@@ -29,7 +29,7 @@ fn a_wrong_secret_is_refused_and_reported() {
 /// first. Retries on a timeout, because a busy machine may not finish the handshake within one wait.
 pub(crate) fn tls_error(client: &Client) -> TlsError {
     let start = Instant::now();
-    while !matches!(client.last_failure(), Some(Failure::Tls(_))) && start.elapsed() < PATIENCE {
+    while !matches!(client.last_failure(), Some(Failure::Tls(_))) && start.elapsed() < TEST_TIMEOUT {
         thread::sleep(Duration::from_millis(1));
     }
     let said = client.last_failure();
@@ -39,7 +39,7 @@ pub(crate) fn tls_error(client: &Client) -> TlsError {
                 assert_eq!((said, client.last_failure()), (Some(Failure::Tls(fault)), said));
                 return fault;
             }
-            Some(AcquireError::Timeout { .. }) if start.elapsed() < PATIENCE => {}
+            Some(AcquireError::Timeout { .. }) if start.elapsed() < TEST_TIMEOUT => {}
             other => panic!("expected a TLS error: {other:?}"),
         }
     }
@@ -52,7 +52,11 @@ fn each_wrong_certificate_is_refused_with_its_reason() {
     let wrong: [(&Identity, &(dyn Fn() -> ClientTls + Sync), TlsError); 4] = [
         (&IDENTITY, &|| other.trust(system_time()), TlsError::UnknownIssuer),
         (&elsewhere, &trust, TlsError::WrongName),
-        (&IDENTITY, &|| trust().server_name("locks.example").expect("a name"), TlsError::WrongName),
+        (
+            &IDENTITY,
+            &|| trust().server_name("locks.example").expect("a valid server name"),
+            TlsError::WrongName,
+        ),
         (&expired, &trust, TlsError::Expired),
     ];
     with_each(Pair::with(Security::has_tls), |pair| {
@@ -72,9 +76,10 @@ fn a_name_override_or_disabled_verification_accepts_the_certificate() {
     let anything =
         || ClientTls::dangerous_without_verification(system_time()).expect("supported TLS versions");
     with_each(Pair::with(Security::has_tls), |pair| {
-        for (identity, trust) in
-            [(&elsewhere, trust().server_name("locks.example").expect("a name")), (&expired, anything())]
-        {
+        for (identity, trust) in [
+            (&elsewhere, trust().server_name("locks.example").expect("a valid server name")),
+            (&expired, anything()),
+        ] {
             let server = pair.server.start(Settings { identity: Some(identity), ..pair.security.settings() });
             let client = Client::connect(pair.client, server.address(), pair.security.secret(), Some(trust));
             let ticket = client.acquire("k", OPTIONS).expect("the key is free");

@@ -78,8 +78,7 @@ fn recording_tls() -> (ClientTls, Seen) {
     let verifier =
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots()), Arc::clone(&provider)).build();
     let seen = Seen::default();
-    let recording_tls =
-        RecordingVerifier { verifier: verifier.expect("an authority"), seen: Arc::clone(&seen) };
+    let recording_tls = RecordingVerifier { verifier: verifier.expect("a test CA"), seen: Arc::clone(&seen) };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("supported TLS versions")
@@ -149,8 +148,8 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
             let next = AUTHORITY.identity(&["127.0.0.1"]);
             let expected = CertificateDer::from_pem_slice(next.certificate.as_bytes()).expect("PEM");
             server.change(Settings { secret: SECRET, identity: Some(&next) });
-            eventually("all have seen the new certificate", || {
-                assert!(threads.iter().all(|thread| !thread.is_finished()), "a client has ended");
+            eventually("every client has seen the new certificate", || {
+                assert!(threads.iter().all(|thread| !thread.is_finished()), "a client thread exited early");
                 witnesses.iter().all(|seen| **seen.lock().expect("no panic") == *expected)
             });
         }
@@ -165,7 +164,7 @@ fn a_new_secret_applies_only_to_new_connections() {
     with_each(Pair::with(|security| !security.secret().is_empty()), |pair| {
         let (server, before) = pair.start();
         let held = before.acquire("held", OPTIONS.lease(LONG)).expect("the key is free");
-        eventually("both of its connections are there", || before.sessions() >= 2);
+        eventually("the client has both connections", || before.sessions() >= 2);
         let failed = before.failed_sessions();
         server.change(Settings { secret: "another-horse-battery", ..pair.security.settings() });
         let connect = |secret| Client::connect(pair.client, server.address(), secret, pair.security.trust());

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Identity;
-use ticketing_testkit::openssl::Ended;
+use ticketing_testkit::openssl::Process;
 use ticketing_testkit::programs::Program;
 use ticketing_testkit::server::Running;
 use ticketing_tokio::Secret;
@@ -76,7 +76,7 @@ impl ServerKind {
         config.tls = settings.tls();
         match self {
             Self::Library(adapter) => {
-                let server = Running::on(adapter.usual(), &[address], config)?;
+                let server = Running::on(adapter.default_flavour(), &[address], config)?;
                 Ok(Server { address: server.address(), body: Body::Thread(server) })
             }
             Self::Program(program) => start(program, address, settings),
@@ -90,7 +90,7 @@ fn start(program: Program, address: SocketAddr, settings: Settings<'_>) -> io::R
     let mut command = program.command();
     command.env_clear().args(["--listen", &address.to_string()]);
     command.args(settings.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child = Ended(command.stderr(File::create(&log)?).spawn()?);
+    let mut child = Process(command.stderr(File::create(&log)?).spawn()?);
     let mut line = String::new();
     BufReader::new(child.0.stdout.take().expect("a pipe")).read_line(&mut line)?;
     let ready =
@@ -111,7 +111,7 @@ pub(crate) struct Server {
 
 enum Body {
     Thread(Running),
-    Process { child: Ended, files: TempDir },
+    Process { child: Process, files: TempDir },
 }
 
 impl Server {
@@ -143,11 +143,11 @@ impl Server {
         match self.body {
             Body::Thread(server) => {
                 server.handle.shut_down();
-                server.join().expect("it serves to its end");
+                server.join().expect("the server stops cleanly");
             }
             Body::Process { mut child, .. } => {
                 signal(&child, Signal::SIGTERM);
-                assert!(child.0.wait().expect("it can be waited for").success());
+                assert!(child.0.wait().expect("an exit status").success());
             }
         }
     }
@@ -158,6 +158,6 @@ impl Server {
     }
 }
 
-fn signal(child: &Ended, signal: Signal) {
+fn signal(child: &Process, signal: Signal) {
     kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), signal).expect("the process exists");
 }

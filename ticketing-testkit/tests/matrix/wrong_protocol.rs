@@ -55,7 +55,7 @@ fn other_protocols_are_closed_and_logged() {
         let server = kind.start(Security::Tls.settings());
         for words in ["GET / HTTP/1.1\r\nHost: locks.example\r\n\r\n", &format!("{}\n", "x".repeat(43))] {
             let mut stream = tcp(server.address());
-            stream.write_all(words.as_bytes()).expect("it is open");
+            stream.write_all(words.as_bytes()).expect("the connection is open");
             let heard = rest(&mut stream);
             assert!(heard.is_empty() || heard[0] == ALERT, "{heard:?}");
         }
@@ -80,7 +80,7 @@ fn a_client_hello_on_a_plaintext_port_gets_a_plaintext_error() {
         let server = kind.start(Security::Plain.settings());
         let mut stream = tcp(server.address());
         let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[7; 506]].concat();
-        stream.write_all(&hello).expect("it is open");
+        stream.write_all(&hello).expect("the connection is open");
         let heard = String::from_utf8(rest(&mut stream)).expect("plain text");
         let (challenge, fault) = heard.split_once('\n').expect("a challenge");
         assert!(challenge.starts_with("sha256 "), "{challenge}");
@@ -97,16 +97,16 @@ fn shutdown_does_not_wait_for_handshakes() {
         let server = kind.start(Security::Tls.settings());
         let silent: Vec<_> = (0..10).map(|_| tcp(server.address())).collect();
         let mut half = tcp(server.address());
-        half.write_all(b"\x16\x03\x01\x02\x00\x01").expect("it is open");
+        half.write_all(b"\x16\x03\x01\x02\x00\x01").expect("the connection is open");
         let mut behind = Raw::connect(server.address(), Security::Tls);
         behind.read_exact(&mut [0; 51]).expect("the challenge");
         let mut peer = Raw::authenticated(server.address(), Security::Tls);
         // A reply to any request shows that the peer is authenticated.
-        peer.write_all(b"R\0\0\0\0\0\0\0\x01k\n").expect("it is open");
+        peer.write_all(b"R\0\0\0\0\0\0\0\x01k\n").expect("the connection is open");
         let mut reply = [0; 11];
         peer.read_exact(&mut reply).expect("a reply");
         assert_eq!(reply[0], b'N');
-        let hearing = thread::spawn(move || rest(&mut peer));
+        let receiving = thread::spawn(move || rest(&mut peer));
         let began = Instant::now();
         server.end();
         assert!(
@@ -114,7 +114,7 @@ fn shutdown_does_not_wait_for_handshakes() {
             "the shutdown took {:?}, as long as the handshake timeout",
             began.elapsed()
         );
-        assert_eq!(hearing.join().expect("it hears to the end"), b"Enot_active\n");
+        assert_eq!(receiving.join().expect("the reader reaches EOF"), b"Enot_active\n");
         drop((silent, half, behind));
     });
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{Peer, Said, response};
+use ticketing_testkit::peer::{Peer, Received, response};
 use ticketing_testkit::server::{Running, config, limited};
 
 on_each_adapter! {
@@ -99,10 +99,10 @@ fn an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead(adapter: A
     let own = runtimes::own(adapter);
     let server = Running::with(adapter, config());
     let mut holder = server.peer();
-    holder.take(0, 250, 1, "hold");
+    holder.acquire(0, 250, 1, "hold");
     let all = cost(server.address(), burst);
-    println!("a quiet connection: {all} bytes, of which the runtime's own are {own}");
-    assert!(all - own <= 1024, "{all} bytes, of which the runtime's own are {own}");
+    println!("idle connection: {all} bytes, including {own} for the runtime");
+    assert!(all - own <= 1024, "{all} bytes, including {own} for the runtime");
 }
 
 /// Writes 100 MB of `byte`, or until the server closes the connection.
@@ -135,7 +135,7 @@ fn memory_stays_flat_under_a_flood(adapter: Adapter) {
 
     let (keep_alives, ()) = rise(|| {
         flood(&client, b'\n').join().unwrap();
-        client.sentinel("behind 100 MB of keep-alives");
+        client.sentinel("after 100 MB of keep-alives");
     });
     assert!(keep_alives < 200_000, "{keep_alives} bytes");
 
@@ -143,19 +143,19 @@ fn memory_stays_flat_under_a_flood(adapter: Adapter) {
     let end_of_flood = |mut peer: Peer| {
         let (rise, said) = rise(|| {
             let flooding = flood(&peer, b'x');
-            let said = peer.hear_all();
+            let said = peer.receive_all();
             drop(peer);
             flooding.join().unwrap();
             said
         });
-        assert_eq!(said[0], Said::error("line_too_long"));
+        assert_eq!(said[0], Received::error("line_too_long"));
         assert!(said[1].is_end(), "{said:?}");
         assert!(rise < 200_000, "{rise} bytes");
     };
     end_of_flood(client);
-    let mut stranger = server.stranger();
-    stranger.challenge();
-    end_of_flood(stranger);
+    let mut unauthenticated = server.unauthenticated_peer();
+    unauthenticated.challenge();
+    end_of_flood(unauthenticated);
 }
 
 /// R01, `AD-5`
@@ -163,7 +163,7 @@ fn unread_replies_use_bounded_memory(adapter: Adapter) {
     let _turn = turn();
     let server = Running::with(adapter, limited(|limits| limits.acquires_per_connection = u32::MAX));
     let mut holder = server.peer();
-    holder.take(0, 250, 1, "hold");
+    holder.acquire(0, 250, 1, "hold");
     let frames = b"A\0\x01\0\0\0\0\0\0\0\x01hold\n".repeat(600);
     let mut stalled = server.peer();
     stalled.sentinel("in");

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use ticketing_testkit::port::without_copies;
+use ticketing_testkit::port::retry_until_free;
 use ticketing_testkit::server::config;
 use ticketing_tokio::Server;
 use tokio::io::AsyncReadExt as _;
@@ -23,5 +23,5 @@ fn a_dropped_server_closes_its_sockets() {
         let _ = stream.read_to_end(&mut rest).await;
         address
     });
-    without_copies(|| TcpStream::connect(address).err());
+    retry_until_free(|| TcpStream::connect(address).err());
 }

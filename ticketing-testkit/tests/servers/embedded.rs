@@ -12,13 +12,13 @@ use ticketing_mio::{EmbeddedServer, Server};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::own_loop::Loop;
-use ticketing_testkit::peer::{PATIENCE, Peer, Said};
-use ticketing_testkit::port::without_copies;
+use ticketing_testkit::peer::{Peer, Received, TEST_TIMEOUT};
+use ticketing_testkit::port::retry_until_free;
 use ticketing_testkit::server::{config, limited};
 
 fn run_once(event_loop: &mut Loop, servers: &mut [EmbeddedServer]) {
     let timeout = servers.iter().filter_map(EmbeddedServer::next_timeout).min();
-    event_loop.poll.poll(&mut event_loop.events, timeout.or(Some(PATIENCE))).unwrap();
+    event_loop.poll.poll(&mut event_loop.events, timeout.or(Some(TEST_TIMEOUT))).unwrap();
     for server in &mut *servers {
         event_loop.events.iter().for_each(|event| server.handle_event(event));
         server.turn();
@@ -43,13 +43,13 @@ fn two_servers_share_a_loop() {
         let mut clients = addresses.map(|address| Peer::authenticated(address, &Secret::default()));
         // The servers grant the same key independently.
         for client in &mut clients {
-            client.take(0, 60, 1, "k");
+            client.acquire(0, 60, 1, "k");
         }
         shutdowns[0].shut_down();
-        assert_eq!(clients[0].hear_all(), [Said::error("not_active"), Said::End]);
-        clients[1].sentinel("the other one goes on");
+        assert_eq!(clients[0].receive_all(), [Received::error("not_active"), Received::End]);
+        clients[1].sentinel("the other server still serves");
         shutdowns[1].shut_down();
-        assert_eq!(clients[1].hear_all(), [Said::error("not_active"), Said::End]);
+        assert_eq!(clients[1].receive_all(), [Received::error("not_active"), Received::End]);
     });
     while !servers.iter().all(EmbeddedServer::is_over) {
         run_once(&mut event_loop, &mut servers);
@@ -94,8 +94,8 @@ fn a_storage_failure_does_not_cause_a_busy_loop() {
         [server.embed(event_loop.poll.registry(), 1..20_000, Arc::clone(&event_loop.waker)).unwrap()];
     let asking = thread::spawn(move || {
         let mut client = Peer::authenticated(address, &Secret::default());
-        client.ask(0, 60, 1, "k");
-        let message = client.hear();
+        client.send_acquire(0, 60, 1, "k");
+        let message = client.receive();
         waker.wake().unwrap();
         (client, message)
     });
@@ -103,7 +103,7 @@ fn a_storage_failure_does_not_cause_a_busy_loop() {
         run_once(&mut event_loop, &mut servers);
     }
     let (_client, message) = asking.join().unwrap();
-    assert_eq!(message, Said::Reply(Reply::Busy { owner: 1, key: "k".into() }));
+    assert_eq!(message, Received::Reply(Reply::Busy { owner: 1, key: "k".into() }));
     // Wait until a retry is allowed.
     thread::sleep(Duration::from_millis(1100));
     servers[0].turn();
@@ -122,12 +122,12 @@ fn a_dropped_server_closes_its_sockets() {
         run_once(&mut event_loop, &mut servers);
     }
     drop(servers);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut rest = Vec::new();
     let end = stream.read_to_end(&mut rest).map_err(|error| error.kind());
     assert!(
         matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset)),
         "the connection stayed open: {end:?}"
     );
-    without_copies(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)).err());
+    retry_until_free(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)).err());
 }

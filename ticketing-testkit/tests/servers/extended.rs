@@ -50,7 +50,7 @@ impl<S: Read + Write> Client<S> {
 fn a_hold_is_resumed_renewed_and_passed_on(adapter: Adapter) {
     for server in Running::of_each_flavour(adapter, config) {
         let [mut first, mut second, mut waiter] =
-            [""; 3].map(|secret| Client::new(server.stranger().stream, secret));
+            [""; 3].map(|secret| Client::new(server.unauthenticated_peer().stream, secret));
         assert_eq!(first.call(&acquire(1, 1, "a,b")), "acquired id=1 token=1 queued_ms=0");
         assert_eq!(waiter.call(&acquire(1, 2, "b")), "queued id=1");
         drop(first);
@@ -67,7 +67,7 @@ fn a_hold_is_resumed_renewed_and_passed_on(adapter: Adapter) {
 
 fn the_base_protocol_can_be_forced(adapter: Adapter) {
     let server = Running::with(adapter, config().base_protocol());
-    assert!(!server.stranger().challenge().starts_with(b"Tkt-Ext_"));
+    assert!(!server.unauthenticated_peer().challenge().starts_with(b"Tkt-Ext_"));
 }
 
 fn named(secret: &str, prefix: &str) -> Credentials {
@@ -78,8 +78,11 @@ fn named(secret: &str, prefix: &str) -> Credentials {
 fn credentials_are_enforced_and_reloaded(adapter: Adapter) {
     let server = Running::with(adapter, config().with_credentials(named("old", "a/")));
     server.handle.reload(None, Secret::default());
-    assert_eq!(Client::new(server.stranger().stream, "").reply(), "error id=0 reason=auth_failed");
-    let mut client = Client::new(server.stranger().stream, "old");
+    assert_eq!(
+        Client::new(server.unauthenticated_peer().stream, "").reply(),
+        "error id=0 reason=auth_failed"
+    );
+    let mut client = Client::new(server.unauthenticated_peer().stream, "old");
     assert_eq!(client.call(&acquire(1, 1, "b/k")), "error id=1 reason=forbidden");
     server.handle.reload_credentials(None, Secret::default(), Some(named("old", "b/")));
     assert_eq!(client.call(&acquire(1, 1, "b/k")), "acquired id=1 token=1 queued_ms=0");
@@ -94,7 +97,7 @@ fn an_adapter_cannot_ignore_credentials() {
 
 fn operators_see_labels(adapter: Adapter) {
     let server = Running::start(adapter);
-    let mut client = Client::new(server.stranger().stream, "");
+    let mut client = Client::new(server.unauthenticated_peer().stream, "");
     for (id, label) in [(1, "holder"), (2, ""), (3, "waiter")] {
         client.call(&acquire_with(id, id, "k", |acquire| acquire.label = Label::new(label).unwrap()));
     }

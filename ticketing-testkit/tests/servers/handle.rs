@@ -11,7 +11,7 @@ use ticketing_proto::server::{HandshakeFailure, NotReady};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{PATIENCE, Peer, Said};
+use ticketing_testkit::peer::{Peer, Received, TEST_TIMEOUT};
 use ticketing_testkit::server::{Prepared, Running, config};
 
 on_each_adapter! {
@@ -19,12 +19,12 @@ on_each_adapter! {
     a_stopped_server_refuses_to_break_a_hold,
 }
 
-/// Polls until the condition holds, and panics after `PATIENCE`.
+/// Polls until the condition holds, and panics after `TEST_TIMEOUT`.
 #[track_caller]
 fn eventually(what: &str, is_so: impl Fn() -> bool) {
     let start = Instant::now();
     while !is_so() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{what}");
         thread::sleep(Duration::from_millis(2));
     }
 }
@@ -41,20 +41,20 @@ fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
         eventually("the server serves", || handle.readiness() == Ok(()));
 
         let mut first = Peer::authenticated(addresses[0], &Secret::default());
-        let token = first.take(0, 60, 1, "k");
+        let token = first.acquire(0, 60, 1, "k");
         assert_eq!((handle.usage().keys.used, handle.connections()), (1, 1));
         let (new, other) = (Secret::new([7; 16]), Secret::new([8; 16]));
         handle.reload(None, new.clone());
         let mut wrong = Peer::authenticated(addresses[0], &other);
-        assert_eq!(wrong.hear(), Said::error("auth_failed"));
+        assert_eq!(wrong.receive(), Received::error("auth_failed"));
         drop(wrong);
         Peer::authenticated(addresses[0], &new).sentinel("with the new secret");
         assert!(
-            matches!(first.release(token, "k"), Said::Reply(Reply::Released { .. })),
+            matches!(first.release(token, "k"), Received::Reply(Reply::Released { .. })),
             "existing connections stay authenticated"
         );
 
-        eventually("the others have left", || handle.connections() == 1);
+        eventually("the other connections have closed", || handle.connections() == 1);
         let seen = handle.clone().statistics();
         assert_eq!((seen.granted_at_once, seen.released, seen.not_held), (1, 1, 1));
         assert_eq!((seen.holds.count(), seen.waits.count()), (1, 0));
@@ -65,7 +65,7 @@ fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
 
         handle.shut_down();
         assert!(matches!(handle.readiness(), Err(NotReady::ShuttingDown | NotReady::NotServing)));
-        assert_eq!(first.hear_all(), [Said::error("not_active"), Said::End]);
+        assert_eq!(first.receive_all(), [Received::error("not_active"), Received::End]);
         drop(first);
         serving.join().unwrap().unwrap();
         assert_eq!(handle.readiness(), Err(NotReady::NotServing));
@@ -81,12 +81,12 @@ fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
 fn a_stopped_server_refuses_to_break_a_hold(adapter: Adapter) {
     for server in Running::of_each_flavour(adapter, config) {
         let mut peer = server.peer();
-        let tokens = ["a", "b"].map(|key| Token::new(peer.take(0, 60, 1, key)).unwrap());
+        let tokens = ["a", "b"].map(|key| Token::new(peer.acquire(0, 60, 1, key)).unwrap());
         let overseen = server.handle.overseen();
         let break_hold = |key: &[u8], token| overseen.break_hold(KeyRef::new(key).unwrap(), token);
         assert_eq!(break_hold(b"a", tokens[0]), Ok(true));
         server.handle.shut_down();
-        peer.hear_all();
+        peer.receive_all();
         drop(peer);
         server.join().unwrap();
         assert_eq!(break_hold(b"b", tokens[1]), Err(NotReady::NotServing));

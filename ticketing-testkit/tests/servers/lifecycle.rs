@@ -20,8 +20,8 @@ use ticketing_proto::lock::TokenRange;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{PATIENCE, Peer, Said, acquire, release};
-use ticketing_testkit::port::{Port, without_copies};
+use ticketing_testkit::peer::{Peer, Received, TEST_TIMEOUT, acquire, release};
+use ticketing_testkit::port::{Port, retry_until_free};
 #[cfg(target_os = "linux")]
 use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Running, config, limited};
@@ -64,7 +64,7 @@ fn ipv4_and_ipv6_can_be_bound_together_or_separately(adapter: Adapter) {
     drop((only_v4, only_v6));
 
     let both: [SocketAddr; 2] = [(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()];
-    let server = without_copies(|| start(&both).ok());
+    let server = retry_until_free(|| start(&both).ok());
     assert_eq!(server.addresses, both);
     greet(v4(port));
     greet(v6(port));
@@ -90,9 +90,9 @@ fn a_port_can_be_reused_after_shutdown_but_not_shared(adapter: Adapter) {
     client.sentinel("not affected");
     // The server closes first, so its side of the connection lingers in the kernel.
     server.handle.shut_down();
-    client.hear_all();
+    client.receive_all();
     server.join().unwrap();
-    let again = without_copies(|| Running::on(adapter.flavours()[0], &[address], config()).ok());
+    let again = retry_until_free(|| Running::on(adapter.flavours()[0], &[address], config()).ok());
     again.peer().sentinel("in");
 }
 
@@ -124,7 +124,7 @@ fn three_thousand_concurrent_connects_are_all_served(adapter: Adapter) {
     // timeout.
     let said = [&[b'x'; 43][..], b"\n", &release(1, "k")].concat();
     for stream in &mut clients {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         stream.write_all(&said).unwrap();
     }
     for stream in &mut clients {
@@ -155,7 +155,7 @@ fn tcp_keepalive_starts_after_a_minute(adapter: Adapter) {
             // The kernel's default is two hours.
             return assert!((2000..=6000).contains(&due), "keepalive after {due} hundredths");
         }
-        assert!(start.elapsed() < PATIENCE, "timer {kind}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "timer {kind}");
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -166,7 +166,7 @@ fn shutdown_does_not_wait_for_idle_peers(adapter: Adapter) {
         let port = Port::reserve();
         let server = Running::on(flavour, &[port.address()], config()).unwrap();
         let mut holder = server.peer();
-        holder.take(0, 250, 1, "k");
+        holder.acquire(0, 250, 1, "k");
         let mut waiters: Vec<Peer> = (0..10).map(|_| server.peer()).collect();
         for waiter in &mut waiters {
             let asks = (1..=10).flat_map(|owner| acquire(255, 250, owner, "k"));
@@ -178,22 +178,22 @@ fn shutdown_does_not_wait_for_idle_peers(adapter: Adapter) {
         let mut half = server.peer();
         half.sentinel("in");
         half.send(&acquire(0, 1, 1, "k")[..5]);
-        let mut stranger = server.stranger();
-        stranger.challenge();
+        let mut unauthenticated = server.unauthenticated_peer();
+        unauthenticated.challenge();
 
         let start = Instant::now();
         server.handle.shut_down();
         // No peer reads until the server has exited.
         server.join().unwrap();
         // The shutdown must not last until the waits and leases expire.
-        assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
-        let final_frame = Said::error("not_active");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", start.elapsed());
+        let final_frame = Received::error("not_active");
         for client in waiters.iter_mut().chain(&mut quiet).chain([&mut holder, &mut half]) {
-            assert_eq!(client.hear(), final_frame);
-            assert!(client.hear().is_end());
+            assert_eq!(client.receive(), final_frame);
+            assert!(client.receive().is_end());
         }
-        assert!(stranger.hear().is_end(), "it ends silently");
-        without_copies(|| TcpStream::connect(port.address()).err());
+        assert!(unauthenticated.receive().is_end(), "the server closes without a reply");
+        retry_until_free(|| TcpStream::connect(port.address()).err());
     }
 }
 
@@ -209,7 +209,7 @@ fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
     let tries = (0..3).map(|_| {
         let server = Running::start(adapter);
         let mut stalled = server.peer();
-        stalled.take(0, 250, 1, "hot");
+        stalled.acquire(0, 250, 1, "hot");
         write_until_full(&mut stalled, &acquire(0, 1, 2, "hot").repeat(1_000_000));
         let start = Instant::now();
         server.handle.shut_down();
@@ -225,16 +225,16 @@ fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
 fn shutdown_executes_received_releases_but_not_acquires(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut client = server.peer();
-    let token = client.take(0, 250, 1, "k");
-    client.ask(255, 250, 2, "k");
+    let token = client.acquire(0, 250, 1, "k");
+    client.send_acquire(255, 250, 2, "k");
     client.sentinel("queued");
     server.handle.shut_down();
     client.send(&[release(token, "k"), acquire(0, 1, 3, "other")].concat());
-    let mut said = client.hear_all();
+    let mut said = client.receive_all();
     assert!(said.pop().is_some_and(|last| last.is_end()));
-    let last = [Said::error("not_active")];
+    let last = [Received::error("not_active")];
     // The release races with the shutdown, but no acquire may be granted either way.
-    let released = Said::released(token, "k");
+    let released = Received::released(token, "k");
     assert!(said == last || (said[0] == released && said[1..] == last), "{said:?}");
 }
 
@@ -251,18 +251,18 @@ fn grants_require_reserved_tokens(adapter: Adapter) {
     });
     let server = Running::with(adapter, config);
     let mut client = server.peer();
-    assert_eq!(client.take(0, 60, 1, "a"), 1);
-    assert_eq!(client.take(0, 60, 2, "b"), 2);
-    client.ask(0, 60, 3, "c");
-    assert_eq!(client.hear(), Said::Reply(Reply::Busy { owner: 3, key: b"c".to_vec() }));
+    assert_eq!(client.acquire(0, 60, 1, "a"), 1);
+    assert_eq!(client.acquire(0, 60, 2, "b"), 2);
+    client.send_acquire(0, 60, 3, "c");
+    assert_eq!(client.receive(), Received::Reply(Reply::Busy { owner: 3, key: b"c".to_vec() }));
     is_full.store(false, Ordering::SeqCst);
     let start = Instant::now();
     let mut owner = 4;
     loop {
-        client.ask(0, 60, owner, "c");
-        match client.hear() {
-            Said::Reply(Reply::Acquired { token, .. }) => break assert_eq!(token, 3),
-            _ => assert!(start.elapsed() < PATIENCE, "no tokens are reserved"),
+        client.send_acquire(0, 60, owner, "c");
+        match client.receive() {
+            Received::Reply(Reply::Acquired { token, .. }) => break assert_eq!(token, 3),
+            _ => assert!(start.elapsed() < TEST_TIMEOUT, "no tokens are reserved"),
         }
         owner += 1;
         thread::sleep(Duration::from_millis(20));
@@ -293,7 +293,7 @@ fn descriptors_child(adapter: Adapter) {
 /// N01
 #[cfg(target_os = "linux")]
 fn descriptor_exhaustion_backs_off_and_keeps_existing_connections(adapter: Adapter) {
-    if process::asked().is_some() {
+    if process::child_argument().is_some() {
         return descriptors_child(adapter);
     }
     let test = "descriptor_exhaustion_backs_off_and_keeps_existing_connections";
@@ -302,7 +302,7 @@ fn descriptor_exhaustion_backs_off_and_keeps_existing_connections(adapter: Adapt
     let mut process = Process::start(command);
     let mut lines = process.lines();
     let address = loop {
-        let line = lines.next().expect("the child says where it listens").unwrap();
+        let line = lines.next().expect("the child prints its address").unwrap();
         if let Some(address) = line.strip_prefix("listening on ") {
             break address.parse::<SocketAddr>().unwrap();
         }
@@ -330,7 +330,7 @@ fn descriptor_exhaustion_backs_off_and_keeps_existing_connections(adapter: Adapt
     let used = cpu(process.0.id()) - before;
     // The server retries about twenty times. A busy loop would use the full 2 s.
     assert!(used < Duration::from_secs(1), "{used:?} of CPU in 2 s");
-    clients[0].sentinel("served all the while");
+    clients[0].sentinel("still served");
 
     // Closing some connections lets the later ones be accepted.
     let mut late = clients.split_off(190);
@@ -338,11 +338,11 @@ fn descriptor_exhaustion_backs_off_and_keeps_existing_connections(adapter: Adapt
     for client in &mut late {
         client.challenge();
     }
-    clients[0].sentinel("still in");
+    clients[0].sentinel("still connected");
 
     drop(process);
     let tries = 10 * (start.elapsed().as_secs() as usize + 2);
     let log = log.join().unwrap();
     let complaints = log.iter().filter(|line| line.contains("cannot accept connections")).count();
-    assert!((1..=tries).contains(&complaints), "{complaints} lines in the time of {tries} tries");
+    assert!((1..=tries).contains(&complaints), "{complaints} log lines for {tries} retries");
 }

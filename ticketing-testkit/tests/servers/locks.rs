@@ -3,7 +3,7 @@
 use ticketing_conformance::wire::Reply;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{Peer, Said, acquire, release};
+use ticketing_testkit::peer::{Peer, Received, acquire, release};
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
@@ -18,9 +18,9 @@ fn a_release_racing_with_a_waiters_disconnect_does_not_block_the_key(adapter: Ad
         let mut rounds = Vec::new();
         for round in 0..ROUNDS {
             let key = format!("k{round}");
-            let token = holder.take(0, 250, 1, &key);
+            let token = holder.acquire(0, 250, 1, &key);
             let mut first = server.peer();
-            first.ask(250, 2, 1, &key);
+            first.send_acquire(250, 2, 1, &key);
             first.sentinel("queued");
             rounds.push((first, token, key));
         }
@@ -40,8 +40,8 @@ fn a_release_racing_with_a_waiters_disconnect_does_not_block_the_key(adapter: Ad
         }
         // If the first waiter was granted before it left, the key is free after its 2 s lease.
         for _ in 0..ROUNDS {
-            let said = seconds.hear();
-            assert!(matches!(said, Said::Reply(Reply::Acquired { .. })), "{said:?}");
+            let said = seconds.receive();
+            assert!(matches!(said, Received::Reply(Reply::Acquired { .. })), "{said:?}");
         }
     }
 }

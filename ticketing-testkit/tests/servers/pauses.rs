@@ -9,7 +9,7 @@ use std::time::Duration;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{Peer, Said, acquire, release, response};
+use ticketing_testkit::peer::{Peer, Received, acquire, release, response};
 use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Prepared, config};
 
@@ -63,13 +63,13 @@ impl Server {
     fn pause(&mut self, meanwhile: impl FnOnce(&mut Child)) {
         self.process.stop();
         meanwhile(&mut self.process.0);
-        self.process.go_on();
+        self.process.resume();
     }
 }
 
 /// Runs `test` on all flavours concurrently, since the tests mostly wait.
 fn with_each_flavour(adapter: Adapter, test: impl Fn(Server) + Sync) {
-    if let Some(flavour) = process::asked() {
+    if let Some(flavour) = process::child_argument() {
         return serve_in_child(adapter, &flavour);
     }
     thread::scope(|scope| {
@@ -90,21 +90,21 @@ fn after_a_pause_only_incomplete_input_times_out(adapter: Adapter) {
             let mut client = server.peer();
             // The release's reply shows that the partial frame after it was read.
             client.send(&[&release(9, "x"), &request[..5]].concat());
-            assert_eq!(client.hear(), Said::not_held(9, "x"));
+            assert_eq!(client.receive(), Received::not_held(9, "x"));
             client
         });
-        let mut stranger = Peer::connect(server.address);
-        let nonce = stranger.challenge();
+        let mut unauthenticated = Peer::connect(server.address);
+        let nonce = unauthenticated.challenge();
         server.pause(|_| {
             whole.send(&request[5..]);
             part.send(&request[5..8]);
-            stranger.send(&response(&config().secret, &nonce));
+            unauthenticated.send(&response(&config().secret, &nonce));
             // Exceed the 10 s handshake timeout.
             thread::sleep(Duration::from_secs(11));
         });
         whole.granted(1, "k");
-        stranger.sentinel("in time");
-        assert_eq!(part.hear_all(), [Said::error("bad_request"), Said::End]);
+        unauthenticated.sentinel("in time");
+        assert_eq!(part.receive_all(), [Received::error("bad_request"), Received::End]);
     });
 }
 
@@ -149,9 +149,9 @@ fn releases_received_before_a_shutdown_are_executed(adapter: Adapter) {
             drop(child.stdin.take());
         });
         for (number, &token) in (1..).zip(&tokens) {
-            assert_eq!(client.hear(), Said::released(token, &key(number)));
+            assert_eq!(client.receive(), Received::released(token, &key(number)));
         }
-        assert_eq!(client.hear_all(), [Said::error("not_active"), Said::End]);
+        assert_eq!(client.receive_all(), [Received::error("not_active"), Received::End]);
         drop(client);
         assert!(server.process.0.wait().unwrap().success());
     });
@@ -163,9 +163,9 @@ fn a_grant_to_a_reset_connection_is_revoked(adapter: Adapter) {
         let mut client = server.peer();
         client.sentinel("served");
         server.pause(|_| {
-            client.ask(0, 250, 1, "k");
+            client.send_acquire(0, 250, 1, "k");
             client.reset();
         });
-        server.peer().take(20, 5, 2, "k");
+        server.peer().acquire(20, 5, 2, "k");
     });
 }

@@ -10,7 +10,7 @@ use ticketing_conformance::wire::Reply;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::{PATIENCE, Peer, Said, acquire, release, response};
+use ticketing_testkit::peer::{Peer, Received, TEST_TIMEOUT, acquire, release, response};
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
@@ -55,11 +55,11 @@ fn is_stalled(server: SocketAddr, client: &Peer) -> bool {
 fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize {
     let key = |number: u64| format!("{name}-{number}");
     let mut holder = server.peer();
-    let tokens: Vec<u64> = (1..=KEYS).map(|number| holder.take(0, 250, number, &key(number))).collect();
+    let tokens: Vec<u64> = (1..=KEYS).map(|number| holder.acquire(0, 250, number, &key(number))).collect();
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(2048).unwrap();
     socket.connect(&server.address().into()).unwrap();
-    let mut stalled = Peer::over(TcpStream::from(socket));
+    let mut stalled = Peer::from_stream(TcpStream::from(socket));
     let nonce = stalled.challenge();
     stalled.send(&response(&Secret::default(), &nonce));
     for number in 1..=KEYS {
@@ -67,16 +67,16 @@ fn held_after(server: &Running, name: &str, begin: impl Fn(&mut Peer)) -> usize 
     }
     begin(&mut stalled);
     for (number, &token) in (1..).zip(&tokens) {
-        assert_eq!(holder.release(token, &key(number)), Said::released(token, &key(number)));
+        assert_eq!(holder.release(token, &key(number)), Received::released(token, &key(number)));
     }
     let start = Instant::now();
     while unacknowledged(server.address(), &stalled).is_some() {
-        assert!(start.elapsed() < PATIENCE, "it is not closed");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the stalled connection was not closed");
         thread::sleep(Duration::from_millis(100));
     }
     let is_held = |&number: &u64| {
-        holder.ask(0, 250, number, &key(number));
-        matches!(holder.hear(), Said::Reply(Reply::TimedOut { .. }))
+        holder.send_acquire(0, 250, number, &key(number));
+        matches!(holder.receive(), Received::Reply(Reply::TimedOut { .. }))
     };
     (1..=KEYS).filter(is_held).count()
 }
@@ -93,7 +93,7 @@ fn grants_to_a_stalled_peer_are_revoked_on_close(adapter: Adapter) {
                 // A busy machine may need time to produce enough replies.
                 let start = Instant::now();
                 while !is_stalled(server.address(), stalled) {
-                    assert!(start.elapsed() < PATIENCE, "the connection never stalls");
+                    assert!(start.elapsed() < TEST_TIMEOUT, "the connection never stalls");
                 }
             };
             // Stall the connection with as little queued output as possible.

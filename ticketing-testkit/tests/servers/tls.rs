@@ -10,7 +10,7 @@ use ticketing_proto::tls::rustls::time_provider::DefaultTimeProvider;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::PATIENCE;
+use ticketing_testkit::peer::TEST_TIMEOUT;
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
@@ -19,7 +19,7 @@ on_each_adapter! {
 
 /// A corked socket would delay the end of the TLS handshake by 200 ms.
 fn the_challenge_immediately_follows_the_tls_handshake(adapter: Adapter) {
-    let authority = Authority::new("an authority");
+    let authority = Authority::new("a test CA");
     let tls = authority.trust(Arc::new(DefaultTimeProvider));
     for &flavour in adapter.flavours() {
         let mut config = config();
@@ -29,7 +29,7 @@ fn the_challenge_immediately_follows_the_tls_handshake(adapter: Adapter) {
             let begun = Instant::now();
             let connection = tls.connection(&server.address().to_string()).unwrap();
             let socket = TcpStream::connect(server.address()).unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
             let mut line = String::new();
             BufReader::new(StreamOwned::new(connection, socket)).read_line(&mut line).unwrap();
             assert!(line.starts_with("sha256 "), "{line}");
@@ -37,6 +37,6 @@ fn the_challenge_immediately_follows_the_tls_handshake(adapter: Adapter) {
         };
         // On a busy machine some attempts are slow, so one fast attempt is enough.
         let span = (0..30).map(|_| greet()).find(|&span| span < Duration::from_millis(150));
-        assert!(span.is_some(), "{flavour:?}: each challenge is late");
+        assert!(span.is_some(), "{flavour:?}: no challenge arrived in time");
     }
 }

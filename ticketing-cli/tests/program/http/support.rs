@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::support::{Evidence, PATIENCE, Server, eventually, ticketing};
+use crate::support::{Evidence, Server, TEST_TIMEOUT, eventually, ticketing};
 
 pub(super) const ID: &str = "7d444840-9dc0-41d1-b245-5ffdce74fad2";
 pub(super) const OTHER_ID: &str = "e902893a-9d22-4c7e-a7b8-d6e313b71d9f";
@@ -117,7 +117,7 @@ pub(super) struct Sent(pub(super) TcpStream);
 impl Sent {
     fn to(address: SocketAddr, request: &str) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         Self(stream)
     }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use super::single_node;
-use crate::support::{PATIENCE, Running, Server, eventually, ticketing};
+use crate::support::{Running, Server, TEST_TIMEOUT, eventually, ticketing};
 
 /// Wraps a command so that it runs with a hard open file limit.
 fn limited(limit: usize, inner: &Command) -> Command {
@@ -19,7 +19,7 @@ fn limited(limit: usize, inner: &Command) -> Command {
 /// Connects and sends `bytes`. Returns `None` if the server rejects the connection.
 fn admitted(address: &str, bytes: &[u8]) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).expect("connected");
-    stream.set_read_timeout(Some(PATIENCE)).expect("TCP");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
     if stream.read(&mut [0]).expect("a challenge or EOF") == 0 {
         return None;
     }

@@ -1,17 +1,17 @@
 //! Drives a server with arbitrary input, write results and times.
 
-#[path = "../../server/acts.rs"]
-mod acts;
+#[path = "../../server/actions.rs"]
+mod actions;
 
 use std::time::Duration;
 
-use acts::Act;
+use actions::Action;
 use arbitrary::{Result, Unstructured};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::wire::{Acquire, Release, Request};
 
-/// See [`acts`].
+/// See [`actions`].
 pub(crate) fn server(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let limits = Limits {
@@ -23,25 +23,25 @@ pub(crate) fn server(data: &[u8]) {
         waiters_per_key: 10,
         ..Limits::default()
     };
-    acts::run(limits, std::iter::from_fn(|| if u.is_empty() { None } else { act(&mut u).ok() }));
+    actions::run(limits, std::iter::from_fn(|| if u.is_empty() { None } else { action(&mut u).ok() }));
 }
 
-fn act(u: &mut Unstructured<'_>) -> Result<Act> {
+fn action(u: &mut Unstructured<'_>) -> Result<Action> {
     Ok(match u.int_in_range(0..=40)? {
-        0..=1 => Act::Connect,
-        2..=5 => Act::Login,
-        6..=15 => Act::Data(usize::from(u.arbitrary::<u8>()?), requests(u)?),
-        16..=17 => Act::Data(usize::from(u.arbitrary::<u8>()?), super::wire::stream(u)?),
-        18 => Act::Eof(usize::from(u.arbitrary::<u8>()?)),
-        19 => Act::Disconnect(usize::from(u.arbitrary::<u8>()?)),
-        20..=25 => Act::Poll(usize::from(u.arbitrary::<u8>()?)),
-        26..=30 => Act::Report(usize::from(u.arbitrary::<u8>()?), usize::from(u.arbitrary::<u16>()?)),
-        31..=33 => Act::Timeout,
-        34..=36 => Act::Time(Duration::from_millis(u.arbitrary::<u16>()?.into())),
-        37 => Act::TimeGoesBack(Duration::from_millis(u.arbitrary::<u16>()?.into())),
-        38..=39 => Act::Events(usize::from(u.arbitrary::<u8>()?)),
-        _ if u.ratio(1, 8)? => Act::ShutDown,
-        _ => Act::Time(Duration::from_nanos(u.arbitrary()?)),
+        0..=1 => Action::Connect,
+        2..=5 => Action::Login,
+        6..=15 => Action::Data(usize::from(u.arbitrary::<u8>()?), requests(u)?),
+        16..=17 => Action::Data(usize::from(u.arbitrary::<u8>()?), super::wire::stream(u)?),
+        18 => Action::Eof(usize::from(u.arbitrary::<u8>()?)),
+        19 => Action::Disconnect(usize::from(u.arbitrary::<u8>()?)),
+        20..=25 => Action::Poll(usize::from(u.arbitrary::<u8>()?)),
+        26..=30 => Action::Report(usize::from(u.arbitrary::<u8>()?), usize::from(u.arbitrary::<u16>()?)),
+        31..=33 => Action::Timeout,
+        34..=36 => Action::Time(Duration::from_millis(u.arbitrary::<u16>()?.into())),
+        37 => Action::TimeGoesBack(Duration::from_millis(u.arbitrary::<u16>()?.into())),
+        38..=39 => Action::Events(usize::from(u.arbitrary::<u8>()?)),
+        _ if u.ratio(1, 8)? => Action::ShutDown,
+        _ => Action::Time(Duration::from_nanos(u.arbitrary()?)),
     })
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
-use ticketing_interop::{PATIENCE, SECRET, spawn};
-use ticketing_testkit::openssl::Ended;
+use ticketing_interop::{SECRET, TEST_TIMEOUT, spawn};
+use ticketing_testkit::process::Process;
 use ticketing_testkit::programs::Program;
 
 /// Longer than the whole test.
@@ -26,7 +26,7 @@ struct Cluster {
     /// 127.0.0.1.
     hosts: [Ipv4Addr; 3],
     fingerprint: [u8; 32],
-    nodes: Vec<Option<Ended>>,
+    nodes: Vec<Option<Process>>,
 }
 
 impl Cluster {
@@ -45,7 +45,7 @@ impl Cluster {
             named += &format!("{host}:5225\n");
         }
         for (name, text) in
-            [("cluster.toml", &*file), ("peers.secret", "a secret of nodes"), ("secret", SECRET)]
+            [("cluster.toml", &*file), ("peers.secret", "the peer secret of these tests"), ("secret", SECRET)]
         {
             fs::write(files.path().join(name), text).unwrap();
         }
@@ -63,7 +63,7 @@ impl Cluster {
         cluster
     }
 
-    fn node(&self, at: usize) -> Ended {
+    fn node(&self, at: usize) -> Process {
         let (path, host) = (|name: &str| self.files.path().join(name), self.hosts[at]);
         let mut command = Program::Ticketing.command();
         command.arg("--cluster").arg(path("cluster.toml")).args(["--node", &(at + 1).to_string()]);
@@ -83,7 +83,7 @@ async fn persist<T, E: std::fmt::Debug>(mut ask: impl AsyncFnMut() -> Result<T, 
     loop {
         match ask().await {
             Ok(answer) => return answer,
-            Err(error) => assert!(start.elapsed() < 2 * PATIENCE, "{error:?}"),
+            Err(error) => assert!(start.elapsed() < 2 * TEST_TIMEOUT, "{error:?}"),
         }
     }
 }

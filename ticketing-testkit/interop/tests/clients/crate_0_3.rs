@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use published_0_3::{TicketBroker, TicketError, TlsMode};
-use ticketing_interop::{Kind, PATIENCE, Proxy, SECRET, Server, Terms, on_each_server};
+use ticketing_interop::{Kind, Proxy, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
 use ticketing_testkit::port::Port;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -27,7 +27,7 @@ const FOR_EVER: Duration = Duration::ZERO;
 
 async fn connect(address: SocketAddr) -> TicketBroker {
     let broker = TicketBroker::builder().addrs([address.to_string()]).token(SECRET).connect().unwrap();
-    assert!(broker.wait_ready(PATIENCE).await);
+    assert!(broker.wait_ready(TEST_TIMEOUT).await);
     broker
 }
 
@@ -39,19 +39,19 @@ async fn start(kind: Kind) -> (Server, TicketBroker) {
 
 async fn acquires_and_releases(kind: Kind) {
     let (_server, broker) = start(kind).await;
-    let first = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
-    let other = broker.acquire("other", PATIENCE, LEASE).await.unwrap();
+    let first = broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
+    let other = broker.acquire("other", TEST_TIMEOUT, LEASE).await.unwrap();
     assert!(other.token() > first.token());
     assert!(first.release().await.unwrap());
-    let brief = broker.acquire("k", PATIENCE, BRIEF).await.unwrap();
-    let next = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
+    let brief = broker.acquire("k", TEST_TIMEOUT, BRIEF).await.unwrap();
+    let next = broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
     assert!(!brief.release().await.unwrap());
     assert!(next.release().await.unwrap());
 }
 
 async fn honours_the_wait(kind: Kind) {
     let (_server, broker) = start(kind).await;
-    let held = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
+    let held = broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
     let mut patient = tokio::spawn({
         let broker = broker.clone();
         async move { broker.acquire("k", FOR_EVER, LEASE).await }
@@ -66,7 +66,7 @@ async fn honours_the_wait(kind: Kind) {
 async fn retries_while_the_queue_is_full(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.t2).await;
-    let held = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
+    let held = broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
     let mut patient = JoinSet::new();
     for _ in 0..2 {
         let broker = broker.clone();
@@ -76,7 +76,7 @@ async fn retries_while_the_queue_is_full(kind: Kind) {
     let refused = broker.acquire("k", BRIEF, LEASE).await;
     assert!(matches!(refused, Err(TicketError::Busy | TicketError::Timeout)), "{refused:?}");
     assert!(held.release().await.unwrap());
-    for released in timeout(PATIENCE, patient.join_all()).await.unwrap() {
+    for released in timeout(TEST_TIMEOUT, patient.join_all()).await.unwrap() {
         assert!(released.unwrap());
     }
 }
@@ -86,7 +86,7 @@ async fn a_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.t2.to_string()];
     let broker =
-        TicketBroker::builder().addrs(addresses).token("another secret than that").connect().unwrap();
+        TicketBroker::builder().addrs(addresses).token("a wrong secret for these tests").connect().unwrap();
     let refused = broker.acquire("k", BRIEF, LEASE).await;
     assert!(matches!(refused, Err(TicketError::Timeout)), "{refused:?}");
 }
@@ -96,7 +96,7 @@ async fn survives_a_restart(kind: Kind) {
     let terms = Terms { at: Some(ports.each_ref().map(Port::address)), ..Terms::default() };
     let server = Server::start(kind, terms);
     let broker = connect(server.t2).await;
-    let old = broker.acquire("k", PATIENCE, LEASE).await.unwrap();
+    let old = broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
     let waiting = tokio::spawn({
         let broker = broker.clone();
         async move { broker.acquire("k", FOR_EVER, LEASE).await }
@@ -104,7 +104,7 @@ async fn survives_a_restart(kind: Kind) {
     // Stop the server without a graceful shutdown.
     tokio::task::spawn_blocking(|| drop(server)).await.unwrap();
     let _server = Server::start(kind, terms);
-    let ticket = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap();
+    let ticket = timeout(TEST_TIMEOUT, waiting).await.unwrap().unwrap().unwrap();
     assert!(!old.release().await.unwrap());
     assert!(ticket.release().await.unwrap());
 }
@@ -115,14 +115,14 @@ async fn keeps_its_place_after_a_disconnect(kind: Kind) {
     let proxy = Proxy::start(server.t2).await;
     let [holder, broker] = [connect(server.t2).await, connect(proxy.address).await];
     for _ in 0..4 {
-        let held = holder.acquire("k", PATIENCE, LEASE).await.unwrap();
+        let held = holder.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();
         let waiting = tokio::spawn({
             let broker = broker.clone();
             async move { broker.acquire("k", FOR_EVER, LEASE).await }
         });
         let (released, ()) = tokio::join!(held.release(), async { proxy.cut() });
         assert!(released.unwrap());
-        assert!(timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap().release().await.unwrap());
+        assert!(timeout(TEST_TIMEOUT, waiting).await.unwrap().unwrap().unwrap().release().await.unwrap());
     }
 }
 
@@ -131,5 +131,5 @@ async fn connects_over_tls(kind: Kind) {
     let (_files, path) = trusted(&AUTHORITY);
     let broker = TicketBroker::builder().addrs([server.t2.to_string()]).token(SECRET);
     let broker = broker.tls(TlsMode::Ca(path)).connect().unwrap();
-    assert!(broker.acquire("k", PATIENCE, LEASE).await.unwrap().release().await.unwrap());
+    assert!(broker.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap().release().await.unwrap());
 }

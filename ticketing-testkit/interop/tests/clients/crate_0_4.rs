@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use published_0_4::{ReleaseOutcome, TicketBroker, TicketError, TlsMode};
-use ticketing_interop::{Kind, PATIENCE, Proxy, SECRET, Server, Terms, on_each_server};
+use ticketing_interop::{Kind, Proxy, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::port::Port;
 use tokio::task::JoinSet;
@@ -30,7 +30,7 @@ const BUDGET: Duration = Duration::from_secs(1);
 
 async fn connect(address: SocketAddr) -> TicketBroker {
     let broker = TicketBroker::builder().addrs([address.to_string()]).token(SECRET).connect().unwrap();
-    assert!(broker.wait_ready(PATIENCE).await);
+    assert!(broker.wait_ready(TEST_TIMEOUT).await);
     broker
 }
 
@@ -42,16 +42,16 @@ async fn start(kind: Kind) -> (Server, TicketBroker) {
 
 async fn acquires_and_releases(kind: Kind) {
     let (_server, broker) = start(kind).await;
-    let first = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
-    let other = broker.acquire("other", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let first = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
+    let other = broker.acquire("other", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert!(other.token() > first.token());
     let refused = broker.acquire("k", Duration::ZERO, LEASE, BUDGET).await;
     assert!(matches!(refused, Err(TicketError::Timeout)), "{:?}", refused.err());
     assert_eq!(first.release().await.unwrap(), ReleaseOutcome::Released);
 
     let brief = Duration::from_secs(1);
-    let brief = broker.acquire("k", PATIENCE, brief, Duration::ZERO).await.unwrap();
-    let next = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let brief = broker.acquire("k", TEST_TIMEOUT, brief, Duration::ZERO).await.unwrap();
+    let next = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert_eq!(brief.release().await.unwrap(), ReleaseOutcome::AlreadyGoneOrNotCurrent);
     assert_eq!(next.release().await.unwrap(), ReleaseOutcome::Released);
 }
@@ -61,11 +61,11 @@ async fn acquires_and_releases(kind: Kind) {
 async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
     for _ in 0..5 {
         let (_server, broker) = start(kind).await;
-        let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+        let held = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
         let mut patient = JoinSet::new();
         let mut hasty = JoinSet::new();
         for at in 0..8 {
-            let wait = if at % 2 == 0 { PATIENCE } else { Duration::from_secs(1 + at / 4) };
+            let wait = if at % 2 == 0 { TEST_TIMEOUT } else { Duration::from_secs(1 + at / 4) };
             let broker = broker.clone();
             let calls = if at % 2 == 0 { &mut patient } else { &mut hasty };
             calls.spawn(async move { broker.acquire("k", wait, LEASE, BUDGET).await });
@@ -84,17 +84,17 @@ async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
         }
         return;
     }
-    panic!("it never reads an answer in time");
+    panic!("the client never read a reply in time");
 }
 
 async fn a_full_queue_is_reported(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
-    let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let held = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     let mut waiting = JoinSet::new();
     for _ in 0..2 {
         let broker = broker.clone();
-        waiting.spawn(async move { broker.acquire("k", PATIENCE, LEASE, BUDGET).await });
+        waiting.spawn(async move { broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await });
     }
     let second = waiting.join_next().await.unwrap().unwrap();
     assert!(matches!(second, Err(TicketError::Busy)), "{:?}", second.err());
@@ -106,13 +106,13 @@ async fn unwanted_grants_are_released(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
     // The work budget equals the lease, so the grant is unusable when it arrives.
-    let late = broker.acquire("late", PATIENCE, LEASE, LEASE).await;
+    let late = broker.acquire("late", TEST_TIMEOUT, LEASE, LEASE).await;
     assert!(matches!(late, Err(TicketError::InsufficientLease)), "{:?}", late.err());
-    broker.acquire("late", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
+    broker.acquire("late", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
     // Abandon a waiting acquire.
-    let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
-    let given_up = broker.acquire("k", PATIENCE, LEASE, BUDGET);
+    let held = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
+    let given_up = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET);
     assert!(timeout(Duration::from_millis(300), given_up).await.is_err());
     // The client closes the abandoned acquire's connection asynchronously, and a grant sent before the server
     // notices would be lost. Once another acquire times out in the only queue slot, the abandoned waiter is
@@ -125,15 +125,15 @@ async fn unwanted_grants_are_released(kind: Kind) {
         }
     }
     held.release().await.unwrap();
-    broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
+    broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
 async fn a_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.v3.to_string()];
     let broker =
-        TicketBroker::builder().addrs(addresses).token("another secret than that").connect().unwrap();
-    let refused = broker.acquire("k", PATIENCE, LEASE, BUDGET).await;
+        TicketBroker::builder().addrs(addresses).token("a wrong secret for these tests").connect().unwrap();
+    let refused = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
     assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
 }
 
@@ -143,7 +143,7 @@ async fn survives_a_restart(kind: Kind) {
     for _ in 0..5 {
         let server = Server::start(kind, terms);
         let broker = connect(server.v3).await;
-        let old = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+        let old = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
         let waiting = tokio::spawn({
             let broker = broker.clone();
             async move { broker.acquire("k", Duration::from_secs(250), LEASE, BUDGET).await }
@@ -163,17 +163,17 @@ async fn survives_a_restart(kind: Kind) {
             Err(error) => assert!(matches!(error, TicketError::Indeterminate), "{error:?}"),
         }
     }
-    panic!("it is never told");
+    panic!("the client never reported the expected result");
 }
 
 async fn a_lost_reply_is_indeterminate(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let [holder, broker] = [connect(server.v3).await, connect(proxy.address).await];
-    let held = holder.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let held = holder.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     let mut waiting = tokio::spawn({
         let broker = broker.clone();
-        async move { broker.acquire("k", PATIENCE, LEASE, BUDGET).await.err() }
+        async move { broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.err() }
     });
     // Repeat the cut, because an acquire that was still unsent moves to the next connection.
     let lost = loop {
@@ -184,21 +184,21 @@ async fn a_lost_reply_is_indeterminate(kind: Kind) {
     };
     assert!(matches!(lost, Some(TicketError::Indeterminate)), "{lost:?}");
     held.release().await.unwrap();
-    holder.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
+    holder.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
 async fn releases_on_another_connection(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let broker = connect(proxy.address).await;
-    let ticket = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let ticket = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     proxy.cut();
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
 async fn acquires_several_keys_atomically(kind: Kind) {
     let (_server, broker) = start(kind).await;
-    let first = broker.acquire_set(&["b", "a", "b"], PATIENCE, LEASE, BUDGET).await.unwrap();
+    let first = broker.acquire_set(&["b", "a", "b"], TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert_eq!(first.keys().collect::<Vec<_>>(), ["a", "b"]);
     for key in ["a", "b"] {
         let refused = broker.acquire(key, Duration::ZERO, LEASE, BUDGET).await;
@@ -210,7 +210,7 @@ async fn acquires_several_keys_atomically(kind: Kind) {
 
     let second = tokio::spawn({
         let broker = broker.clone();
-        async move { broker.acquire_set(&["b", "c"], PATIENCE, LEASE, BUDGET).await }
+        async move { broker.acquire_set(&["b", "c"], TEST_TIMEOUT, LEASE, BUDGET).await }
     });
     assert_eq!(first.release().await.unwrap(), ReleaseOutcome::Released);
     let second = second.await.unwrap().unwrap();
@@ -225,8 +225,8 @@ async fn connects_over_tls(kind: Kind) {
         broker.tls(TlsMode::Ca(path)).connect().unwrap()
     };
     let broker = connect(&AUTHORITY);
-    let ticket = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
+    let ticket = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
-    let refused = connect(&Authority::new("another")).acquire("k", PATIENCE, LEASE, BUDGET).await;
+    let refused = connect(&Authority::new("another")).acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
     assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
 }

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use tempfile::TempDir;
 use ticketing_testkit::certificates::{Authority, Identity};
 
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("an authority"));
+static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("a test CA"));
 static IDENTITY: LazyLock<Identity> = LazyLock::new(|| AUTHORITY.identity(&["127.0.0.1"]));
 
 /// Writes a CA certificate to a temporary file for clients to read.

@@ -27,7 +27,7 @@ fn run(server: &Server, more: &[&str]) {
         std::env::var_os("PUBLISHED_PYTHON").expect("PUBLISHED_PYTHON is not set: use `interop/run`");
     let mut command = Command::new(python);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/outcomes.py"));
-    command.args([&server.t2.to_string(), SECRET, "another secret than that"]).args(more);
+    command.args([&server.t2.to_string(), SECRET, "a wrong secret for these tests"]).args(more);
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -8,29 +8,29 @@ use ticketing_proto::wire::auth::{self, Secret};
 
 const NOW: Instant = Instant::ORIGIN;
 const KEY_LEN: usize = 16;
-pub(crate) const LEN_OF_A: usize = 1 + 16 + KEY_LEN + 1;
-const LEN_OF_R: usize = LEN_OF_A - 8;
+pub(crate) const GRANT_LEN: usize = 1 + 16 + KEY_LEN + 1;
+const RELEASE_LEN: usize = GRANT_LEN - 8;
 
 /// A hub with one authenticated connection.
-pub(crate) struct Fed {
+pub(crate) struct InMemoryServer {
     hub: Hub,
     connection: Connection,
     /// The output of the last `serve` call.
     out: Vec<u8>,
 }
 
-impl Fed {
+impl InMemoryServer {
     pub(crate) fn new() -> Self {
         let token = |value| Token::new(value).expect("not 0");
         let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
         let config = ServerConfig::new(Secret::default(), tokens, [1, 2]);
         let mut hub = Hub::new(NOW, config).expect("no limit is 0");
         let connection = hub.accept(NOW, [7; auth::NONCE_LEN]).expect("below the connection limit");
-        let mut fed = Self { hub, connection, out: Vec::new() };
-        fed.serve(&[]);
-        let response = auth::respond(&Secret::default(), &fed.out[7..50]);
-        fed.serve(&[&response[..], b"\n"].concat());
-        fed
+        let mut server = Self { hub, connection, out: Vec::new() };
+        server.serve(&[]);
+        let response = auth::respond(&Secret::default(), &server.out[7..50]);
+        server.serve(&[&response[..], b"\n"].concat());
+        server
     }
 
     /// Processes `input` and collects the replies, as an adapter would.
@@ -55,7 +55,7 @@ impl Fed {
     /// # Panics
     /// If any reply is not a grant.
     pub(crate) fn releases(&self) -> Vec<u8> {
-        let replies = self.out.chunks_exact(LEN_OF_A);
+        let replies = self.out.chunks_exact(GRANT_LEN);
         assert!(
             replies.remainder().is_empty() && replies.clone().all(|reply| reply[0] == b'A'),
             "all are granted"
@@ -67,8 +67,8 @@ impl Fed {
     /// # Panics
     /// Unless the last output is exactly `count` successful releases.
     pub(crate) fn assert_released(&self, count: usize) {
-        assert_eq!(self.out.len(), count * LEN_OF_R);
-        assert!(self.out.iter().step_by(LEN_OF_R).all(|&op| op == b'R'), "all are released");
+        assert_eq!(self.out.len(), count * RELEASE_LEN);
+        assert!(self.out.iter().step_by(RELEASE_LEN).all(|&op| op == b'R'), "all are released");
     }
 }
 

@@ -14,7 +14,7 @@ use ticketing_proto::wire::{Decoder, FromServer, Reply};
 
 /// One input to the server. Connection indices wrap around.
 #[derive(Clone, Debug)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Connect,
     Login,
     Data(usize, Vec<u8>),
@@ -58,7 +58,7 @@ impl Inbox {
 }
 
 /// Applies the actions, disconnects all clients and expires all leases.
-pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
+pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
     let mut now = Instant::from_origin(Duration::from_secs(1_000_000));
     let config = ServerConfig {
         secret: Secret::default(),
@@ -81,21 +81,21 @@ pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
         let nonce = [ids.len() as u8; 32];
         ids.extend(server.accept(now, nonce));
     };
-    for act in acts {
+    for action in actions {
         let pick = |at: usize| if ids.is_empty() { ConnectionId::new(77) } else { ids[at % ids.len()] };
         let offered = offer.take();
-        match act {
-            Act::Connect => accept(&mut server, now, &mut ids),
-            Act::Login => {
+        match action {
+            Action::Connect => accept(&mut server, now, &mut ids),
+            Action::Login => {
                 accept(&mut server, now, &mut ids);
                 if let Some(&id) = ids.last() {
                     server.handle_data(now, id, &[&[b'x'; 43][..], b"\n"].concat());
                 }
             }
-            Act::Data(at, data) => server.handle_data(now, pick(at), &data),
-            Act::Eof(at) => server.handle_eof(now, pick(at)),
-            Act::Disconnect(at) => server.handle_disconnected(now, pick(at)),
-            Act::Poll(at) => {
+            Action::Data(at, data) => server.handle_data(now, pick(at), &data),
+            Action::Eof(at) => server.handle_eof(now, pick(at)),
+            Action::Disconnect(at) => server.handle_disconnected(now, pick(at)),
+            Action::Poll(at) => {
                 if server.wants_unacknowledged(now, pick(at)) {
                     server.handle_unacknowledged(now, pick(at), at);
                 }
@@ -105,7 +105,7 @@ pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
                 assert!(polled.len() <= MAX_BATCH * (MAX_FRAME_LEN + 1));
                 offer = Some((pick(at), polled));
             }
-            Act::Report(at, len) => {
+            Action::Report(at, len) => {
                 let inbox = inboxes.entry(pick(at)).or_default();
                 match offered.filter(|&(id, _)| id == pick(at)) {
                     Some((_, polled)) if len == 0 || !polled.is_empty() => {
@@ -115,19 +115,19 @@ pub(crate) fn run(limits: Limits, acts: impl IntoIterator<Item = Act>) {
                 }
                 server.handle_transmitted(now, pick(at), len);
             }
-            Act::Timeout => server.handle_timeout(now),
-            Act::Time(span) => now = now + span,
-            Act::TimeGoesBack(span) => {
+            Action::Timeout => server.handle_timeout(now),
+            Action::Time(span) => now = now + span,
+            Action::TimeGoesBack(span) => {
                 now = Instant::from_origin(now.since_origin().saturating_sub(span));
             }
-            Act::Events(count) => {
+            Action::Events(count) => {
                 for event in std::iter::from_fn(|| server.poll_event()).take(count).collect::<Vec<_>>() {
                     if let ServerEvent::Overdue(id) = event {
                         server.handle_overdue(now, id);
                     }
                 }
             }
-            Act::ShutDown => server.shut_down(now),
+            Action::ShutDown => server.shut_down(now),
         }
         latest = latest.max(now);
         assert_eq!(server.poll_timeout().is_some(), server.timeout_reason().is_some());
