@@ -353,10 +353,10 @@ impl BrokerState {
                 (Item::Call(number), _) => cx.calls.handle_send_outcome(now, number, send_outcome, cx.links),
                 (Item::Release(token), SendOutcome::Unsent) => releases.unsent(link, token, cx.links),
                 (Item::Release(token), SendOutcome::Redirected) => {
-                    releases.redirected(now, link, token, cx.links)
+                    releases.redirected(now, link, token, cx.links);
                 }
                 (Item::Release(token), SendOutcome::Lost | SendOutcome::Unknown) => {
-                    releases.lost(link, token, cx.links)
+                    releases.lost(link, token, cx.links);
                 }
             }
         }
