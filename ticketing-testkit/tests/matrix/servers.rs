@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Identity;
-use ticketing_testkit::openssl::Process;
+use ticketing_testkit::process::Process;
 use ticketing_testkit::programs::Program;
 use ticketing_testkit::server::Running;
 use ticketing_tokio::Secret;

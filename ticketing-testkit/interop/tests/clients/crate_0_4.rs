@@ -163,7 +163,7 @@ async fn survives_a_restart(kind: Kind) {
             Err(error) => assert!(matches!(error, TicketError::Indeterminate), "{error:?}"),
         }
     }
-    panic!("the client never reported the expected result");
+    panic!("the acquire was indeterminate in every attempt");
 }
 
 async fn a_lost_reply_is_indeterminate(kind: Kind) {
