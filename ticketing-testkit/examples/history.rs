@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     }
     match check(&history) {
         Ok(summary) => {
-            println!("{} operations, {} grants: no violations", summary.operations, summary.grants)
+            println!("{} operations, {} grants: no violations", summary.operations, summary.grants);
         }
         Err(violation) => {
             println!("VIOLATION: {violation}");
