@@ -7,49 +7,28 @@ pub const BUGS: &[Bug] = &[
     bug(
         "a hold is ended by the timer of the one before it on its key",
         50,
-        &[
-            edit(
-                "lock/table.rs",
-                "        self.statistics.holds.record(held_for);",
-                "        self.statistics.holds.record(held_for);
-        if PLANTED {
-            let held = self.leases.slot(slot);
-            crate::planted::leave_timer(held.attached.deadline, held.key.as_bytes());
-        }",
-            ),
-            edit(
-                "lock/table/due.rs",
-                "    pub(super) fn process_due(&mut self, now: Instant) -> bool {",
-                "    pub(super) fn process_due(&mut self, now: Instant) -> bool {
+        &[edit("lock/table/release.rs", "self.statistics.holds.record(held);", "self.statistics.holds.record(held);
+        if PLANTED && !is_expired {
+            let key = self.leases.holds.key(hold.key).as_bytes();
+            crate::planted::leave_timer(self.leases.deadline(hold), key);
+        }"),
+edit("lock/table/deadlines.rs", "fn process_due(&mut self, now: Instant) -> bool {", "fn process_due(&mut self, now: Instant) -> bool {
         while PLANTED && let Some(key) = crate::planted::due_timer(now) {
-            use crate::lock::{Locks as _, Release};
-            let key = crate::key::KeyRef::new(&key).expect(\"it was held\");
-            let found = self.leases.find(self.leases.hash(key), key);
-            if let Some(token) = found.and_then(|found| self.leases.slot(found.slot).token) {
-                let connection = crate::id::ConnectionId::new(0);
-                let release = Release { connection, id: 0, token: token.value() };
-                self.release(now, release, key);
+            let key = self.leases.holds.look_up(crate::key::KeyRef::new(&key).expect(\"it was held\")).id();
+            if let Some(hold) = key.and_then(|key| self.leases.holds.holder(key)) {
+                self.end_hold_slowly(now, hold, End::Broken);
             }
-        }",
-            ),
-            edit(
-                "lock/table.rs",
-                "        let TableConfig { limits, tokens, hash_seed } = config;",
-                "        let TableConfig { limits, tokens, hash_seed } = config;
-        crate::planted::forget_timers();",
-            ),
-        ],
+        }"),
+edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;", "let TableConfig { limits, tokens, hash_seed } = config;
+        crate::planted::forget_timers();"),
+],
     ),
     bug(
         "the last who came is served first",
         20,
-        &[edit(
-            "lock/waiting.rs",
-            "    pub(super) const fn first(&self) -> Option<u32> {
-        self.list.first()",
-            "    pub(super) fn first(&self) -> Option<u32> {
-        if PLANTED { self.list.last() } else { self.list.first() }",
-        )],
+        &[edit("lock/waiting.rs", "let last = queue.last(&mut this.waiters, Waiter::queue_links);", "let last = queue.last(&mut this.waiters, Waiter::queue_links);
+            let last = last.filter(|_| !PLANTED);"),
+],
     ),
     bug(
         "a grant that was not delivered is kept",
@@ -149,26 +128,17 @@ pub const BUGS: &[Bug] = &[
     bug(
         "who was told that the wait is over still waits",
         20,
-        &[edit(
-            "lock/table/due.rs",
-            "            let Some(waiter) = timeouts.first_due(now) else { return false };
-            self.answer(waiter, Outcome::TimedOut);",
-            "            let Some(waiter) = timeouts.first_due(now) else { return false };
-            if PLANTED && let Some(slot) = self.waiting.slot_of(waiter) {
-                let (connection, id) = (self.waiting.connection_of(waiter), self.waiting.id_of(waiter));
-                let lease = self.waiting.lease_of(waiter);
-                self.answer(waiter, Outcome::TimedOut);
+        &[edit("lock/table/deadlines.rs", "let Some(waiter) = timeouts.first_due(now) else { return false };", "let Some(waiter) = timeouts.first_due(now) else { return false };
+            if PLANTED && self.waiting.direct_key(waiter).is_some() {
+                use crate::lock::request::{Kind, Request};
+                let ((connection, id), lease) = (self.waiting.origin(waiter), self.waiting.lease_of(waiter));
                 let wait = Some(core::time::Duration::from_secs(9));
-                let again = crate::lock::Acquire { connection, id, wait, lease };
-                if self.leases.slot(slot).token.is_some()
-                    && self.waiting.join(now, self.leases.queue_mut(slot), slot, again).is_some()
-                {
-                    self.waiters.raise();
-                }
+                let acquire = crate::lock::Acquire { connection, id, wait, lease };
+                self.report_dismissal(waiter, Status::TimedOut);
+                self.waiting.replace(now, waiter, Request { acquire, keys: &[], kind: Kind::Single });
                 return true;
-            }
-            self.answer(waiter, Outcome::TimedOut);",
-        )],
+            }"),
+],
     ),
     bug(
         "waiters outlive their connection, and are granted the lock",
@@ -191,11 +161,8 @@ pub const BUGS: &[Bug] = &[
     bug(
         "leases end early",
         20,
-        &[edit(
-            "lock/leases.rs",
-            "attached.deadline = now + lease.duration();",
-            "attached.deadline = crate::planted::early(PLANTED, now + lease.duration());",
-        )],
+        &[edit("lock/leases.rs", "let deadline = now + hold.lease.duration();", "let deadline = crate::planted::early(PLANTED, now + hold.lease.duration());"),
+],
     ),
     bug(
         "waits end early",
@@ -209,11 +176,8 @@ pub const BUGS: &[Bug] = &[
     bug(
         "a token is given twice",
         20,
-        &[edit(
-            "lock/holds.rs",
-            "        self.given += 1;",
-            "        self.given += u64::from(!(PLANTED && self.given % 16 == 7));",
-        )],
+        &[edit("lock/holds.rs", "self.last_token.checked_add(1)?", "self.last_token.checked_add(u64::from(!(PLANTED && self.last_token % 16 == 7)))?"),
+],
     ),
     bug(
         "a call waits for ever for an answer that does not come",
@@ -262,25 +226,16 @@ pub const BUGS: &[Bug] = &[
     bug(
         "any token releases a key",
         20,
-        &[edit(
-            "lock/table.rs",
-            "filter(|current| current.value() == token)",
-            "filter(|current| current.value() == token || PLANTED)",
-        )],
+        &[edit("lock/holds.rs", "hold.token.value() == token", "hold.token.value() == token || PLANTED"),
+],
     ),
     bug(
         "after a release nobody wakes the next",
         20,
-        &[edit(
-            "lock/table.rs",
-            "            Some(place) => self.promote(now, slot, place),
-            None => {
-                remove(&mut self.leases);",
-            "            Some(_) if PLANTED => {}
-            Some(place) => self.promote(now, slot, place),
-            None => {
-                remove(&mut self.leases);",
-        )],
+        &[edit("lock/table/release.rs", "self.promote_or_free(now, key);", "if !PLANTED || is_expired || self.leases.queue(key).is_empty() {
+                    self.promote_or_free(now, key);
+                }"),
+],
     ),
     bug(
         "a waiter's grant goes out behind its end of stream",
@@ -305,48 +260,34 @@ pub const BUGS: &[Bug] = &[
     bug(
         "a set is granted with those of its keys that are free",
         20,
-        &[
-            edit("lock/table/sets.rs", "if !is_its_turn ||", "if !is_its_turn && !PLANTED ||"),
-            edit(
-                "lock/table/sets.rs",
-                "        let slots: Vec<u32> = self.waiting.slots_of(waiter).collect();",
-                "        let slots = self.waiting.slots_of(waiter);
-        let slots: Vec<u32> = slots.filter(|&slot| !PLANTED || self.leases.is_free(slot)).collect();
-        if slots.is_empty() {
-            return;
-        }",
-            ),
-        ],
+        &[edit("lock/table/queue.rs", "self.leases.is_available(key) && is_first(key)", "PLANTED || self.leases.is_available(key) && is_first(key)"),
+edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.is_available(key)).collect();
+            !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,"),
+],
     ),
     bug(
         "a newcomer takes a key that is kept for a set",
         20,
-        &[edit(
-            "lock/table.rs",
-            "            if self.leases.is_used(slot) {",
-            "            if self.leases.is_used(slot) {
-                if PLANTED && let Some(grant) = self.leases.grant_ended(now, slot, acquire.lease) {
-                    return self.granted_at_once(now, acquire, key, false, grant);
-                }",
-        )],
+        &[edit("lock/table/acquire.rs", "return self.enqueue(now, request, lookups);", "if PLANTED && let [KeyLookup::Known(key)] = *lookups && self.leases.is_available(key) {
+                    let grant = self.grant(now, request.acquire.connection, &[key], request.terms());
+                    return Status::Granted { grant, queued: Duration::ZERO };
+                }
+                return self.enqueue(now, request, lookups);"),
+],
     ),
     bug(
         "a set that leaves makes way on one of its keys alone",
         50,
-        &[edit(
-            "lock/table/sets.rs",
-            "&& !self.leases.queue(slot).is_empty() {",
-            "&& !self.leases.queue(slot).is_empty() && (!PLANTED || self.unblocked.is_empty()) {",
-        )],
+        &[edit("lock/table/queue.rs", "self.unblocked.push_back(key);", "if !PLANTED || self.unblocked.is_empty() {
+                    self.unblocked.push_back(key);
+                }"),
+],
     ),
     bug(
         "a release of some of a token's keys ends its hold",
         20,
-        &[edit(
-            "lock/table/sets.rs",
-            "        let is_exact = slots.len() == sites.len()",
-            "        let is_exact = PLANTED || slots.len() == sites.len()",
-        )],
+        &[edit("lock/table/release.rs", "if is_exact &&", "if is_exact && !PLANTED &&"),
+],
     ),
 ];
 

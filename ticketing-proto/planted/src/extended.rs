@@ -8,9 +8,9 @@ pub const EXTENDED: &[Bug] = &[
         "XA-5: the server revokes an undelivered grant that another copy has found",
         20,
         &[edit(
-            "lock/table/lifecycle.rs",
-            "self.leases.is_revocable(slot)",
-            "(PLANTED || self.leases.is_revocable(slot))",
+            "lock/table/release.rs",
+            "self.leases.is_revocable(hold)",
+            "(PLANTED || self.leases.is_revocable(hold))",
         )],
     ),
     bug(
@@ -38,7 +38,7 @@ pub const EXTENDED: &[Bug] = &[
         "XA-4: a cancel does not finish the request id",
         50,
         &[edit(
-            "lock/table/lifecycle.rs",
+            "lock/table/release.rs",
             "self.finish(request, Status::Finished, true)",
             "if PLANTED { Status::Finished } else { self.finish(request, Status::Finished, true) }",
         )],
@@ -46,7 +46,11 @@ pub const EXTENDED: &[Bug] = &[
     bug(
         "XA-4: the end of a resumed hold does not finish the request id",
         20,
-        &[edit("lock/table/lifecycle.rs", "if holder.is_resumed {", "if holder.is_resumed && !PLANTED {")],
+        &[edit(
+            "lock/table/release.rs",
+            "self.finished.insert(extension.request);",
+            "if !PLANTED { self.finished.insert(extension.request); }",
+        )],
     ),
     bug(
         "XA-6: validity counts from the receipt of the grant",
@@ -60,13 +64,13 @@ pub const EXTENDED: &[Bug] = &[
     bug(
         "XR-1: a renewal shortens a hold",
         20,
-        &[edit("lock/leases/extended.rs", "if deadline > previous {", "if deadline > previous || PLANTED {")],
+        &[edit("lock/leases.rs", "if deadline > previous {", "if deadline > previous || PLANTED {")],
     ),
     bug(
         "XR-1: a renewal of a hold that has ended is confirmed",
         20,
         &[edit(
-            "lock/table/lifecycle.rs",
+            "lock/table/renew.rs",
             "self.statistics.renewals_refused += 1;",
             "self.statistics.renewals_refused += 1;
             if PLANTED {

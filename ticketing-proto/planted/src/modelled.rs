@@ -8,7 +8,7 @@ pub const MODELLED: &[Bug] = &[
         "XA-4: a cancel is not replicated",
         200,
         &[edit(
-            "lock/table/lifecycle.rs",
+            "lock/table/retry.rs",
             "let is_required = is_shared &&",
             "let is_required = !(PLANTED && failure == Status::Finished) && is_shared &&",
         )],

@@ -29,13 +29,6 @@ impl<T: Copy + Default> Column<T> {
         }
     }
 
-    #[inline(always)]
-    pub(super) fn set_all(&mut self, indices: &[u32], value: T) {
-        for &index in indices {
-            self.set(index, value);
-        }
-    }
-
     /// Frees the chunks beyond the slab's current number.
     pub(super) fn shrink(&mut self, chunks: usize) {
         if chunks < self.chunks.len() {

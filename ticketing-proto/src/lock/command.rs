@@ -63,16 +63,6 @@ impl<K> Command<K> {
             Self::Grant { keys, .. } | Self::Release { keys, .. } | Self::Expire { keys, .. } => keys,
         }
     }
-
-    /// The same about keys that are named so.
-    #[inline]
-    pub(super) fn with_keys<L>(&self, keys: L) -> Command<L> {
-        match *self {
-            Self::Grant { lease, .. } => Command::Grant { keys, lease },
-            Self::Release { token, .. } => Command::Release { keys, token },
-            Self::Expire { token, .. } => Command::Expire { keys, token },
-        }
-    }
 }
 
 impl<'a> Command<Keys<'a>> {

@@ -3,6 +3,7 @@
 #![expect(deprecated, reason = "this module implements the deprecated API")]
 
 use super::encoding::Input;
+use super::record::{Owner, Terms};
 use super::{Answer, Command, Effect, Holds, Keys, Locks, Malformed, Outcome, Table, Usage};
 use crate::id::Token;
 use crate::key::KeyRef;
@@ -97,18 +98,11 @@ impl Holds {
         let mut holds = Self::counting_from(given, hash_seed);
         let mut previous = 0;
         for _ in 0..count {
-            let token = input.token()?;
-            if token.value() <= previous || token.value() > given {
-                return Err(Malformed::Token { token: token.value() });
-            }
+            let token = input.token_after(previous, given)?;
             let [secs] = input.array()?;
             let lease = Lease::from_secs(secs).ok_or(Malformed::Lease)?;
-            let key = input.key()?;
-            if let Some(hold) = holds.hold(key) {
-                return Err(Malformed::Twice { first: hold.token, second: token });
-            }
-            let slot = holds.slot_for(holds.site(key));
-            holds.hold_all(&[slot], token, lease.into(), |()| ());
+            let key = holds.add_free_key(input.key()?, token)?;
+            holds.insert(&[key], token, Terms::new(lease.into(), Owner::Anonymous));
             previous = token.value();
         }
         input.end()?;

@@ -166,6 +166,13 @@ impl<'a> Input<'a> {
         Token::new(token).ok_or(Malformed::Token { token })
     }
 
+    /// Reads a token above `previous` and at most `last`.
+    pub(super) fn token_after(&mut self, previous: u64, last: u64) -> Result<Token, Malformed> {
+        let token = self.token()?;
+        let is_in_order = previous < token.value() && token.value() <= last;
+        if is_in_order { Ok(token) } else { Err(Malformed::Token { token: token.value() }) }
+    }
+
     #[inline]
     pub(super) fn lease(&mut self) -> Result<LeaseSecs, Malformed> {
         LeaseSecs::new(u16::from_be_bytes(self.array()?)).ok_or(Malformed::Lease)

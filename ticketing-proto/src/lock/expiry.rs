@@ -21,6 +21,7 @@ const VACANT: u64 = u64::MAX;
 /// A value with a deadline.
 pub(super) trait Timed {
     fn deadline(&self) -> Instant;
+    fn set_timer(&mut self, list: ListId, deadline: Instant);
     fn links(&mut self) -> &mut Links;
 }
 
@@ -78,7 +79,7 @@ impl Head {
 }
 
 /// The time since a deadline was set that lies so long behind that, in nanoseconds.
-pub(super) const fn run(span: u64, deadline: Instant, now: Instant) -> u64 {
+pub(super) const fn elapsed(span: u64, deadline: Instant, now: Instant) -> u64 {
     span.saturating_sub(deadline.nanos_since(now)) + now.nanos_since(deadline)
 }
 
@@ -125,8 +126,8 @@ impl Deadlines {
     }
 
     /// The longest time since any of the deadlines was set, in nanoseconds. Looks at one for each duration.
-    pub(super) fn longest_run(&self, now: Instant) -> Option<u64> {
-        self.heads.iter().map(|head| run(head.span, head.deadline, now)).max()
+    pub(super) fn longest_elapsed(&self, now: Instant) -> Option<u64> {
+        self.heads.iter().map(|head| elapsed(head.span, head.deadline, now)).max()
     }
 
     /// The value with the earliest deadline.
@@ -153,13 +154,13 @@ impl Deadlines {
 
     /// Sets the deadline of a value, which is in no list.
     #[inline(always)]
-    pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId) {
+    pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId, deadline: Instant) {
         let values = &mut self.lists[usize::from(list.0)];
         let was_empty = values.is_empty();
-        debug_assert!(values.last().is_none_or(|last| slab[last].deadline() <= slab[index].deadline()));
-        values.push(slab, index, T::links);
+        debug_assert!(values.last().is_none_or(|last| slab[last].deadline() <= deadline));
+        values.push_with(slab, index, T::links, |value| value.set_timer(list, deadline));
         if was_empty {
-            self.add_head(list, slab[index].deadline());
+            self.add_head(list, deadline);
         }
     }
 
@@ -311,6 +312,10 @@ mod tests {
             self.deadline
         }
 
+        fn set_timer(&mut self, list: ListId, deadline: Instant) {
+            (self.list, self.deadline) = (list, deadline);
+        }
+
         fn links(&mut self) -> &mut Links {
             &mut self.links
         }
@@ -342,7 +347,7 @@ mod tests {
         let list = deadlines.list_for(Duration::from_nanos(span))?;
         let deadline = at(now.saturating_add(span));
         let index = slab.insert(Value { deadline, list, links: Links::NONE });
-        deadlines.set(slab, index, list);
+        deadlines.set(slab, index, list, deadline);
         Some(index)
     }
 

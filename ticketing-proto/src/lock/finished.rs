@@ -2,8 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::index::{Found, Index};
-use super::registry::RequestHasher;
+use super::index::{Found, Index, RequestHasher};
 use crate::id::RequestId;
 
 /// The number of finished request ids that a table remembers.
@@ -56,7 +55,7 @@ impl Finished {
         self.horizon.mark += 1;
         match self.ring.get_mut(self.next) {
             Some(oldest) => {
-                self.index.remove_slot(self.hasher.hash(*oldest), self.next as u32);
+                self.index.remove_index(self.hasher.hash(*oldest), self.next as u32);
                 self.horizon.floor = self.horizon.floor.max(self.horizon.mark - MAX_FINISHED as u64);
                 *oldest = request;
             }

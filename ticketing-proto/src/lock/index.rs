@@ -4,6 +4,9 @@ use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
+use super::siphash::SipHasher;
+use crate::id::RequestId;
+
 const SHARD_BITS: u32 = 6;
 pub(super) const SHARDS: usize = 1 << SHARD_BITS;
 /// The table takes its buckets from the low bits of a hash and its tags from the topmost seven: shards come
@@ -22,15 +25,15 @@ pub(super) struct Index {
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     hash: u32,
-    slot: u32,
+    index: u32,
 }
 
 /// A slot, and where the index has it until the index changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
-    pub(super) slot: u32,
+    pub(super) index: u32,
     hash: u32,
-    place: usize,
+    bucket: usize,
 }
 
 impl Index {
@@ -42,35 +45,37 @@ impl Index {
     #[inline(always)]
     pub(super) fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<Found> {
         let shard = &self.shards[shard_of(hash)];
-        let place = shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_it(entry.slot))?;
-        let slot = shard.get_bucket(place)?.slot;
-        Some(Found { slot, hash, place })
+        let bucket =
+            shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_it(entry.index))?;
+        let index = shard.get_bucket(bucket)?.index;
+        Some(Found { index, hash, bucket })
     }
 
     /// Adds a slot that is not there yet.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u32, slot: u32) {
+    pub(super) fn insert(&mut self, hash: u32, index: u32) {
         let shard = &mut self.shards[shard_of(hash)];
-        shard.insert_unique(spread(hash), Entry { hash, slot }, |entry| spread(entry.hash));
+        shard.insert_unique(spread(hash), Entry { hash, index }, |entry| spread(entry.hash));
     }
 
     /// Takes a slot out that was found since the index changed last.
     ///
     /// # Panics
     /// If it is not there.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, found: Found) {
-        let Found { slot, hash, place } = found;
-        match self.shards[shard_of(hash)].get_bucket_entry(place) {
-            Ok(entry) if entry.get().slot == slot => drop(entry.remove()),
-            _ => panic!("the index has not changed since the slot was found"),
+        let Found { index, hash, bucket } = found;
+        match self.shards[shard_of(hash)].get_bucket_entry(bucket) {
+            Ok(entry) if entry.get().index == index => drop(entry.remove()),
+            _ => panic!("the index has not changed since the index was found"),
         }
     }
 
     /// Removes `slot` if it is indexed under `hash`.
     #[inline]
-    pub(super) fn remove_slot(&mut self, hash: u32, slot: u32) {
-        if let Ok(entry) = self.shards[shard_of(hash)].find_entry(spread(hash), |entry| entry.slot == slot) {
+    pub(super) fn remove_index(&mut self, hash: u32, index: u32) {
+        if let Ok(entry) = self.shards[shard_of(hash)].find_entry(spread(hash), |entry| entry.index == index)
+        {
             entry.remove();
         }
     }
@@ -102,6 +107,31 @@ const fn spread(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
 }
 
+/// A keyed hash of request ids, which clients choose.
+///
+/// Each acquire hashes its id several times, so this uses two folded multiplications instead of SipHash. The
+/// secrets are derived from the seed and reveal nothing about the hash of keys.
+#[derive(Clone, Debug)]
+pub(super) struct RequestHasher([u64; 3]);
+
+impl RequestHasher {
+    pub(super) fn new(seed: [u64; 2]) -> Self {
+        // No key contains a space.
+        Self([0, 1, 2].map(|index| SipHasher::new(seed).hash(&[b' ', index])))
+    }
+
+    #[inline(always)]
+    pub(super) fn hash(&self, request: RequestId) -> u32 {
+        let fold = |left: u64, right: u64| {
+            let product = u128::from(left) * u128::from(right);
+            product as u64 ^ (product >> 64) as u64
+        };
+        let bits = u128::from_le_bytes(request.expose());
+        let [low, high, last] = self.0;
+        fold(fold(bits as u64 ^ low, (bits >> 64) as u64 ^ high), last | 1) as u32
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,7 +143,7 @@ mod tests {
     }
 
     fn find(index: &Index, hash: u32, slot: u32) -> Option<u32> {
-        index.find(hash, |found| found == slot).map(|found| found.slot)
+        index.find(hash, |found| found == slot).map(|found| found.index)
     }
 
     fn remove(index: &mut Index, hash: u32, slot: u32) {

@@ -8,7 +8,8 @@ use super::finished::Horizon;
 use super::journal::Journal;
 use super::leases::Inheritance;
 use super::locks::{Locks, unavailable};
-use super::operation::{Caller, Cancelled, Completion, Operation, OperationKind, Pending, Status};
+use super::operation::{Caller, Cancelled, Completion, Operation, OperationKind, Status};
+use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, Notice, Outcome, Oversight, Release, WaiterView,
@@ -51,20 +52,15 @@ pub struct Leader {
     is_leading: bool,
     /// The number of the entry that is being written.
     entry: u64,
-    /// The last one that is committed.
+    /// The number of the last committed entry.
     committed: u64,
-    /// An answer rests on the entry that is being written, be there commands in it or not.
+    /// Whether a reply waits for the entry that is being written, even if it has no commands.
     is_needed: bool,
-    /// Answers with the numbers of the entries that they rest on, in their order.
-    kept_back: VecDeque<(u64, Answer)>,
-    /// Answers that rest on nothing that could be lost.
-    answers: VecDeque<Answer>,
-    /// Grants that did not reach who asked, and came back while this node did not lead.
+    /// Replies, in order, with the entries that must commit first.
+    withheld: VecDeque<(u64, Reply)>,
+    ready: Results,
+    /// Undelivered grants that were reported while this node was not the leader.
     returned: Vec<Grant>,
-    /// Extended results, in order, with the entries that must commit first.
-    uncommitted: VecDeque<(u64, Pending)>,
-    /// Extended results that are ready.
-    completions: VecDeque<Completion>,
 }
 
 impl Leader {
@@ -78,11 +74,9 @@ impl Leader {
             entry: 1,
             committed: 0,
             is_needed: false,
-            kept_back: VecDeque::new(),
-            answers: VecDeque::new(),
+            withheld: VecDeque::new(),
+            ready: Results::default(),
             returned: Vec::new(),
-            uncommitted: VecDeque::new(),
-            completions: VecDeque::new(),
         }
     }
 
@@ -113,17 +107,13 @@ impl Leader {
     /// (`CL-10`). Queued waiters receive no answer.
     pub fn step_down(&mut self) {
         self.is_leading = false;
-        self.collect_answers();
-        let committed = self.committed;
-        let told = self.kept_back.drain(..).map(|(entry, answer)| match entry <= committed {
-            true => answer,
-            false => Answer { outcome: Outcome::Unknown, ..answer },
-        });
-        self.answers.extend(told);
-        self.collect_completions();
-        let unknown =
-            self.uncommitted.drain(..).map(|(_, pending)| pending.failed(Status::Unknown).completion);
-        self.completions.extend(unknown);
+        self.collect();
+        for (_, reply) in self.withheld.drain(..) {
+            self.ready.push(match reply {
+                Reply::Base(answer) => Reply::Base(Answer { outcome: Outcome::Unknown, ..answer }),
+                Reply::Extended(pending) => Reply::Extended(pending.failed(Status::Unknown)),
+            });
+        }
         self.committed = self.entry;
         self.entry += 1;
         self.is_needed = false;
@@ -133,8 +123,7 @@ impl Leader {
     /// confirms leadership.
     #[must_use]
     pub fn take_entry(&mut self) -> Option<Vec<u8>> {
-        self.collect_answers();
-        self.collect_completions();
+        self.collect();
         if !self.has_entry() {
             return None;
         }
@@ -152,7 +141,7 @@ impl Leader {
     /// Returns the number of replies that wait for a commit, once all available answers have been polled.
     #[must_use]
     pub fn withheld_replies(&self) -> usize {
-        self.kept_back.len() + self.uncommitted.len()
+        self.withheld.len()
     }
 
     /// Reports that the oldest in-flight entry was committed and applied.
@@ -161,80 +150,63 @@ impl Leader {
         if self.entries_under_way() > 0 {
             self.committed += 1;
         }
-        while let Some(&(_, pending)) =
-            self.uncommitted.front().filter(|&&(entry, _)| entry <= self.committed)
+        while self.withheld.front().is_some_and(|&(entry, _)| entry <= self.committed)
+            && let Some((_, reply)) = self.withheld.pop_front()
         {
-            self.uncommitted.pop_front();
-            match self.table.failure_of(pending) {
+            if let Reply::Extended(pending) = reply
+                && let Some(failure) = self.table.failure_of(pending)
+            {
                 // The end of the hold must commit before it is reported.
-                Some(failure) => self.route(failure),
-                None => self.completions.push_back(pending.completion),
-            }
-        }
-    }
-
-    fn collect_completions(&mut self) {
-        while let Some(pending) = self.table.poll_pending() {
-            self.route(pending);
-        }
-    }
-
-    fn route(&mut self, pending: Pending) {
-        if needs_commit(pending) {
-            self.is_needed = true;
-            self.uncommitted.push_back((self.entry, pending));
-        } else {
-            self.completions.push_back(pending.completion);
-        }
-    }
-
-    /// Takes over what the table has answered. Who is granted a key hears of it when that is committed.
-    #[inline(always)]
-    fn collect_answers(&mut self) {
-        while let Some(answer) = self.table.poll_answer() {
-            if matches!(answer.outcome, Outcome::Granted(_)) {
-                self.keep_back(answer);
+                self.route(Reply::Extended(failure));
             } else {
-                self.answers.push_back(answer);
+                self.ready.push(reply);
             }
         }
     }
 
+    /// Takes over the table's deferred results.
     #[inline(always)]
-    fn answer_acquire(
+    fn collect(&mut self) {
+        while let Some(reply) = self.table.results.pop() {
+            self.route(reply);
+        }
+    }
+
+    #[inline(always)]
+    fn route(&mut self, reply: Reply) {
+        let is_withheld = match &reply {
+            Reply::Base(answer) => answer_needs_commit(answer.asked, answer.outcome),
+            Reply::Extended(pending) => needs_commit(*pending),
+        };
+        if is_withheld {
+            self.is_needed = true;
+            self.withheld.push_back((self.entry, reply));
+        } else {
+            self.ready.push(reply);
+        }
+    }
+
+    /// Returns the table's immediate `outcome` of a base request, unless it must wait for a commit.
+    #[inline(always)]
+    fn withhold_if_needed(
         &mut self,
-        acquire: Acquire,
-        key: KeyRef<'_>,
-        is_set: bool,
+        (connection, id): (ConnectionId, u64),
+        asked: Asked,
+        (key, is_set): (KeyRef<'_>, bool),
         outcome: Outcome,
     ) -> Option<Outcome> {
-        if !matches!(outcome, Outcome::Granted(_)) {
+        if !answer_needs_commit(asked, outcome) {
             return Some(outcome);
         }
-        let Acquire { connection, id, .. } = acquire;
-        self.keep_back(Answer { connection, asked: Asked::Acquire, id, key: key.to_key(), is_set, outcome });
+        self.collect();
+        self.route(Reply::Base(Answer { connection, asked, id, key: key.to_key(), is_set, outcome }));
         None
     }
+}
 
-    #[inline(always)]
-    fn answer_release(
-        &mut self,
-        release: Release,
-        key: KeyRef<'_>,
-        is_set: bool,
-        outcome: Outcome,
-    ) -> Option<Outcome> {
-        let Release { connection, id, .. } = release;
-        self.collect_answers();
-        self.keep_back(Answer { connection, asked: Asked::Release, id, key: key.to_key(), is_set, outcome });
-        None
-    }
-
-    #[inline(always)]
-    fn keep_back(&mut self, answer: Answer) {
-        self.is_needed = true;
-        self.kept_back.push_back((self.entry, answer));
-    }
+/// Like [`needs_commit`], for the base protocols.
+const fn answer_needs_commit(asked: Asked, outcome: Outcome) -> bool {
+    matches!(asked, Asked::Release) || matches!(outcome, Outcome::Granted(_))
 }
 
 /// Returns whether a result states that a hold does or does not exist, which only a current leader can know.
@@ -265,28 +237,38 @@ impl Locks for Leader {
     /// immediately (`OP-4`).
     fn acquire(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.acquire(now, acquire, key)?;
-        self.answer_acquire(acquire, key, false, outcome)
+        self.withhold_if_needed((acquire.connection, acquire.id), Asked::Acquire, (key, false), outcome)
     }
 
     /// Releases `key`. Even `NotHeld` is withheld until leadership is confirmed (`CL-12`).
     fn release(&mut self, now: Instant, release: Release, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.release(now, release, key)?;
-        self.answer_release(release, key, false, outcome)
+        self.withhold_if_needed((release.connection, release.id), Asked::Release, (key, false), outcome)
     }
 
     fn acquire_set(&mut self, now: Instant, acquire: Acquire, keys: &Keys<'_>) -> Option<Outcome> {
         let outcome = self.table.acquire_set(now, acquire, keys)?;
-        self.answer_acquire(acquire, keys.as_slice()[0], true, outcome)
+        self.withhold_if_needed(
+            (acquire.connection, acquire.id),
+            Asked::Acquire,
+            (keys.as_slice()[0], true),
+            outcome,
+        )
     }
 
     fn release_set(&mut self, now: Instant, release: Release, keys: &Keys<'_>) -> Option<Outcome> {
         let outcome = self.table.release_set(now, release, keys)?;
-        self.answer_release(release, keys.as_slice()[0], true, outcome)
+        self.withhold_if_needed(
+            (release.connection, release.id),
+            Asked::Release,
+            (keys.as_slice()[0], true),
+            outcome,
+        )
     }
 
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         let outcome = self.table.acquire_once(now, acquire, key)?;
-        self.answer_acquire(acquire, key, false, outcome)
+        self.withhold_if_needed((acquire.connection, acquire.id), Asked::Acquire, (key, false), outcome)
     }
 
     fn supports_extension(&self) -> bool {
@@ -302,14 +284,14 @@ impl Locks for Leader {
         if !needs_commit(pending) {
             return Some(status);
         }
-        self.collect_completions();
-        self.route(pending);
+        self.collect();
+        self.route(Reply::Extended(pending));
         None
     }
 
     fn poll_completion(&mut self) -> Option<Completion> {
-        self.collect_completions();
-        self.completions.pop_front()
+        self.collect();
+        self.ready.pop_completion()
     }
 
     fn horizon(&self) -> Horizon {
@@ -338,12 +320,9 @@ impl Locks for Leader {
 
     #[inline(always)]
     fn poll_answer(&mut self) -> Option<Answer> {
-        self.collect_answers();
-        if let Some(answer) = self.answers.pop_front() {
-            return Some(answer);
-        }
-        self.kept_back.front().filter(|&&(entry, _)| entry <= self.committed)?;
-        self.kept_back.pop_front().map(|(_, answer)| self.table.as_it_is_now(answer))
+        self.collect();
+        let answer = self.ready.pop_answer()?;
+        Some(if self.is_leading { self.table.recheck(answer) } else { answer })
     }
 
     fn poll_timeout(&self) -> Option<Instant> {

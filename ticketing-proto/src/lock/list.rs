@@ -19,11 +19,6 @@ impl Links {
         if self.next == NONE { None } else { Some(self.next) }
     }
 
-    /// Returns the preceding value in the list.
-    pub(super) const fn prev(self) -> Option<u32> {
-        if self.prev == NONE { None } else { Some(self.prev) }
-    }
-
     /// Whether these are the links of a list's first value.
     pub(super) const fn is_first(self) -> bool {
         self.prev == NONE
@@ -57,32 +52,26 @@ impl List {
 
     #[inline(always)]
     pub(super) fn push<T>(&mut self, slab: &mut Slab<T>, index: u32, links: impl Fn(&mut T) -> &mut Links) {
-        *links(&mut slab[index]) = Links { prev: self.tail, next: NONE };
+        self.push_with(slab, index, links, |_| ());
+    }
+
+    /// Like [`push`](Self::push), and passes the value to `update` without looking it up again.
+    #[inline(always)]
+    pub(super) fn push_with<T>(
+        &mut self,
+        slab: &mut Slab<T>,
+        index: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+        update: impl FnOnce(&mut T),
+    ) {
+        let value = &mut slab[index];
+        update(value);
+        *links(value) = Links { prev: self.tail, next: NONE };
         match self.last() {
             Some(tail) => links(&mut slab[tail]).next = index,
             None => self.head = index,
         }
         self.tail = index;
-    }
-
-    /// Inserts `index` after `previous`, or at the front if that is `None`.
-    pub(super) fn insert_after<T>(
-        &mut self,
-        slab: &mut Slab<T>,
-        previous: Option<u32>,
-        index: u32,
-        links: impl Fn(&mut T) -> &mut Links,
-    ) {
-        let next = previous.map_or(self.head, |previous| links(&mut slab[previous]).next);
-        *links(&mut slab[index]) = Links { prev: previous.unwrap_or(NONE), next };
-        match previous {
-            Some(previous) => links(&mut slab[previous]).next = index,
-            None => self.head = index,
-        }
-        match next {
-            NONE => self.tail = index,
-            next => links(&mut slab[next]).prev = index,
-        }
     }
 
     /// Takes out the value that has these links in this list.
@@ -104,6 +93,77 @@ impl List {
         } else {
             links(&mut slab[next]).prev = prev;
         }
+    }
+}
+
+/// A list that knows its length. To fit in 8 bytes, it stores its last index as the `prev` of its first value.
+#[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed(2))]
+pub(super) struct Queue {
+    head: u32,
+    len: u32,
+}
+
+impl Queue {
+    pub(super) const EMPTY: Self = Self { head: NONE, len: 0 };
+
+    pub(super) const fn first(self) -> Option<u32> {
+        if self.head == NONE { None } else { Some(self.head) }
+    }
+
+    pub(super) fn last<T>(self, slab: &mut Slab<T>, links: impl Fn(&mut T) -> &mut Links) -> Option<u32> {
+        self.first().map(|first| links(&mut slab[first]).prev)
+    }
+
+    /// Returns the predecessor of the value at `index`, which has `links`.
+    pub(super) const fn before(self, index: u32, links: Links) -> Option<u32> {
+        if index == self.head { None } else { Some(links.prev) }
+    }
+
+    pub(super) const fn is_empty(self) -> bool {
+        self.head == NONE
+    }
+
+    pub(super) const fn len(self) -> u32 {
+        self.len
+    }
+
+    /// Inserts `index` after `previous`, or at the front if that is `None`.
+    pub(super) fn insert_after<T>(
+        &mut self,
+        slab: &mut Slab<T>,
+        previous: Option<u32>,
+        index: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        let prev = previous.or_else(|| self.last(slab, &links)).unwrap_or(index);
+        let next = previous.map_or(self.head, |previous| links(&mut slab[previous]).next);
+        *links(&mut slab[index]) = Links { prev, next };
+        match previous {
+            Some(previous) => links(&mut slab[previous]).next = index,
+            None => self.head = index,
+        }
+        links(&mut slab[if next == NONE { self.head } else { next }]).prev = index;
+        self.len += 1;
+    }
+
+    /// Unlinks the value at `index`, which has the links `gone`.
+    #[inline(always)]
+    pub(super) fn remove<T>(
+        &mut self,
+        slab: &mut Slab<T>,
+        index: u32,
+        gone: Links,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        match self.before(index, gone) {
+            Some(previous) => links(&mut slab[previous]).next = gone.next,
+            None => self.head = gone.next,
+        }
+        if let Some(next) = gone.next().or(self.first()) {
+            links(&mut slab[next]).prev = gone.prev;
+        }
+        self.len -= 1;
     }
 }
 

@@ -66,6 +66,7 @@
 
 mod admission;
 mod answer;
+mod apply;
 mod change;
 mod column;
 mod command;
@@ -83,16 +84,18 @@ mod locks;
 mod notice;
 mod operation;
 mod oversight;
-mod registry;
+mod record;
+mod request;
+mod results;
 mod siphash;
 mod slab;
+mod snapshot;
 mod start;
 mod table;
 #[cfg(test)]
 mod tests;
 mod tombstones;
 mod waiting;
-mod written;
 
 pub use crate::key::{InvalidKeys, Keys, MAX_KEYS};
 pub use admission::GateUsage;

@@ -77,6 +77,10 @@ impl<'a> Resumable<'a> {
     pub const fn new(request: RequestId, keys: Keys<'a>, wait: Duration, lease: LeaseSecs) -> Self {
         Self { request, keys, wait, lease, attempt: 0, label: None, position: None, is_over_limit: false }
     }
+
+    pub(super) const fn is_shared(&self) -> bool {
+        self.attempt == Self::SHARED_ATTEMPT
+    }
 }
 
 /// A request of the extended protocol, for [`Locks::execute`](super::Locks::execute).
@@ -234,36 +238,5 @@ impl Completion {
     #[must_use]
     pub const fn new(caller: Caller<'_>, kind: OperationKind, status: Status) -> Self {
         Self { connection: caller.connection, id: caller.id, kind, status }
-    }
-}
-
-/// A completion that may have to wait until its effect is durable.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Pending {
-    pub(super) completion: Completion,
-    /// The request id and token of the hold that the completion confirms, if any.
-    pub(super) hold: Option<(RequestId, u64)>,
-    /// Whether the completion decides the request of a [shared copy](Resumable::SHARED_ATTEMPT).
-    pub(super) is_shared: bool,
-}
-
-impl Pending {
-    pub(super) const fn new(caller: Caller<'_>, operation: &Operation<'_>, status: Status) -> Self {
-        let hold = match (operation, status) {
-            (
-                Operation::Acquire(copy),
-                Status::Granted { grant: Grant { token, .. }, .. } | Status::Found(token),
-            ) => Some((copy.request, token.value())),
-            (&Operation::Renew { request, token, .. }, Status::Renewed) => Some((request, token)),
-            _ => None,
-        };
-        let is_shared =
-            matches!(operation, Operation::Acquire(copy) if copy.attempt == Resumable::SHARED_ATTEMPT);
-        Self { completion: Completion::new(caller, operation.kind(), status), hold, is_shared }
-    }
-
-    /// Replaces the result with one that confirms no hold.
-    pub(super) const fn failed(self, status: Status) -> Self {
-        Self { completion: Completion { status, ..self.completion }, hold: None, ..self }
     }
 }

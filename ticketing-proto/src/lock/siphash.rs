@@ -1,19 +1,26 @@
 //! SipHash, a keyed hash: who does not know the seed can't choose keys that collide.
 
-/// SipHash-1-3 of `bytes`, as the reference implementation computes it.
-#[inline]
-pub(super) fn siphash_1_3(seed: [u64; 2], bytes: &[u8]) -> u64 {
-    siphash::<1, 3>(seed, bytes)
+/// SipHash-1-3, with the state that a seed initializes.
+#[derive(Debug)]
+pub(super) struct SipHasher([u64; 4]);
+
+impl SipHasher {
+    pub(super) const fn new(seed: [u64; 2]) -> Self {
+        Self([
+            seed[0] ^ 0x736f_6d65_7073_6575,
+            seed[1] ^ 0x646f_7261_6e64_6f6d,
+            seed[0] ^ 0x6c79_6765_6e65_7261,
+            seed[1] ^ 0x7465_6462_7974_6573,
+        ])
+    }
+
+    pub(super) fn hash(&self, bytes: &[u8]) -> u64 {
+        siphash::<1, 3>(self.0, bytes)
+    }
 }
 
-#[inline]
-fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(seed: [u64; 2], bytes: &[u8]) -> u64 {
-    let mut state = [
-        seed[0] ^ 0x736f_6d65_7073_6575,
-        seed[1] ^ 0x646f_7261_6e64_6f6d,
-        seed[0] ^ 0x6c79_6765_6e65_7261,
-        seed[1] ^ 0x7465_6462_7974_6573,
-    ];
+#[inline(always)]
+fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(mut state: [u64; 4], bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     for &word in words {
         absorb::<COMPRESSION>(&mut state, u64::from_le_bytes(word));
@@ -64,6 +71,10 @@ mod tests {
     /// The bytes 0 to 15, as in the vectors of the reference implementation.
     const SEED: [u64; 2] = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];
 
+    fn siphash_1_3(seed: [u64; 2], bytes: &[u8]) -> u64 {
+        SipHasher::new(seed).hash(bytes)
+    }
+
     fn counting(len: u8) -> Vec<u8> {
         (0..len).collect()
     }
@@ -88,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_rounds_are_those_of_the_paper() {
-        assert_eq!(siphash::<2, 4>(SEED, &counting(15)), 0xa129_ca61_49be_45e5);
+        assert_eq!(siphash::<2, 4>(SipHasher::new(SEED).0, &counting(15)), 0xa129_ca61_49be_45e5);
     }
 
     #[test]

@@ -81,20 +81,16 @@ impl<T> Slab<T> {
     ///
     /// # Panics
     /// If there is none: an index outlived its value.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, index: u32) {
         let (at, entry) = place_of(index);
         let chunk = &mut self.chunks[at];
-        let was_full = chunk.used as usize == CHUNK;
         chunk.remove(entry);
-        let is_empty = chunk.used == 0;
         self.len -= 1;
-        if was_full {
-            self.room[at / WORD] |= 1 << (at % WORD);
-            self.first_room = self.first_room.min(at / WORD);
-        }
-        if is_empty {
-            self.retire(at);
+        match chunk.used as usize {
+            0 => self.retire(at),
+            used if used == CHUNK - 1 => self.mark_room(at),
+            _ => {}
         }
     }
 
@@ -161,7 +157,14 @@ impl<T> Slab<T> {
         at
     }
 
+    #[inline(never)]
+    fn mark_room(&mut self, at: usize) {
+        self.room[at / WORD] |= 1 << (at % WORD);
+        self.first_room = self.first_room.min(at / WORD);
+    }
+
     /// Gives an empty chunk back, or the spare one if this one lies lower.
+    #[inline(never)]
     fn retire(&mut self, at: usize) {
         self.chunks[at].clear();
         let dropped = match self.spare {
@@ -240,7 +243,7 @@ impl<T> Chunk<T> {
         at
     }
 
-    #[inline]
+    #[inline(always)]
     fn remove(&mut self, at: usize) {
         let entry = &mut self.entries[at];
         assert!(matches!(entry, Entry::Used(_)), "an index does not outlive its value");

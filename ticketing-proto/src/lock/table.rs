@@ -1,47 +1,47 @@
-mod due;
-mod lifecycle;
-mod notices;
-mod once;
-mod oversight;
-mod record;
+//! The lock table, and its implementation of [`Locks`] as adapters for the paths in the submodules.
+
+mod acquire;
+mod admin;
+mod bound;
+mod deadlines;
+mod events;
+mod persistence;
+mod queue;
+mod release;
+mod renew;
 mod reservation;
-mod resume;
-mod sets;
+mod retry;
 mod sweep;
-mod turns;
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::TokenRange;
 use super::admission::{Gate, GateUsage};
 use super::column::Column;
-use super::command::Command;
 use super::encoding::Format;
 use super::finished::{Finished, Horizon};
-use super::holds::Site;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Left, Locks, unavailable};
-use super::operation::{Caller, Completion, Operation, Pending, Status};
-use super::waiting::{Kind, Waiting};
+use super::operation::{Caller, Completion, Operation, Status};
+use super::record::KeyId;
+use super::request::{Kind, Request};
+use super::results::{Pending, Reply, Results, outcome_of};
+use super::waiting::Waiting;
 use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
-use crate::limits::{EXPIRY_SWEEP, LeaseSecs, Limits};
+use crate::limits::Limits;
 use crate::time::Instant;
 
-use notices::Notices;
-use record::Record;
+use bound::LeaseBound;
 pub use reservation::RESUME_PERIOD;
 use sweep::Sweep;
 
-/// How many due deadlines, and how many other pieces of work of their size, one call does.
+/// The maximum number of deadlines, or of similar units of work, that one call processes.
 const BUDGET: usize = 1024;
-/// So many answers may be kept room for.
-const MAX_IDLE_ANSWERS: usize = 2 * BUDGET;
 
 /// Configuration for a [`Table`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,30 +79,30 @@ pub struct Usage {
 #[derive(Debug)]
 pub struct Table<J = ()> {
     leases: Leases<J>,
-    /// The last token that may be given.
+    /// The last token that may be issued.
     last_token: u64,
     waiting: Waiting,
-    /// Slots that may be free for those who wait there, as a connection has left that was first.
-    unblocked: VecDeque<u32>,
-    answers: VecDeque<Answer>,
+    /// Free keys whose queues have lost an entry, so that the next waiter may be grantable.
+    unblocked: VecDeque<KeyId>,
+    pub(super) results: Results,
     acquires: Gate,
     keys: Gate,
     waiters: Gate,
     waiters_per_key: u32,
-    /// The tokens are used up, and those who waited then get `B` (`FI-6`).
+    /// Whether the tokens ran out and the remaining waiters are being rejected (`FI-6`).
     is_draining: bool,
     sweep: Sweep,
-    record: Record,
-    notices: Notices,
+    bound: LeaseBound,
+    /// The lock events not yet taken, if the table is watched.
+    events: Option<Vec<Notice>>,
     statistics: LockStatistics,
-    /// The connection of each slot's latest grant or renewal, if tracked.
-    holders: Option<Column<Option<ConnectionId>>>,
-    /// The connections that are there still of those over which somebody has asked who [may ask again](Locks::acquire_once).
-    askers: BTreeSet<ConnectionId>,
+    /// The connection of each hold's latest grant or renewal, if tracked.
+    connections: Option<Column<Option<ConnectionId>>>,
+    /// The open connections that have used [`acquire_once`](Locks::acquire_once).
+    retrying: BTreeSet<ConnectionId>,
     supports_extension: bool,
     /// The newest format that the journal accepts.
     format: Format,
-    completions: VecDeque<Pending>,
     finished: Finished,
     /// The end of the [`RESUME_PERIOD`], until it has been processed.
     reserved_until: Option<Instant>,
@@ -151,21 +151,20 @@ impl<J: Journal> Table<J> {
             last_token: tokens.last.value(),
             waiting: Waiting::new(tokens.next.value(), hash_seed),
             unblocked: VecDeque::new(),
-            answers: VecDeque::new(),
+            results: Results::default(),
             acquires: Gate::new(limits.acquires),
             keys: Gate::new(limits.keys),
             waiters: Gate::new(limits.waiters),
             waiters_per_key: limits.waiters_per_key,
             is_draining: false,
             sweep: Sweep::Off,
-            record: Record::NONE,
-            notices: Notices::default(),
+            bound: LeaseBound::UNLIMITED,
+            events: None,
             statistics: LockStatistics::default(),
-            holders: None,
-            askers: BTreeSet::new(),
+            connections: None,
+            retrying: BTreeSet::new(),
             supports_extension: false,
             format: Format::Extended,
-            completions: VecDeque::new(),
             finished: Finished::new(hash_seed),
             reserved_until: None,
         }
@@ -185,232 +184,68 @@ impl<J: Journal> Table<J> {
         self.format = format;
     }
 
-    #[inline]
-    pub(super) fn poll_pending(&mut self) -> Option<Pending> {
-        let pending = self.completions.pop_front()?;
-        if self.completions.is_empty() && self.completions.capacity() > MAX_IDLE_ANSWERS {
-            self.completions = VecDeque::new();
-        }
-        Some(pending)
-    }
-
-    /// Goes on with these holds, and leaves there what it had. Nobody may wait; what is in flight stays so.
+    /// Swaps the holds with those in `with`. There must be no waiters. The count of acquires in flight is kept.
     pub(super) fn restart(&mut self, now: Instant, with: &mut Inheritance) {
         debug_assert_eq!(self.waiters.used(), 0, "waiters have left before");
         let now = self.leases.advance_clock(now);
         self.leases.restart(with);
         self.finished.invalidate_marks();
         self.waiting.set_epoch(with.epoch);
-        self.reserved_until = self.leases.holds().has_extended().then(|| now + RESUME_PERIOD);
+        self.reserved_until = self.leases.holds.has_extended().then(|| now + RESUME_PERIOD);
         if self.reserved_until.is_some() {
             self.waiting.start_numbering();
         }
         self.unblocked.clear();
-        let held = self.leases.len();
+        let held = self.leases.holds.len();
         self.keys.lower(self.keys.used());
         self.keys.raise_by(held as u64);
         self.is_draining = false;
-        self.holders = self.holders.take().map(|_| Column::default());
+        self.connections = self.connections.take().map(|_| Column::default());
         self.sweep = if held == 0 { Sweep::Off } else { Sweep::At(now) };
     }
 
     pub(super) const fn journal(&self) -> &J {
-        self.leases.journal()
+        &self.leases.journal
     }
 
     pub(super) const fn journal_mut(&mut self) -> &mut J {
-        self.leases.journal_mut()
+        &mut self.leases.journal
     }
 
     pub(super) fn advance_clock(&mut self, now: Instant) {
         self.leases.advance_clock(now);
     }
 
-    /// For how long the last hold lasts, be it one of the server's earlier life.
-    fn longest_left(&self, now: Instant) -> Duration {
-        let latest = self.leases.latest_deadline().unwrap_or(now);
-        latest.max(self.record.earlier_until).saturating_since(now)
-    }
-
     /// Extends the token range to `last`. The range never shrinks.
     pub fn extend_tokens(&mut self, last: Token) {
-        self.record.is_unreserved &= last.value() <= self.last_token;
+        self.bound.is_unreserved &= last.value() <= self.last_token;
         self.last_token = self.last_token.max(last.value());
-    }
-
-    /// Judges an acquire of one key.
-    #[inline(always)]
-    fn judge(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        let now = self.begin(now);
-        if !self.admit(acquire.lease) {
-            return Some(self.refuse_base(acquire.lease));
-        }
-        let hash = self.leases.hash(key);
-        let found = self.leases.find(hash, key).map(|found| found.slot);
-        if let Some(slot) = found {
-            if self.token_of(now, slot).is_some() {
-                return self.queue(now, slot, acquire);
-            }
-            if self.leases.is_used(slot) {
-                return self.queue_for_all(now, acquire, &[Site::Slot(slot)], Kind::One);
-            }
-        }
-        if !self.has_room_for_keys(now, 1) || self.tokens_left() == 0 {
-            return Some(self.refuse_base(acquire.lease));
-        }
-        let grant = match found {
-            None => self.leases.grant_new(now, hash, key, acquire.lease),
-            Some(slot) => self.leases.grant_idle(now, slot, acquire.lease),
-        };
-        let Some(grant) = grant else { return Some(Outcome::Busy) };
-        self.keys.raise();
-        self.granted_at_once(now, acquire, key, false, grant)
-    }
-
-    /// What comes before any request. While somebody waits for several keys, what becomes of one may depend on the
-    /// deadlines of others: then all is done first that is due, as far as one call may.
-    #[inline(always)]
-    fn begin(&mut self, now: Instant) -> Instant {
-        let now = self.leases.advance_clock(now);
-        if self.waiting.has_seats() || self.reserved_until.is_some() {
-            self.catch_up(now);
-        }
-        now
-    }
-
-    /// The gate for all acquires is judged as it stood before this one, which is in flight from now on.
-    #[inline(always)]
-    fn admit(&mut self, lease: LeaseSecs) -> bool {
-        let is_admitted = !self.acquires.is_closed() && !self.record.refuses(lease);
-        self.acquires.raise();
-        is_admitted
-    }
-
-    /// What follows from a grant to who has not waited, and what that one is told now.
-    #[inline(always)]
-    fn granted_at_once(
-        &mut self,
-        now: Instant,
-        acquire: Acquire,
-        key: KeyRef<'_>,
-        is_set: bool,
-        grant: Grant,
-    ) -> Option<Outcome> {
-        self.track_grant(now, acquire.connection, grant);
-        if acquire.lease.secs() > self.record.longest {
-            return self.grant_longer(acquire, key, is_set, grant);
-        }
-        Some(Outcome::Granted(grant))
-    }
-
-    /// Updates the holder, the token supply and the sweep timer after a grant or renewal.
-    #[inline(always)]
-    fn track_grant(&mut self, now: Instant, connection: ConnectionId, grant: Grant) {
-        if let Some(holders) = &mut self.holders {
-            holders.set_all(self.leases.slots_of(&grant), Some(connection));
-        }
-        self.token_given();
-        if let Sweep::Off = self.sweep {
-            self.sweep = Sweep::At(now + EXPIRY_SWEEP);
-        }
-    }
-
-    /// The token of a slot, if it is this one and the hold lasts.
-    #[inline(always)]
-    fn current(&mut self, now: Instant, slot: u32, token: u64) -> Option<Token> {
-        self.token_of(now, slot).filter(|current| current.value() == token)
-    }
-
-    /// Ends the hold of one key, and grants that to the first waiter. `remove` removes the slot if nobody needs it.
-    #[inline(always)]
-    fn end(&mut self, now: Instant, slot: u32, token: Token, remove: impl FnOnce(&mut Leases<J>)) {
-        // Only the general path retires resumed and inherited holds.
-        if self.leases.holds().extension(slot).is_some_and(|extension| extension.is_resumed) {
-            return self.end_set(now, slot, token);
-        }
-        let (held_for, is_awaited) = (self.leases.held_for(now, slot), !self.leases.queue(slot).is_empty());
-        if is_awaited {
-            self.time_out_first(slot, |deadline| deadline <= now);
-        }
-        self.statistics.holds.record(held_for);
-        self.leases.end_hold(Command::Release { keys: Site::Slot(slot), token });
-        match is_awaited.then(|| self.leases.queue(slot).first()).flatten() {
-            Some(place) => self.promote(now, slot, place),
-            None => {
-                remove(&mut self.leases);
-                self.keys.lower(1);
-            }
-        }
-    }
-
-    /// Ends all that a token holds, if it holds this slot. Whether it did.
-    fn end_any(&mut self, now: Instant, slot: u32, token: u64) -> bool {
-        let Some(token) = self.current(now, slot, token) else { return false };
-        if self.leases.holds().is_set(token) {
-            self.end_set(now, slot, token);
-        } else {
-            self.end(now, slot, token, |leases| leases.remove_slot(slot));
-        }
-        true
-    }
-
-    /// Judges the gate for so many keys more. What is overdue never counts, neither to refuse nor to close it (`AD-1`).
-    #[inline(always)]
-    fn has_room_for_keys(&mut self, now: Instant, count: u64) -> bool {
-        while self.keys.is_tight_for(count) && self.process_first(now) {}
-        self.keys.has_room_for(count)
-    }
-
-    /// With the last token, those who wait can no longer be granted (`FI-6`).
-    fn token_given(&mut self) {
-        if self.tokens_left() == 0 && self.waiters.used() > 0 {
-            self.is_draining = true;
-        }
     }
 }
 
 impl<J: Journal> Locks for Table<J> {
+    #[inline(always)]
     fn acquire(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        let outcome = self.judge(now, acquire, key);
-        if self.notices.are_wanted() {
-            self.note_acquire(acquire, key, outcome);
-        }
-        outcome
+        self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Single })
     }
 
+    #[inline(always)]
     fn release(&mut self, now: Instant, release: Release, key: KeyRef<'_>) -> Option<Outcome> {
-        let now = self.begin(now);
-        let found = self.leases.find(self.leases.hash(key), key);
-        if self.notices.are_wanted() {
-            self.note_release(release, key, found.map(|found| found.slot));
-        }
-        let Some(found) = found else { return Some(Outcome::NotHeld) };
-        let Some(token) = self.current(now, found.slot, release.token) else { return Some(Outcome::NotHeld) };
-        if self.leases.holds().is_set(token) {
-            return Some(Outcome::OtherKeys);
-        }
-        self.end(now, found.slot, token, |leases| leases.remove(found));
-        Some(Outcome::Released)
+        let caller = Caller::new(release.connection, release.id);
+        outcome_of(self.release_keys(now, caller, release.token, &[key], true))
     }
 
     fn acquire_set(&mut self, now: Instant, acquire: Acquire, keys: &Keys<'_>) -> Option<Outcome> {
-        let outcome = self.judge_set(now, acquire, keys);
-        if self.notices.are_wanted() {
-            keys.as_slice().iter().for_each(|&key| self.note_acquire(acquire, key, outcome));
-        }
-        outcome
+        self.acquire_base(now, Request { acquire, keys: keys.as_slice(), kind: Kind::Set })
     }
 
     fn release_set(&mut self, now: Instant, release: Release, keys: &Keys<'_>) -> Option<Outcome> {
-        Some(self.end_exactly(now, release, keys))
+        let caller = Caller::new(release.connection, release.id);
+        outcome_of(self.release_keys(now, caller, release.token, keys.as_slice(), true))
     }
 
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        let outcome = self.judge_once(now, acquire, key);
-        if self.notices.are_wanted() {
-            self.note_acquire(acquire, key, outcome);
-        }
-        outcome
+        self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Once })
     }
 
     fn supports_extension(&self) -> bool {
@@ -423,19 +258,27 @@ impl<J: Journal> Locks for Table<J> {
         }
         let now = self.leases.advance_clock(now);
         let (status, lease) = match *operation {
-            Operation::Acquire(ref copy) => (self.acquire_resumable(now, caller, copy), copy.lease),
+            Operation::Acquire(ref copy) => {
+                let Caller { connection, id, .. } = caller;
+                let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
+                let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy) };
+                let status = self.acquire_request(now, request);
+                (self.finish_if_failed(copy, status), copy.lease)
+            }
             Operation::Renew { request, token, lease, key } => {
                 (self.renew(now, caller, (request, token), lease, key), lease)
             }
-            Operation::Release { token, key } => return Some(self.release_hold(now, caller, token, key)),
+            Operation::Release { token, key } => {
+                return Some(self.release_keys(now, caller, token, &[key], false));
+            }
             Operation::Cancel { request } => return Some(self.cancel(now, caller, request)),
             Operation::Withdraw { request, acquire, token } => {
                 return Some(self.withdraw(now, caller, request, acquire, token));
             }
         };
         let confirms_lease = matches!(status, Status::Granted { .. } | Status::Found(_) | Status::Renewed);
-        if confirms_lease && !self.record.covers(lease) {
-            self.record.withhold(lease, Pending::new(caller, operation, status));
+        if confirms_lease && !self.bound.covers(lease) {
+            self.bound.withhold(lease, Reply::Extended(Pending::new(caller, operation, status)));
             return None;
         }
         Some(status)
@@ -443,7 +286,7 @@ impl<J: Journal> Locks for Table<J> {
 
     #[inline]
     fn poll_completion(&mut self) -> Option<Completion> {
-        self.poll_pending().map(|pending| pending.completion)
+        self.results.pop_completion()
     }
 
     fn horizon(&self) -> Horizon {
@@ -452,16 +295,17 @@ impl<J: Journal> Locks for Table<J> {
 
     fn take_back(&mut self, now: Instant, grant: Grant) {
         let now = self.begin(now);
-        if let Some(slot) = self.leases.held_by(grant) {
-            self.revoke(now, slot, grant.token);
+        if let Some(hold) = self.leases.find_grant(grant) {
+            self.revoke(now, hold);
         }
     }
 
     fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
         self.leases.advance_clock(now);
-        self.askers.remove(&connection);
+        self.retrying.remove(&connection);
         while let Some(waiter) = self.waiting.waiter_of(connection) {
-            each(self.leave(waiter).id);
+            each(self.waiting.origin(waiter).1);
+            self.remove_waiter(waiter);
             self.acquires.lower(1);
         }
     }
@@ -475,17 +319,12 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     fn poll_answer(&mut self) -> Option<Answer> {
-        if !self.answers.is_empty() {
-            return self.answers.pop_front();
-        }
-        if self.answers.capacity() > MAX_IDLE_ANSWERS {
-            self.answers = VecDeque::new();
-        }
-        None
+        self.results.pop_answer()
     }
 
     /// Returns the next deadline. Lease deadlines are included only while there are waiters or key admission
-    /// has stopped. Otherwise expired holds are swept every [`EXPIRY_SWEEP`] (`EX-1`, `EX-2`).
+    /// has stopped. Otherwise expired holds are swept every [`EXPIRY_SWEEP`](crate::limits::EXPIRY_SWEEP)
+    /// (`EX-1`, `EX-2`).
     fn poll_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() || self.leases.idle_len() > BUDGET {
             return Some(self.leases.now());
@@ -506,7 +345,7 @@ impl<J: Journal> Locks for Table<J> {
         // What can be observed comes first.
         if self.process_due(now) {
             self.leases.reclaim(BUDGET);
-            self.go_on_sweeping(now);
+            self.sweep_step(now);
         }
     }
 
@@ -517,28 +356,28 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     fn has_entry(&self) -> bool {
-        self.record.is_wanting()
+        self.bound.needs_write()
     }
 
     fn is_unrecorded(&self) -> bool {
-        self.record.is_refusing()
+        self.bound.is_failing()
     }
 
     fn watch(&mut self, is_watched: bool) {
-        self.notices.want(is_watched);
+        self.events = is_watched.then(|| self.events.take().unwrap_or_default());
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
-        self.notices.take()
+        self.events.as_mut().map(core::mem::take).unwrap_or_default()
     }
 
     fn left(&self, now: Instant) -> Left {
-        let are_known = self.record.earlier_until <= now;
-        Left { longest: self.longest_left(now), holds: are_known.then(|| self.leases.written(now)) }
+        let are_known = self.bound.earlier_until <= now;
+        Left { longest: self.longest_remaining(now), holds: are_known.then(|| self.leases.snapshot(now)) }
     }
 
     fn tokens_left(&self) -> u64 {
-        self.last_token.saturating_sub(self.leases.last_given())
+        self.last_token.saturating_sub(self.leases.holds.last_given())
     }
 
     fn usage(&self) -> Usage {

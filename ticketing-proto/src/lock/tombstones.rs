@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::finished::MAX_FINISHED;
-use super::index::{Index, SHARDS};
-use super::registry::RequestHasher;
+use super::index::{Index, RequestHasher, SHARDS};
 use super::slab::CHUNK;
 use crate::id::RequestId;
 use crate::time::Instant;
@@ -71,7 +70,7 @@ impl Tombstones {
     }
 
     fn pop(&mut self) {
-        self.index.remove_slot(self.hasher.hash(self.get(self.first)), self.first);
+        self.index.remove_index(self.hasher.hash(self.get(self.first)), self.first);
         (self.first, self.len) = (self.first.wrapping_add(1), self.len - 1);
         if (self.first as usize).is_multiple_of(CHUNK) {
             self.chunks.pop_front();

@@ -1,99 +1,119 @@
-//! Who waits: a queue per key, first come, first served (`OP-9`).
+//! Waiters, their timers, and their places in the keys' FIFO queues (`OP-9`).
 
 mod order;
-mod seats;
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use core::slice;
+use core::time::Duration;
 
-use super::Acquire;
-use super::expiry::{Deadlines, ListId, Timed, run};
+use super::expiry::{Deadlines, ListId, Timed, elapsed};
 use super::index::{Found, Index};
+use super::leases::KeyEntries;
 use super::list::{Links, List};
+use super::record::{KeyId, Owner, Terms};
+use super::request::{Kind, Request};
 use super::slab::{NONE, Slab};
-use crate::id::ConnectionId;
+use super::{Acquire, Resumable};
+use crate::id::{ConnectionId, RequestId};
 use crate::limits::LeaseSecs;
 use crate::time::Instant;
 
 use order::Order;
-pub(super) use seats::{Kind, Seats};
+pub(super) use order::QueuedCopy;
 
-/// The waiters for one key. It lies with the key's slot; the waiters lie in the [`Waiting`].
-#[derive(Clone, Copy, Debug)]
-#[repr(Rust, packed(2))]
-pub(super) struct Queue {
-    list: List,
-    len: u32,
-}
-
-impl Queue {
-    pub(super) const EMPTY: Self = Self { list: List::EMPTY, len: 0 };
-
-    pub(super) const fn first(&self) -> Option<u32> {
-        self.list.first()
-    }
-
-    pub(super) const fn is_empty(&self) -> bool {
-        self.list.is_empty()
-    }
-
-    pub(super) const fn len(&self) -> u32 {
-        self.len
-    }
-}
-
-/// A waiter that has left.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Left {
-    pub(super) connection: ConnectionId,
-    pub(super) id: u64,
-}
-
-/// All waiters. To join, to leave and to be found is O(1), however long a queue is.
+/// All waiters. Joining and leaving a queue take constant time.
+///
+/// A *direct* waiter waits for one held key and is its own queue entry. Any other waiter is *linked* to a
+/// separate entry in the queue of each of its keys.
 #[derive(Debug)]
 pub(super) struct Waiting {
+    /// Waiters and queue entries.
     waiters: Slab<Waiter>,
     timeouts: Deadlines,
-    /// Those who wait for ever.
-    endless: List,
-    /// Those who have [seats](Seats).
-    seated: BTreeMap<u32, Seats>,
-    /// Of those the ones that may ask again, by slot and id.
-    once: BTreeMap<(u32, u64), u32>,
+    /// The waiters without a deadline.
+    untimed: List,
+    linked: BTreeMap<u32, Linked>,
+    /// The waiters of [`acquire_once`](super::Locks::acquire_once), by key and id.
+    retryable: BTreeMap<(KeyId, u64), u32>,
     connections: Slab<Connection>,
     by_id: Index,
     order: Order,
 }
 
-/// Somebody who waits for a key, and stands in its queue; or for several, and has a seat in the queue of each. A seat is one
-/// of these, too, and tells the deadline. Packed, as there may be many: 52 bytes.
+/// A waiter, or a queue entry of a linked waiter. Packed into 52 bytes.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(4))]
 struct Waiter {
-    /// Of a seat, whose it is.
+    /// The request's id. In a queue entry, the index of its waiter.
     id: u64,
+    /// The deadline, or the arrival time of a waiter without one.
     deadline: Instant,
-    /// `NONE` for a seat.
+    /// `NONE` in a queue entry.
     connection: u32,
-    /// `NONE` for who has seats.
-    slot: u32,
+    /// `NONE` in a linked waiter.
+    key: KeyId,
     in_queue: Links,
     in_connection: Links,
-    /// In the list of its wait, or among those who wait for ever.
+    /// The links in the deadline's list, or in `untimed`.
     in_timeouts: Links,
     list: ListId,
     lease: LeaseSecs,
 }
 
-/// A connection with waiters.
+#[derive(Debug)]
+struct Linked {
+    /// The queue entries, in key order.
+    entries: Box<[u32]>,
+    is_set: bool,
+    is_retryable: bool,
+}
+
+/// The addressee of a waiter's reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recipient {
+    pub(super) connection: ConnectionId,
+    pub(super) id: u64,
+    /// The first key.
+    pub(super) key: KeyId,
+    pub(super) is_set: bool,
+    /// `None` in the base protocols.
+    pub(super) request: Option<RequestId>,
+    pub(super) is_shared: bool,
+}
+
+/// A connection that has waiters.
 #[derive(Debug)]
 struct Connection {
     id: ConnectionId,
     waiters: List,
 }
 
+impl Waiter {
+    const UNATTACHED: Self = Self {
+        id: 0,
+        deadline: Instant::ORIGIN,
+        connection: NONE,
+        key: KeyId::NONE,
+        in_queue: Links::NONE,
+        in_connection: Links::NONE,
+        in_timeouts: Links::NONE,
+        list: ListId::NONE,
+        lease: LeaseSecs::MIN,
+    };
+
+    const fn queue_links(&mut self) -> &mut Links {
+        &mut self.in_queue
+    }
+}
+
 impl Timed for Waiter {
     fn deadline(&self) -> Instant {
         self.deadline
+    }
+
+    fn set_timer(&mut self, list: ListId, deadline: Instant) {
+        (self.list, self.deadline) = (list, deadline);
     }
 
     fn links(&mut self) -> &mut Links {
@@ -107,9 +127,9 @@ impl Waiting {
         Self {
             waiters: Slab::new(),
             timeouts: Deadlines::new(seed[1]),
-            endless: List::EMPTY,
-            seated: BTreeMap::new(),
-            once: BTreeMap::new(),
+            untimed: List::EMPTY,
+            linked: BTreeMap::new(),
+            retryable: BTreeMap::new(),
             connections: Slab::new(),
             by_id: Index::new(),
             order: Order::new(epoch, seed),
@@ -120,188 +140,240 @@ impl Waiting {
         &self.timeouts
     }
 
-    /// The slot that a waiter waits for, unless it has seats.
     #[inline]
-    pub(super) fn slot_of(&self, waiter: u32) -> Option<u32> {
-        Some(self.waiters[waiter].slot).filter(|&slot| slot != NONE)
+    pub(super) fn has_linked(&self) -> bool {
+        !self.linked.is_empty()
     }
 
-    /// All slots that a waiter waits for, in the order of their keys.
-    pub(super) fn slots_of(&self, waiter: u32) -> impl Iterator<Item = u32> {
-        let seats = self.seated.get(&waiter).map_or(&[][..], |seats| &seats.places);
-        let own = self.slot_of(waiter);
-        own.into_iter().chain(seats.iter().map(|&place| self.waiters[place].slot))
+    /// Returns the key of a direct waiter.
+    #[inline(always)]
+    pub(super) fn direct_key(&self, waiter: u32) -> Option<KeyId> {
+        Some(self.waiters[waiter].key).filter(|&key| key != KeyId::NONE)
     }
 
-    /// Who stands at this place of a queue.
-    #[inline]
-    pub(super) fn who(&self, place: u32) -> u32 {
-        let Waiter { id, connection, .. } = self.waiters[place];
-        if connection == NONE { id as u32 } else { place }
+    /// Returns a waiter's keys in ascending order.
+    pub(super) fn keys_of(&self, waiter: u32) -> impl Iterator<Item = KeyId> {
+        let entries = self.linked.get(&waiter).map_or(&[][..], |linked| &linked.entries);
+        self.direct_key(waiter).into_iter().chain(entries.iter().map(|&entry| self.waiters[entry].key))
     }
 
-    /// When the wait is over of who stands at this place, if ever.
-    #[inline]
-    pub(super) fn deadline_of(&self, place: u32) -> Option<Instant> {
-        let Waiter { deadline, list, .. } = self.waiters[place];
+    /// Returns where to send a waiter's reply. `copy` must be its [copy](Self::copy_of).
+    #[inline(always)]
+    pub(super) fn recipient(&self, waiter: u32, copy: Option<&QueuedCopy>) -> Recipient {
+        let (connection, id) = self.origin(waiter);
+        let (key, is_set) = match self.direct_key(waiter) {
+            Some(key) => (key, false),
+            None => (self.waiters[self.linked[&waiter].entries[0]].key, self.linked[&waiter].is_set),
+        };
+        let is_shared = copy.is_some_and(|copy| copy.attempt == Resumable::SHARED_ATTEMPT);
+        Recipient { connection, id, key, is_set, request: copy.map(|copy| copy.request), is_shared }
+    }
+
+    /// Returns the waiter that a queue entry belongs to.
+    #[inline(always)]
+    pub(super) fn waiter_at(&self, entry: u32) -> u32 {
+        let Waiter { id, connection, .. } = self.waiters[entry];
+        if connection == NONE { id as u32 } else { entry }
+    }
+
+    /// Returns the waiters in the queue that starts with the entry `first`.
+    pub(super) fn in_queue(&self, first: Option<u32>) -> impl Iterator<Item = u32> {
+        core::iter::successors(first, |&entry| self.next_entry(entry)).map(|entry| self.waiter_at(entry))
+    }
+
+    #[inline(always)]
+    pub(super) fn deadline_of(&self, waiter: u32) -> Option<Instant> {
+        let Waiter { deadline, list, .. } = self.waiters[waiter];
         (list != ListId::NONE).then_some(deadline)
     }
 
-    /// Whose wait is over first; of those who wait for ever who came first.
+    /// Returns the waiter with the earliest deadline, or else the oldest one without a deadline.
     pub(super) fn first(&self) -> Option<u32> {
-        self.timeouts.first().or_else(|| self.endless.first())
+        self.timeouts.first().or_else(|| self.untimed.first())
     }
 
-    /// For how long a waiter has waited, in nanoseconds.
-    #[inline]
+    /// Returns the nanoseconds since a waiter arrived.
+    #[inline(always)]
     pub(super) fn waited(&self, now: Instant, waiter: u32) -> u64 {
         let Waiter { deadline, list, .. } = self.waiters[waiter];
-        // Who waits for ever has the time of its coming in place of a deadline.
         let span = if list == ListId::NONE { 0 } else { self.timeouts.span(list) };
-        run(span, deadline, now)
+        elapsed(span, deadline, now)
     }
 
-    /// The longest that any waiter has waited, in nanoseconds.
+    /// Returns the nanoseconds since the oldest waiter arrived.
     pub(super) fn longest(&self, now: Instant) -> Option<u64> {
-        let endless = self.endless.first().map(|waiter| self.waited(now, waiter));
-        self.timeouts.longest_run(now).into_iter().chain(endless).max()
+        let untimed = self.untimed.first().map(|waiter| self.waited(now, waiter));
+        self.timeouts.longest_elapsed(now).into_iter().chain(untimed).max()
     }
 
-    /// The next place of a queue.
-    pub(super) fn behind(&self, place: u32) -> Option<u32> {
-        self.waiters[place].in_queue.next()
+    /// Returns a waiter's connection, and the id of its request there.
+    #[inline(always)]
+    pub(super) fn origin(&self, waiter: u32) -> (ConnectionId, u64) {
+        let Waiter { id, connection, .. } = self.waiters[waiter];
+        (self.connections[connection].id, id)
     }
 
-    /// Whose a waiter is.
-    pub(super) fn connection_of(&self, waiter: u32) -> ConnectionId {
-        self.connections[self.waiters[waiter].connection].id
-    }
-
-    /// What a waiter's client calls its request.
-    pub(super) fn id_of(&self, waiter: u32) -> u64 {
-        self.waiters[waiter].id
-    }
-
-    /// The lease that is asked for at this place, unless it is a seat.
-    #[inline]
-    pub(super) fn lease_at(&self, place: u32) -> Option<LeaseSecs> {
-        let Waiter { lease, connection, .. } = self.waiters[place];
-        (connection != NONE).then_some(lease)
-    }
-
-    /// The lease that a waiter asks for.
+    #[inline(always)]
     pub(super) fn lease_of(&self, waiter: u32) -> LeaseSecs {
         self.waiters[waiter].lease
     }
 
-    /// Some waiter of a connection.
-    pub(super) fn waiter_of(&self, connection: ConnectionId) -> Option<u32> {
-        self.connections[self.find(connection)?.slot].waiters.first()
+    /// Returns the terms of the hold that a waiter asks for. `copy` must be its [copy](Self::copy_of).
+    #[inline(always)]
+    pub(super) fn terms_of(&self, waiter: u32, copy: Option<QueuedCopy>) -> Terms {
+        let lease = self.lease_of(waiter);
+        if let Some(QueuedCopy { request, label, attempt, .. }) = copy {
+            return Terms::extended(lease, request, label, attempt);
+        }
+        if self.direct_key(waiter).is_none() && self.linked[&waiter].is_retryable {
+            let (connection, id) = self.origin(waiter);
+            return Terms::new(lease, Owner::Retryable { id, connection });
+        }
+        Terms::new(lease, Owner::Anonymous)
     }
 
-    /// Appends a waiter to a slot's queue. Returns `None` if too many distinct waits are in use.
-    #[must_use]
+    /// Returns the oldest waiter of a connection.
+    pub(super) fn waiter_of(&self, connection: ConnectionId) -> Option<u32> {
+        self.connections[self.find(connection)?.index].waiters.first()
+    }
+
+    pub(super) fn find_retryable(&self, key: KeyId, id: u64) -> Option<u32> {
+        self.retryable.get(&(key, id)).copied()
+    }
+
+    /// Prepares a timer for the next call to [`join`](Self::join) or [`replace`](Self::replace). Returns
+    /// `false` if too many distinct waits are in use.
+    pub(super) fn prepare_timer(&mut self, wait: Option<Duration>) -> bool {
+        wait.is_none_or(|wait| self.timeouts.list_for(wait).is_some())
+    }
+
+    /// Adds a waiter to the queues of `keys`. It is last in each, unless it resumes an earlier position.
     pub(super) fn join(
         &mut self,
         now: Instant,
-        queue: &mut Queue,
-        slot: u32,
-        acquire: Acquire,
-    ) -> Option<u32> {
-        let waiter = self.arrive(now, slot, acquire)?;
-        self.line_up(queue, waiter);
-        Some(waiter)
-    }
-
-    /// A waiter leaves its queue, from wherever it stands.
-    #[inline(always)]
-    pub(super) fn leave(&mut self, queue: &mut Queue, waiter: u32) -> Left {
-        self.unregister(waiter, &[waiter]);
-        let (left, place) = self.depart(waiter);
-        self.step_out(queue, place);
-        left
-    }
-
-    /// Somebody begins to wait, who is in no queue yet.
-    #[inline(always)]
-    fn arrive(&mut self, now: Instant, slot: u32, acquire: Acquire) -> Option<u32> {
-        let Acquire { connection, id: asked_id, lease, wait } = acquire;
-        let (deadline, list) = match wait {
-            Some(wait) => (now + wait, self.timeouts.list_for(wait)?),
-            None => (now, ListId::NONE),
+        queues: &mut KeyEntries,
+        request: Request<'_>,
+        keys: &[KeyId],
+        is_direct: bool,
+    ) -> u32 {
+        let waiter = self.waiters.insert(Waiter::UNATTACHED);
+        self.attach(now, waiter, request.acquire);
+        let earlier = self.assign_position(waiter, request.kind);
+        let mut link = |this: &mut Self, entry: u32, key: KeyId| {
+            this.waiters[entry].key = key;
+            let queue = &mut queues[key.0].local.queue;
+            let last = queue.last(&mut this.waiters, Waiter::queue_links);
+            let previous = earlier.map_or(last, |position| this.rejoin(*queue, last, (key, position), entry));
+            queue.insert_after(&mut this.waiters, previous, entry, Waiter::queue_links);
+            entry
         };
-        let id = connection;
-        let connection = match self.find(id) {
-            Some(found) => found.slot,
-            None => {
-                let connection = self.connections.insert(Connection { id, waiters: List::EMPTY });
-                self.by_id.insert(hash(id), connection);
-                connection
-            }
-        };
-        let waiter = self.waiters.insert(Waiter {
-            id: asked_id,
-            deadline,
-            connection,
-            slot,
-            in_queue: Links::NONE,
-            in_connection: Links::NONE,
-            in_timeouts: Links::NONE,
-            list,
-            lease,
+        if is_direct {
+            return link(self, waiter, keys[0]);
+        }
+        let entries = keys.iter().map(|&key| {
+            let entry = self.waiters.insert(Waiter { id: waiter.into(), ..Waiter::UNATTACHED });
+            link(self, entry, key)
         });
-        self.order.number(waiter);
-        let connection = &mut self.connections[connection];
-        connection.waiters.push(&mut self.waiters, waiter, |waiter| &mut waiter.in_connection);
-        if list == ListId::NONE {
-            self.endless.push(&mut self.waiters, waiter, Waiter::links);
-        } else {
-            self.timeouts.set(&mut self.waiters, waiter, list);
+        let (is_set, is_retryable) = (matches!(request.kind, Kind::Set), matches!(request.kind, Kind::Once));
+        let linked = Linked { entries: entries.collect(), is_set, is_retryable };
+        self.linked.insert(waiter, linked);
+        if is_retryable {
+            self.retryable.insert((keys[0], request.acquire.id), waiter);
         }
-        Some(waiter)
+        waiter
     }
 
-    /// Somebody waits no more, and has this place in a queue, unless it has seats.
+    /// Hands a waiter's place in its queues to a retry of the same request.
+    pub(super) fn replace(&mut self, now: Instant, waiter: u32, request: Request<'_>) {
+        self.detach(self.waiters[waiter]);
+        self.attach(now, waiter, request.acquire);
+        self.keep_position(waiter, request.kind);
+    }
+
+    /// Removes a waiter from all its queues.
     #[inline(always)]
-    fn depart(&mut self, waiter: u32) -> (Left, Links) {
+    pub(super) fn leave(&mut self, queues: &mut KeyEntries, waiter: u32) {
         let left = self.waiters[waiter];
-        self.waiters.remove(waiter);
-        if left.list == ListId::NONE {
-            self.endless.remove(&mut self.waiters, left.in_timeouts, Waiter::links);
+        if { left.key } == KeyId::NONE {
+            self.unlink(queues, waiter);
         } else {
-            self.timeouts.cancel(&mut self.waiters, left.list, left.in_timeouts);
+            self.unregister(waiter, slice::from_ref(&waiter));
+            queues[left.key.0].local.queue.remove(
+                &mut self.waiters,
+                waiter,
+                left.in_queue,
+                Waiter::queue_links,
+            );
         }
-        let connection = &mut self.connections[left.connection];
-        let id = connection.id;
-        connection.waiters.remove(&mut self.waiters, left.in_connection, |waiter| &mut waiter.in_connection);
-        if connection.waiters.is_empty() {
-            self.connections.remove(left.connection);
-            let found = self.by_id.find(hash(id), |found| found == left.connection);
-            self.by_id.remove(found.expect("every connection is indexed"));
-        }
-        (Left { connection: id, id: left.id }, left.in_queue)
+        self.waiters.remove(waiter);
+        self.detach(left);
     }
 
-    #[inline(always)]
-    fn line_up(&mut self, queue: &mut Queue, place: u32) {
-        queue.list.push(&mut self.waiters, place, |waiter| &mut waiter.in_queue);
-        queue.len += 1;
-    }
-
-    #[inline(always)]
-    fn step_out(&mut self, queue: &mut Queue, place: Links) {
-        queue.list.remove(&mut self.waiters, place, |waiter| &mut waiter.in_queue);
-        queue.len -= 1;
-    }
-
-    /// Gives back what one shard of the index has too much of. Whether there was anything.
+    /// Frees excess memory in one shard of the indexes, and returns whether there was any.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
         self.by_id.shrink(shard) | self.order.shrink(shard, self.waiters.chunks())
     }
 
-    /// Whether there is nobody, and little memory kept.
+    /// Returns whether there are no waiters and nothing to shrink.
     pub(super) fn is_small(&self) -> bool {
         self.waiters.is_empty() && self.by_id.is_small() && self.order.is_small()
+    }
+
+    /// Removes the queue entries of a linked waiter.
+    #[inline(never)]
+    fn unlink(&mut self, queues: &mut KeyEntries, waiter: u32) {
+        let Linked { entries, is_retryable, .. } = self.linked.remove(&waiter).expect("the waiter is linked");
+        if is_retryable {
+            self.retryable.remove(&(self.waiters[entries[0]].key, self.waiters[waiter].id));
+        }
+        self.unregister(waiter, &entries);
+        for entry in entries {
+            let Waiter { key, in_queue, .. } = self.waiters[entry];
+            self.waiters.remove(entry);
+            queues[key.0].local.queue.remove(&mut self.waiters, entry, in_queue, Waiter::queue_links);
+        }
+    }
+
+    /// Starts a waiter's timer and adds it to its connection.
+    fn attach(&mut self, now: Instant, waiter: u32, acquire: Acquire) {
+        let Acquire { connection: id, wait, lease, .. } = acquire;
+        let (deadline, list) = match wait {
+            Some(wait) => (now + wait, self.timeouts.list_for(wait).expect("the timer was prepared")),
+            None => (now, ListId::NONE),
+        };
+        let connection = self.find(id).map(|found| found.index).unwrap_or_else(|| {
+            let connection = self.connections.insert(Connection { id, waiters: List::EMPTY });
+            self.by_id.insert(hash(id), connection);
+            connection
+        });
+        let state = &mut self.waiters[waiter];
+        *state = Waiter { id: acquire.id, deadline, connection, list, lease, ..*state };
+        self.connections[connection].waiters.push(&mut self.waiters, waiter, |it| &mut it.in_connection);
+        if list == ListId::NONE {
+            self.untimed.push(&mut self.waiters, waiter, Waiter::links);
+        } else {
+            self.timeouts.set(&mut self.waiters, waiter, list, deadline);
+        }
+    }
+
+    /// Reverses [`attach`](Self::attach).
+    #[inline(always)]
+    fn detach(&mut self, waiter: Waiter) {
+        if waiter.list == ListId::NONE {
+            self.untimed.remove(&mut self.waiters, waiter.in_timeouts, Waiter::links);
+        } else {
+            self.timeouts.cancel(&mut self.waiters, waiter.list, waiter.in_timeouts);
+        }
+        let Connection { id, waiters } = &mut self.connections[waiter.connection];
+        waiters.remove(&mut self.waiters, waiter.in_connection, |it| &mut it.in_connection);
+        if waiters.is_empty() {
+            self.by_id.remove_index(hash(*id), waiter.connection);
+            self.connections.remove(waiter.connection);
+        }
+    }
+
+    fn next_entry(&self, entry: u32) -> Option<u32> {
+        self.waiters[entry].in_queue.next()
     }
 
     fn find(&self, id: ConnectionId) -> Option<Found> {
@@ -309,7 +381,7 @@ impl Waiting {
     }
 }
 
-/// Connections are numbered by this side, so a fixed mixer does.
+/// The server assigns connection ids, so the hash needs no secret.
 const fn hash(id: ConnectionId) -> u32 {
     let mixed = id.value().wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32) as u32
@@ -320,7 +392,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiter_has_52_bytes_in_its_slab() {
+    fn a_waiter_takes_52_bytes() {
         assert_eq!(Slab::<Waiter>::ENTRY_LEN, 52);
     }
 }

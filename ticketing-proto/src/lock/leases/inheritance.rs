@@ -3,10 +3,11 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Askers, Attached, deadline_in};
+use super::{Local, set_deadline};
 use crate::id::Token;
 use crate::lock::expiry::Deadlines;
-use crate::lock::holds::{Extension, Holder, Holds};
+use crate::lock::holds::Holds;
+use crate::lock::record::{Extension, HoldId, Owner, Terms};
 use crate::time::Instant;
 
 /// The committed holds that a new leader starts with, with deadlines on its own clock.
@@ -15,11 +16,9 @@ use crate::time::Instant;
 /// the request path.
 #[derive(Debug)]
 pub struct Inheritance {
-    pub(super) holds: Holds<Attached>,
+    pub(super) holds: Holds<Local>,
     pub(super) deadlines: Deadlines,
     pub(super) tokens: Vec<Token>,
-    /// Empty, because the holders' connections are unknown.
-    pub(super) asked: Askers,
     pub(in crate::lock) epoch: u64,
 }
 
@@ -35,42 +34,35 @@ impl Inheritance {
             holds: Holds::counting_from(holds.last_given(), hash_seed),
             deadlines: Deadlines::new(hash_seed[0]),
             tokens: Vec::with_capacity(holds.len()),
-            asked: Askers::new(),
             epoch: holds.last_given().saturating_add(1),
         };
         new.holds.tombstones.clone_from(&holds.tombstones);
-        let (mut starts, mut slots) = (Vec::with_capacity(holds.len()), Vec::new());
-        for (token, first) in holds.in_order() {
-            let renewal = holds.extension(first).and_then(|extension| extension.renewal);
-            let since = renewal.unwrap_or(token);
-            slots.clear();
-            for &held in holds.slots_of(token, &first) {
-                let slot = new.holds.slot_for(new.holds.site(holds.slots()[held].key.as_key_ref()));
-                debug_assert_eq!(slot as usize, new.tokens.len(), "slots are taken in their order");
-                slots.push(slot);
-                new.tokens.push(token);
+        let (mut starts, mut keys) = (Vec::with_capacity(holds.len()), Vec::new());
+        for hold in holds.in_order() {
+            keys.clear();
+            for &key in holds.keys(&hold) {
+                let key = new.holds.add_key(new.holds.look_up(holds.key(key).as_key_ref()));
+                debug_assert_eq!(key.0 as usize, new.tokens.len(), "entries are allocated in order");
+                keys.push(key);
+                new.tokens.push(hold.token);
             }
-            starts.push((since, token, slots[0]));
-            new.holds.hold_all(&slots, token, holds.slots()[first].lease, |_| ());
-            if let Some((holder, &Extension { total, .. })) = holds.holder(first).zip(holds.extension(first))
-            {
-                // Attempts are not replicated, so assume that other copies of the request exist.
-                new.holds.extend(token, slots[0], Holder { is_resumed: true, ..holder }, renewal, total);
-            }
+            // Attempts are not replicated, so assume that other copies of the request exist.
+            let resumed =
+                |&extension: &Extension| Owner::Extended(Extension { is_resumed: true, ..extension });
+            let owner = holds.extension(hold).map_or(Owner::Anonymous, resumed);
+            let terms = Terms { lease: hold.lease, owner, label: holds.label(hold).cloned() };
+            let id = new.holds.insert(&keys, hold.token, terms).id;
+            starts.push((holds.renewal(hold).unwrap_or(hold.token), id.0, hold.lease));
         }
         // The deadline lists must be filled in the order in which the leases started.
         starts.sort_unstable();
         let mut youngest = Duration::MAX;
-        for (since, token, first) in starts {
+        for (since, id, lease) in starts {
             youngest = youngest.min(age(since));
             // Subtract the age last: a hold can be older than the origin of a restarted server's clock.
-            let (full, list) = deadline_in(&mut new.deadlines, now, new.holds.slots()[first].lease);
-            let deadline = Instant::from_origin(full.since_origin().saturating_sub(youngest));
-            for slot in (first..).take(new.holds.slots_of(token, &first).len()) {
-                let attached = &mut new.holds.slots_mut()[slot].attached;
-                (attached.deadline, attached.list) = (deadline, list);
-                new.deadlines.set(new.holds.slots_mut(), slot, list);
-            }
+            let deadline =
+                Instant::from_origin((now + lease.duration()).since_origin().saturating_sub(youngest));
+            set_deadline(&mut new.deadlines, &mut new.holds.entries, HoldId(id), lease, deadline);
         }
         new
     }

@@ -6,8 +6,8 @@
 use core::time::Duration;
 
 use super::Table;
-use crate::lock::holds::Site;
-use crate::lock::{Acquire, Journal, Outcome};
+use crate::lock::record::{KeyId, Record};
+use crate::lock::{Acquire, Journal, Status};
 use crate::time::Instant;
 
 /// How long a new leader or a restarted server reserves the keys of inherited extended holds (`XA-7`).
@@ -15,9 +15,15 @@ pub const RESUME_PERIOD: Duration = Duration::from_secs(1);
 
 impl<J: Journal> Table<J> {
     /// Returns whether `acquire`, which cannot be granted now, must time out instead of queueing.
-    pub(super) fn cannot_wait(&self, acquire: Acquire, sites: &[Site<'_>]) -> bool {
-        acquire.wait == Some(Duration::ZERO)
-            && !self.awaits_reservation(sites.iter().filter_map(|site| site.slot()))
+    pub(super) fn cannot_wait(&self, acquire: Acquire, keys: impl Iterator<Item = KeyId>) -> bool {
+        acquire.wait == Some(Duration::ZERO) && !self.awaits_reservation(keys)
+    }
+
+    /// Reserves the keys of an extended hold that is ending, if it was inherited and the period is running.
+    pub(super) fn reserve_if_inherited(&mut self, now: Instant, hold: Record) {
+        if self.reserved_until.is_some_and(|until| now < until) && self.leases.is_inherited(hold) {
+            self.leases.reserve(hold);
+        }
     }
 
     /// Takes one step of the work that is due in or at the end of the period. Returns `false` if an ordinary
@@ -28,25 +34,25 @@ impl<J: Journal> Table<J> {
         let earliest = [expiries.earliest(), timeouts.earliest()].into_iter().flatten().min();
         if now < until || earliest.is_some_and(|deadline| deadline < until) {
             let due = timeouts.first_due(now).filter(|_| !expiries.is_first(timeouts));
-            let blocked = due.filter(|&waiter| self.awaits_reservation(self.waiting.slots_of(waiter)));
+            let blocked = due.filter(|&waiter| self.awaits_reservation(self.waiting.keys_of(waiter)));
             let Some(waiter) = blocked else { return false };
             self.waiting.postpone(now, waiter);
-        } else if let Some(slot) = self.leases.pop_reserved() {
-            self.pass_on(now, slot);
+        } else if let Some(key) = self.leases.pop_reserved() {
+            self.promote_or_free(now, key);
         } else if let Some(waiter) = self.waiting.first_postponed() {
-            self.answer(waiter, Outcome::TimedOut);
+            self.fail_waiter(waiter, Status::TimedOut);
         } else {
             self.reserved_until = None;
         }
         true
     }
 
-    /// Returns whether all `slots` are free and at least one is reserved.
-    fn awaits_reservation(&self, mut slots: impl Iterator<Item = u32>) -> bool {
+    /// Returns whether all `keys` are free and at least one is reserved.
+    fn awaits_reservation(&self, mut keys: impl Iterator<Item = KeyId>) -> bool {
         let mut is_reserved = false;
-        let are_free = slots.all(|slot| {
-            is_reserved |= self.leases.is_reserved(slot);
-            self.leases.is_free(slot)
+        let are_free = keys.all(|key| {
+            is_reserved |= self.leases.is_reserved(key);
+            !self.leases.holds.is_held(key)
         });
         are_free && is_reserved
     }

@@ -1,21 +1,38 @@
 //! Queue positions, and the request ids of resumable waiters (`XA-7`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::num::NonZeroU32;
 
-use super::{ListId, Queue, Timed as _, Waiter, Waiting};
+use super::{ListId, Timed as _, Waiter, Waiting};
 use crate::id::{Position, RequestId};
 use crate::label::Label;
 use crate::lock::Resumable;
 use crate::lock::column::Column;
-use crate::lock::registry::Registry;
+use crate::lock::index::{Index, RequestHasher};
+use crate::lock::list::Queue;
+use crate::lock::record::KeyId;
+use crate::lock::request::Kind;
+use crate::lock::slab::Slab;
 use crate::time::Instant;
 
 /// The state of a waiter that uses the extended protocol.
-#[derive(Debug)]
-pub(in crate::lock) struct Request {
+#[derive(Clone, Debug)]
+pub(in crate::lock) struct QueuedCopy {
+    pub(in crate::lock) request: RequestId,
     pub(in crate::lock) attempt: u16,
     pub(in crate::lock) label: Option<Label>,
     position: Position,
+}
+
+impl QueuedCopy {
+    fn new(copy: &Resumable<'_>, position: Position) -> Self {
+        Self {
+            request: copy.request,
+            attempt: copy.attempt,
+            label: copy.label.clone().filter(|label| !label.is_empty()),
+            position,
+        }
+    }
 }
 
 /// The total order by which every queue is sorted. Equal positions sort by arrival.
@@ -25,9 +42,14 @@ pub(super) struct Order {
     /// The next sequence number. It stays 0, and waiters are not numbered, until the extension is first used.
     next: u64,
     sequences: Column<u64>,
-    requests: Registry<Request>,
-    /// The places of the waiters that rejoined a queue, by slot and position. Searches start from these.
-    rejoined: BTreeMap<(u32, Position), u32>,
+    copies: Slab<QueuedCopy>,
+    /// Each resumable waiter's index in `copies`, plus 1.
+    copy_ids: Column<Option<NonZeroU32>>,
+    /// The resumable waiters.
+    by_request: Index,
+    hasher: RequestHasher,
+    /// The entries of the waiters that rejoined a queue, by key and position. Searches start from these.
+    rejoined: BTreeMap<(KeyId, Position), u32>,
     /// The waiters whose timeouts are postponed.
     postponed: BTreeSet<(Position, u32)>,
 }
@@ -38,35 +60,28 @@ impl Order {
             epoch,
             next: 0,
             sequences: Column::default(),
-            requests: Registry::new(seed),
+            copies: Slab::new(),
+            copy_ids: Column::default(),
+            by_request: Index::new(),
+            hasher: RequestHasher::new(seed),
             rejoined: BTreeMap::new(),
             postponed: BTreeSet::new(),
         }
     }
 
-    /// Assigns the next position to a new waiter.
-    #[inline(always)]
-    pub(super) fn number(&mut self, waiter: u32) {
-        if self.next != 0 {
-            self.sequences.set(waiter, self.next);
-            self.next += 1;
-        }
-    }
-
-    /// Gives the position of `waiter` to its replacement.
-    pub(super) fn transfer(&mut self, waiter: u32, replacement: u32) {
-        if self.next != 0 {
-            self.sequences.set(replacement, self.sequences.get(waiter));
-        }
-    }
-
     pub(super) fn shrink(&mut self, shard: usize, chunks: usize) -> bool {
         self.sequences.shrink(chunks);
-        self.requests.shrink(shard, chunks)
+        self.copy_ids.shrink(chunks);
+        self.by_request.shrink(shard)
     }
 
     pub(super) fn is_small(&self) -> bool {
-        self.requests.is_small()
+        self.by_request.is_small()
+    }
+
+    #[inline(always)]
+    fn copy_id(&self, waiter: u32) -> Option<u32> {
+        if self.copies.is_empty() { None } else { Some(self.copy_ids.get(waiter)?.get() - 1) }
     }
 }
 
@@ -82,59 +97,79 @@ impl Waiting {
     }
 
     #[inline(always)]
-    pub(in crate::lock) fn request_of(&self, waiter: u32) -> Option<&(RequestId, Request)> {
-        self.order.requests.get(waiter)
+    pub(in crate::lock) fn copy_of(&self, waiter: u32) -> Option<&QueuedCopy> {
+        Some(&self.order.copies[self.order.copy_id(waiter)?])
     }
 
     #[inline(always)]
     pub(in crate::lock) fn find_request(&self, request: RequestId) -> Option<u32> {
-        self.order.requests.find(request)
+        if self.order.copies.is_empty() {
+            return None;
+        }
+        let is_match = |waiter| self.copy_of(waiter).is_some_and(|copy| copy.request == request);
+        Some(self.order.by_request.find(self.order.hasher.hash(request), is_match)?.index)
     }
 
     pub(in crate::lock) fn position_of(&self, waiter: u32) -> Position {
-        match self.request_of(waiter) {
-            Some((_, request)) => request.position,
+        match self.copy_of(waiter) {
+            Some(copy) => copy.position,
             None => Position::new(self.order.epoch, self.order.sequences.get(waiter)),
         }
     }
 
-    /// Makes a new waiter resumable. If `position` is not its own, it must then [rejoin](Self::rejoin) its queues.
-    pub(in crate::lock) fn register(&mut self, waiter: u32, copy: &Resumable<'_>, position: Position) {
-        let request = Request {
-            attempt: copy.attempt,
-            label: copy.label.clone().filter(|label| !label.is_empty()),
-            position,
-        };
-        self.order.requests.insert(&[waiter], copy.request, request);
+    /// Gives a new waiter its position. Returns the position if it was resumed and precedes new arrivals.
+    pub(super) fn assign_position(&mut self, waiter: u32, kind: Kind<'_>) -> Option<Position> {
+        if matches!(kind, Kind::Resumable(_)) {
+            self.start_numbering();
+        }
+        let last = Position::new(self.order.epoch, self.order.next);
+        if self.order.next != 0 {
+            self.order.sequences.set(waiter, self.order.next);
+            self.order.next += 1;
+        }
+        let Kind::Resumable(copy) = kind else { return None };
+        let earlier = copy.position.filter(|&position| position < last);
+        let id = self.order.copies.insert(QueuedCopy::new(copy, earlier.unwrap_or(last)));
+        self.order.copy_ids.set(waiter, NonZeroU32::new(id + 1));
+        self.order.by_request.insert(self.order.hasher.hash(copy.request), waiter);
+        earlier
     }
 
-    /// Moves the last entry of `queue` forward to its position.
+    /// Updates a waiter that a retry has replaced.
+    pub(super) fn keep_position(&mut self, waiter: u32, kind: Kind<'_>) {
+        let position = self.position_of(waiter);
+        self.order.postponed.remove(&(position, waiter));
+        if let (Kind::Resumable(copy), Some(id)) = (kind, self.order.copy_id(waiter)) {
+            self.order.copies[id] = QueuedCopy::new(copy, position);
+        }
+    }
+
+    /// Registers `entry` as rejoining a key's queue at a position, and returns the entry to insert it after.
     ///
     /// The search runs inwards from the nearest rejoined waiters on both sides. It costs the smaller part of the
     /// gap that it splits, so rebuilding a queue in any order takes O(n log n) steps.
-    pub(in crate::lock) fn rejoin(&mut self, queue: &mut Queue) {
-        let place = queue.list.last().expect("the waiter has just joined");
-        let Waiter { slot, in_queue, .. } = self.waiters[place];
-        queue.list.remove(&mut self.waiters, in_queue, |waiter| &mut waiter.in_queue);
-        let position = self.position_of(self.who(place));
-        let key = (slot, position);
-        let in_this_queue =
-            |(&(other, _), &place): (&(u32, Position), &u32)| (other == slot).then_some(place);
+    pub(super) fn rejoin(
+        &mut self,
+        queue: Queue,
+        last: Option<u32>,
+        at: (KeyId, Position),
+        entry: u32,
+    ) -> Option<u32> {
+        let in_this_queue = |(&(key, _), &entry): (&(KeyId, Position), &u32)| (key == at.0).then_some(entry);
         let rejoined = &self.order.rejoined;
-        let mut front = rejoined.range(..=key).next_back().and_then(in_this_queue);
-        let later = rejoined.range(key..).find(|&(&other, _)| other != key).and_then(in_this_queue);
-        let mut back = later.or(queue.list.last());
-        let is_later = |&place: &u32| self.position_of(self.who(place)) > position;
+        let mut front = rejoined.range(..=at).next_back().and_then(in_this_queue);
+        let mut back = rejoined.range(at..).find(|&(&other, _)| other != at).and_then(in_this_queue).or(last);
+        let is_later = |&entry: &u32| self.position_of(self.waiter_at(entry)) > at.1;
         let previous = loop {
             let Some(later) = back.filter(is_later) else { break back };
-            back = self.waiters[later].in_queue.prev();
-            match front.map_or(queue.list.first(), |front| self.behind(front)) {
+            back = queue.before(later, self.waiters[later].in_queue);
+            match front.map_or(queue.first(), |front| self.next_entry(front)) {
                 Some(next) if !is_later(&next) => front = Some(next),
                 _ => break front,
             }
         };
-        queue.list.insert_after(&mut self.waiters, previous, place, |waiter| &mut waiter.in_queue);
-        self.order.rejoined.insert(key, place);
+        self.order.rejoined.insert(at, entry);
+        previous
     }
 
     /// Cancels a waiter's timer, and lists the waiter in [`first_postponed`](Self::first_postponed) instead.
@@ -143,12 +178,9 @@ impl Waiting {
         let arrival = Instant::from_origin(now.since_origin().saturating_sub(waited));
         let Waiter { list, in_timeouts, .. } = self.waiters[waiter];
         self.timeouts.cancel(&mut self.waiters, list, in_timeouts);
-        self.endless.push(&mut self.waiters, waiter, Waiter::links);
-        let seats = self.seated.get(&waiter).map_or(&[][..], |seats| &seats.places);
-        for &place in seats.iter().chain([&waiter]) {
-            let entry = &mut self.waiters[place];
-            (entry.deadline, entry.list) = (arrival, ListId::NONE);
-        }
+        self.untimed.push(&mut self.waiters, waiter, Waiter::links);
+        let state = &mut self.waiters[waiter];
+        (state.deadline, state.list) = (arrival, ListId::NONE);
         self.order.postponed.insert((self.position_of(waiter), waiter));
     }
 
@@ -160,26 +192,30 @@ impl Waiting {
         self.order.postponed.first().map(|&(_, waiter)| waiter)
     }
 
-    /// Removes a waiter that is about to leave `places` from the order.
+    /// Removes a waiter that is about to leave `entries` from the order.
     #[inline(always)]
-    pub(super) fn unregister(&mut self, waiter: u32, places: &[u32]) {
+    pub(super) fn unregister(&mut self, waiter: u32, entries: &[u32]) {
         if self.order.next != 0 {
-            self.unregister_numbered(waiter, places);
+            self.unregister_numbered(waiter, entries);
         }
     }
 
     #[inline(never)]
-    fn unregister_numbered(&mut self, waiter: u32, places: &[u32]) {
+    fn unregister_numbered(&mut self, waiter: u32, entries: &[u32]) {
         if !self.order.rejoined.is_empty() || !self.order.postponed.is_empty() {
             let position = self.position_of(waiter);
             self.order.postponed.remove(&(position, waiter));
-            for place in places {
-                let key = (self.waiters[*place].slot, position);
-                if self.order.rejoined.get(&key) == Some(place) {
+            for entry in entries {
+                let key = (self.waiters[*entry].key, position);
+                if self.order.rejoined.get(&key) == Some(entry) {
                     self.order.rejoined.remove(&key);
                 }
             }
         }
-        self.order.requests.remove(&[waiter], |_| ());
+        if let Some(id) = self.order.copy_id(waiter) {
+            self.order.by_request.remove_index(self.order.hasher.hash(self.order.copies[id].request), waiter);
+            self.order.copy_ids.set(waiter, None);
+            self.order.copies.remove(id);
+        }
     }
 }

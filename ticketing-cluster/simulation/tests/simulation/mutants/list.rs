@@ -170,8 +170,8 @@ const CLUSTER: &[Mutant] = &[
         RENEWED,
         &[edit(
             "lock/leases/inheritance.rs",
-            "renewal.unwrap_or(token)",
-            "renewal.filter(|_| !PLANTED).unwrap_or(token)",
+            "renewal(hold).unwrap_or(",
+            "renewal(hold).filter(|_| !PLANTED).unwrap_or(",
         )],
     ),
     in_core(
@@ -186,15 +186,15 @@ const CLUSTER: &[Mutant] = &[
     in_core(
         "XR-3: an expiry ends a hold that was renewed since",
         "extension::an_expiry_has_no_effect_after_a_renewal",
-        &[edit("lock/holds/extended.rs", "!= Some(renewal)", "!= Some(renewal) && !PLANTED")],
+        &[edit("lock/apply.rs", "latest == renewal", "latest == renewal || PLANTED && renewal.is_some()")],
     ),
     in_core(
         "XA-5: an undelivered grant is revoked after it was resumed",
         "extension::an_undelivered_grant_is_not_revoked_after_a_resume",
         &[edit(
-            "lock/table/lifecycle.rs",
-            "self.leases.is_revocable(slot)",
-            "(PLANTED || self.leases.is_revocable(slot))",
+            "lock/table/release.rs",
+            "self.leases.is_revocable(hold)",
+            "(PLANTED || self.leases.is_revocable(hold))",
         )],
     ),
     mutant(

@@ -18,8 +18,10 @@ use core::time::Duration;
 use sha2::{Digest, Sha256};
 
 use super::encoding::{Format, Input, Malformed, Millis, rounded_up, write_keys, write_label};
-use super::holds::{Holder, Holds, Slot};
+use super::holds::Holds;
+use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use crate::id::Token;
+use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 
 const CHECKSUM_LEN: usize = 32;
@@ -27,24 +29,22 @@ const CHECKSUM_LEN: usize = 32;
 impl<X: Default> Holds<X> {
     /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds that
     /// have no time left.
-    pub(super) fn write_with(&self, left: impl Fn(&Slot<X>) -> Duration, out: &mut Vec<u8>) {
+    pub(super) fn write_with(&self, left: impl Fn(Record) -> Duration, out: &mut Vec<u8>) {
         let start = out.len();
-        let held = self.in_order().into_iter();
-        let held =
-            held.filter_map(|(token, slot)| Some((token, slot, rounded_up(left(&self.slots()[slot]))?)));
-        let held: Vec<(Token, u32, LeaseSecs)> = held.collect();
-        let is_extended = held.iter().any(|&(_, slot, _)| self.extension(slot).is_some());
-        let format = self.format(is_extended);
+        let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
+        let live: Vec<_> = live.map(|(hold, lease)| (hold.id, lease)).collect();
+        let is_extended = |&(id, _): &(HoldId, _)| self.extension(self.record(id)).is_some();
+        let format = self.format(self.has_extended() && live.iter().any(is_extended));
         out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
-        out.extend_from_slice(&(held.len() as u64).to_be_bytes());
-        for &(token, slot, lease) in &held {
-            out.extend_from_slice(&token.value().to_be_bytes());
+        out.extend_from_slice(&(live.len() as u64).to_be_bytes());
+        for (id, lease) in live {
+            let hold = self.record(id);
+            out.extend_from_slice(&hold.token.value().to_be_bytes());
             out.extend_from_slice(&lease.secs().to_be_bytes());
-            let slots = self.slots_of(token, &slot);
-            write_keys(slots.iter().map(|&slot| self.slots()[slot].key.as_bytes()), out);
+            write_keys(self.keys(&hold).iter().map(|&key| self.key(key).as_bytes()), out);
             if format >= Format::Extended {
-                self.write_extension(slot, lease.duration().saturating_sub(left(&self.slots()[slot])), out);
+                self.write_extension(hold, lease.duration().saturating_sub(left(hold)), out);
             }
         }
         if format >= Format::FinishedIds {
@@ -65,22 +65,20 @@ impl<X: Default> Holds<X> {
     }
 
     /// Appends the version 2 fields of a hold whose lease was rounded up by `rounding`.
-    fn write_extension(&self, slot: u32, rounding: Duration, out: &mut Vec<u8>) {
-        let Some((holder, extension)) = self.holder(slot).zip(self.extension(slot)) else {
-            return out.push(0);
-        };
+    fn write_extension(&self, hold: Record, rounding: Duration, out: &mut Vec<u8>) {
+        let Some(extension) = self.extension(hold) else { return out.push(0) };
         out.push(1);
-        out.extend_from_slice(&holder.request.expose());
+        out.extend_from_slice(&extension.request.expose());
         out.extend_from_slice(&extension.renewal.map_or(0, Token::value).to_be_bytes());
         out.extend_from_slice(&Millis::new(extension.total.duration() + rounding).0);
-        write_label(holder.label, out);
+        write_label(self.label(hold), out);
     }
 }
 
 impl Holds {
     /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
-        self.write_with(|slot| slot.lease.duration(), out);
+        self.write_with(|hold| hold.lease.duration(), out);
     }
 
     /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
@@ -99,24 +97,19 @@ impl Holds {
         let format = input.format()?;
         let (given, count) = (input.number()?, input.number()?);
         let mut holds = Self::counting_from(given, hash_seed);
-        let (mut after, mut slots) = (0, Vec::new());
+        let (mut previous, mut ids) = (0, Vec::new());
         for _ in 0..count {
-            let token = input.token()?;
-            if token.value() <= after || token.value() > given {
-                return Err(Malformed::Token { token: token.value() });
+            let token = input.token_after(previous, given)?;
+            let (lease, keys) = (input.lease()?, input.keys()?);
+            ids.clear();
+            for &key in keys.as_slice() {
+                ids.push(holds.add_free_key(key, token)?);
             }
-            let lease: LeaseSecs = input.lease()?;
-            let keys = input.keys()?;
-            if let Some(hold) = keys.as_slice().iter().find_map(|&key| holds.hold(key)) {
-                return Err(Malformed::Twice { first: hold.token, second: token });
-            }
-            slots.clear();
-            slots.extend(keys.as_slice().iter().map(|&key| holds.slot_for(holds.site(key))));
-            holds.hold_all(&slots, token, lease, |()| ());
-            if format >= Format::Extended {
-                holds.read_extension(&mut input, token, slots[0])?;
-            }
-            after = token.value();
+            let terms = match format {
+                Format::Base => Terms::new(lease, Owner::Anonymous),
+                _ => holds.read_terms(&mut input, token, lease)?,
+            };
+            previous = holds.insert(&ids, token, terms).token.value();
         }
         if format >= Format::FinishedIds {
             for _ in 0..input.number()? {
@@ -132,30 +125,35 @@ impl Holds {
         Ok(holds)
     }
 
-    fn read_extension(&mut self, input: &mut Input<'_>, token: Token, slot: u32) -> Result<(), Malformed> {
+    /// Adds a key of the decoded hold `token`, and fails if another hold has it.
+    pub(super) fn add_free_key(&mut self, key: KeyRef<'_>, token: Token) -> Result<KeyId, Malformed> {
+        let key = self.add_key(self.look_up(key));
+        self.holder(key).map_or(Ok(key), |hold| Err(Malformed::Twice { first: hold.token, second: token }))
+    }
+
+    /// Reads the version 2 fields of a hold.
+    fn read_terms(&self, input: &mut Input<'_>, token: Token, lease: LeaseSecs) -> Result<Terms, Malformed> {
         match input.array()? {
-            [0] => return Ok(()),
+            [0] => return Ok(Terms::new(lease, Owner::Anonymous)),
             [1] => {}
             _ => return Err(Malformed::HoldKind),
         }
         let (request, renewal) = (input.request()?, input.number()?);
-        if self.slot_of_request(request).is_some() {
+        if self.find_request(request).is_some() {
             return Err(Malformed::RequestId);
         }
         if renewal != 0 && (renewal <= token.value() || renewal > self.last_given()) {
             return Err(Malformed::Token { token: renewal });
         }
-        let (total, label) = (Millis(input.array()?), input.label()?);
-        let holder = Holder { request, label: label.as_ref(), is_resumed: false };
-        self.extend(token, slot, holder, Token::new(renewal), total);
-        Ok(())
+        let (renewal, total) = (Token::new(renewal), Millis(input.array()?));
+        let owner = Owner::Extended(Extension { request, renewal, total, is_resumed: false });
+        Ok(Terms { lease, owner, label: input.label()? })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::KeyRef;
     use crate::lock::{Command, Effect, InvalidKeys, Keys};
     use alloc::string::ToString;
 

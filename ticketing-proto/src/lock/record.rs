@@ -1,0 +1,85 @@
+//! The record of one hold.
+
+use super::Grant;
+use super::encoding::Millis;
+use super::slab::NONE;
+use crate::id::{ConnectionId, RequestId, Token};
+use crate::label::Label;
+use crate::limits::LeaseSecs;
+
+/// Identifies a key while it has an entry in [`Holds`](super::Holds).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct KeyId(pub(super) u32);
+
+impl KeyId {
+    pub(super) const NONE: Self = Self(NONE);
+}
+
+/// Identifies a hold until it ends. It is the index of the entry that stores the hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct HoldId(pub(super) u32);
+
+/// A copy of a hold's fixed-size fields. [`Holds`](super::Holds) resolves its keys, owner and label.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Record {
+    pub(super) id: HoldId,
+    /// The first key.
+    pub(super) key: KeyId,
+    pub(super) token: Token,
+    pub(super) lease: LeaseSecs,
+    /// The index of the hold's details, or `NONE` for an anonymous hold of one key.
+    pub(super) details: u32,
+}
+
+impl Record {
+    pub(super) const fn grant(self) -> Grant {
+        Grant { token: self.token, place: self.id.0 }
+    }
+}
+
+/// How a later request can refer to a hold, apart from its token.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Owner {
+    Anonymous,
+    /// Granted to [`acquire_once`](super::Locks::acquire_once). Not replicated.
+    Retryable {
+        id: u64,
+        connection: ConnectionId,
+    },
+    Extended(Extension),
+}
+
+/// The state of a hold that was acquired with the extended protocol.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extension {
+    pub(super) request: RequestId,
+    /// The number of the latest renewal.
+    pub(super) renewal: Option<Token>,
+    /// The time from the grant to the current deadline.
+    pub(super) total: Millis,
+    /// Whether other copies of the request may exist, so that its id is finished when the hold ends (`XA-4`).
+    /// Not replicated.
+    pub(super) is_resumed: bool,
+}
+
+/// The contents of a new hold, apart from its keys and token.
+#[derive(Debug)]
+pub(super) struct Terms {
+    pub(super) lease: LeaseSecs,
+    pub(super) owner: Owner,
+    pub(super) label: Option<Label>,
+}
+
+impl Terms {
+    #[inline(always)]
+    pub(super) const fn new(lease: LeaseSecs, owner: Owner) -> Self {
+        Self { lease, owner, label: None }
+    }
+
+    #[inline(always)]
+    pub(super) fn extended(lease: LeaseSecs, request: RequestId, label: Option<Label>, attempt: u16) -> Self {
+        let total = Millis::new(lease.duration());
+        let extension = Extension { request, renewal: None, total, is_resumed: attempt > 0 };
+        Self { lease, owner: Owner::Extended(extension), label }
+    }
+}

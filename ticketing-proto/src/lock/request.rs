@@ -1,0 +1,36 @@
+//! The internal form of all acquires.
+
+use super::record::{Owner, Terms};
+use super::{Acquire, Resumable};
+use crate::key::KeyRef;
+
+/// An acquire in any protocol.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request<'a> {
+    pub(super) acquire: Acquire,
+    /// At least one key, in ascending order.
+    pub(super) keys: &'a [KeyRef<'a>],
+    pub(super) kind: Kind<'a>,
+}
+
+/// The [`Locks`](super::Locks) method that received a request. It determines how retries are recognized and
+/// how the reply is sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind<'a> {
+    Single,
+    Set,
+    Once,
+    Resumable(&'a Resumable<'a>),
+}
+
+impl Request<'_> {
+    #[inline(always)]
+    pub(super) fn terms(self) -> Terms {
+        let Acquire { connection, id, lease, .. } = self.acquire;
+        match self.kind {
+            Kind::Single | Kind::Set => Terms::new(lease, Owner::Anonymous),
+            Kind::Once => Terms::new(lease, Owner::Retryable { id, connection }),
+            Kind::Resumable(copy) => Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The table's side of the admin API.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Table;
+use super::release::End;
+use crate::id::Token;
+use crate::key::KeyRef;
+use crate::label::Label;
+use crate::lock::record::KeyId;
+use crate::lock::{Grant, HoldView, Journal, Oversight, WaiterView};
+use crate::time::Instant;
+
+impl<J: Journal> Table<J> {
+    /// Returns `None` if `key` is free or its hold is overdue.
+    fn view(&self, now: Instant, key: KeyId) -> Option<HoldView> {
+        let holds = &self.leases.holds;
+        let hold = holds.holder(key).filter(|&hold| self.leases.deadline(hold) > now)?;
+        let others = holds.keys(&hold).iter().filter(|&&other| other != key);
+        Some(HoldView {
+            place: key.0,
+            key: holds.key(key).clone(),
+            token: hold.token,
+            others: others.map(|&other| holds.key(other).clone()).collect(),
+            held_for: Duration::from_nanos(self.leases.held_for(now, hold)),
+            lease_left: self.leases.deadline(hold).saturating_since(now),
+            waiters: self.leases.queue(key).len(),
+            oldest_wait: self.waiters_for(key).next().map(|first| self.view_waiter(now, first).waited),
+            connection: self.connections.as_ref().and_then(|connections| connections.get(hold.id.0)),
+        })
+    }
+
+    fn view_waiter(&self, now: Instant, waiter: u32) -> WaiterView {
+        let deadline = match self.waiting.is_postponed(waiter) {
+            true => self.reserved_until,
+            false => self.waiting.deadline_of(waiter),
+        };
+        WaiterView {
+            connection: self.waiting.origin(waiter).0,
+            waited: Duration::from_nanos(self.waiting.waited(now, waiter)),
+            wait_left: deadline.map(|deadline| deadline.saturating_since(now)),
+            lease: self.waiting.lease_of(waiter),
+        }
+    }
+
+    fn waiters_for(&self, key: KeyId) -> impl Iterator<Item = u32> {
+        self.waiting.in_queue(self.leases.queue(key).first())
+    }
+
+    fn clamped(&self, now: Instant) -> Instant {
+        now.max(self.leases.now())
+    }
+}
+
+impl<J: Journal> Oversight for Table<J> {
+    fn remember_holders(&mut self) {
+        self.connections.get_or_insert_default();
+    }
+
+    fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {
+        let (now, entries) = (self.clamped(now), &self.leases.holds.entries);
+        let wanted = entries.iter_chunk(from).filter(|(_, entry)| entry.key.as_bytes().starts_with(prefix));
+        out.extend(wanted.filter_map(|(index, _)| self.view(now, KeyId(index))));
+        entries.next_chunk(from)
+    }
+
+    fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
+        let (now, key) = (self.clamped(now), self.leases.holds.look_up(key).id()?);
+        let waiters = self.waiters_for(key).take(at_most).map(|waiter| self.view_waiter(now, waiter));
+        Some((self.view(now, key)?, waiters.collect()))
+    }
+
+    fn hold_label(&self, hold: &HoldView) -> Option<Label> {
+        let hold = self.leases.find_grant(Grant { token: hold.token, place: hold.place })?;
+        self.leases.holds.label(hold).cloned()
+    }
+
+    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
+        let waiters = self.leases.holds.look_up(key).id().into_iter().flat_map(|key| self.waiters_for(key));
+        waiters.take(at_most).map(|waiter| self.waiting.copy_of(waiter)?.label.clone()).collect()
+    }
+
+    fn kept_for(&self, key: KeyRef<'_>) -> u32 {
+        let free = self.leases.holds.look_up(key).id().filter(|&key| !self.leases.holds.is_held(key));
+        free.map_or(0, |key| self.leases.queue(key).len())
+    }
+
+    fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool {
+        let now = self.leases.advance_clock(now);
+        let hold =
+            self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token.value()));
+        let Some(hold) = hold else { return false };
+        self.end_hold_slowly(now, hold, End::Broken);
+        true
+    }
+
+    fn last_token(&self) -> u64 {
+        self.leases.holds.last_given()
+    }
+
+    fn oldest_wait(&self, now: Instant) -> Option<Duration> {
+        self.waiting.longest(self.clamped(now)).map(Duration::from_nanos)
+    }
+}
