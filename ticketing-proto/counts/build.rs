@@ -1,4 +1,4 @@
-//! Says what the counts are counts of: another compiler makes other instructions.
+//! Records the toolchain, because instruction counts depend on it.
 
 use std::env::var;
 use std::process::Command;

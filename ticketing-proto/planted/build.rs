@@ -1,4 +1,4 @@
-//! Copies the core's sources and plants the bugs of `src/bugs.rs` into the copy, each behind a question.
+//! Copies the core's sources and injects the mutants, each behind a runtime switch.
 
 #[path = "src/bugs.rs"]
 mod bugs;

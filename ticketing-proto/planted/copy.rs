@@ -1,18 +1,18 @@
-//! Copies a crate's sources and changes the copy, for this crate's build script.
+//! Copies and edits a crate's sources for the build script.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use crate::planting::{Bug, Edit};
 
-/// A copy that is being changed.
+/// A copy of the sources, and the edits that did not match.
 pub(crate) struct Copy {
     folder: PathBuf,
     misfits: Vec<String>,
 }
 
 impl Copy {
-    /// Copies the sources in a folder that is named from the manifest's one, without their unit tests.
+    /// Copies the directory `sources`, relative to the manifest, and disables its unit tests.
     pub(crate) fn of(sources: &str) -> Self {
         let sources = PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join(sources);
         let folder = PathBuf::from(env::var("OUT_DIR").expect("cargo sets it")).join("src");
@@ -23,7 +23,7 @@ impl Copy {
         Self { folder, misfits: Vec::new() }
     }
 
-    /// Plants bugs, each behind the question whether the one with its number is there.
+    /// Injects mutants, numbered from `first`. Each is active while `switch(number)` returns true.
     pub(crate) fn plant<'a>(
         &mut self,
         bugs: impl IntoIterator<Item = &'a Bug>,
@@ -37,7 +37,7 @@ impl Copy {
         }
     }
 
-    /// What does not fit is told by a test: nobody's build fails for it.
+    /// Applies one edit. A mismatch fails a test instead of the build.
     pub(crate) fn change(&mut self, name: &str, edit: &Edit, question: &str) {
         let file = self.folder.join(edit.file);
         let source = fs::read_to_string(&file).unwrap_or_default();
@@ -49,7 +49,7 @@ impl Copy {
         }
     }
 
-    /// Writes what the crate's root includes.
+    /// Writes the files that `lib.rs` includes.
     pub(crate) fn finish(self) {
         fs::write(self.folder.join("root.rs"), root(&self.folder)).expect("the copy can be written");
         let misfits = format!(
@@ -79,7 +79,7 @@ fn copy_file(from: &Path, to: &Path) {
     fs::write(to, source).expect("a file can be written");
 }
 
-/// The crate's root, to be included: without what belongs to a crate, and with the places of its modules.
+/// Returns the crate root in a form for `include!`: without inner attributes, and with explicit module paths.
 fn root(copy: &Path) -> String {
     let root = fs::read_to_string(copy.join("lib.rs")).expect("the crate has a root");
     let mut included = String::new();

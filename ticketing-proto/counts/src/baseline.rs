@@ -1,14 +1,13 @@
-//! What the paths took when somebody last looked: a file of text that is committed.
+//! The committed text file with the accepted cost of each path.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use crate::meter::Cost;
 
-/// So much more than in the baseline is still the same: the system's part in it, copying memory, is another on another
-/// processor.
+/// The accepted deviation. The cost of libc's `memcpy` depends on the processor.
 const TOLERANCE: f64 = 0.03;
-/// What the file says about itself.
+/// The file's first line.
 const HEAD: &str = "# Of one operation. See src/main.rs for how to renew it.";
 
 pub(crate) struct Baseline {
@@ -17,7 +16,7 @@ pub(crate) struct Baseline {
     pub(crate) costs: Vec<Cost>,
 }
 
-/// How a figure stands to that of the baseline.
+/// A count compared with its baseline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
     Risen,
@@ -27,7 +26,7 @@ pub(crate) enum Change {
 
 impl Change {
     pub(crate) fn of(before: f64, now: f64) -> Self {
-        // The file has two digits.
+        // The file rounds to two decimals.
         let near = before * TOLERANCE + 0.005;
         match now - before {
             change if change > near => Self::Risen,

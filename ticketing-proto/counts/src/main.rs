@@ -1,9 +1,8 @@
-//! How many instructions and allocations the core's hot paths take, against what they took when somebody last looked:
-//! `cargo run --release -p ticketing-counts`. Both are the same on a busy machine, as times are not.
+//! Compares the instructions and allocations of the core's hot paths with a baseline: `cargo run --release -p
+//! ticketing-counts`. Unlike times, these counts do not depend on the machine's load.
 //!
-//! It fails if one has risen. Whoever means that, or has made something cheaper, renews the [baseline](BASELINE) with
-//! `cargo run --release -p ticketing-counts -- --renew` and commits it. Other compilers make other instructions, so a
-//! baseline is judged only by the one that made it; a new one renews it.
+//! The program fails if a count has risen, or if the [baseline](BASELINE) is from another compiler. After an
+//! intended change, update it with `cargo run --release -p ticketing-counts -- --renew` and commit it.
 
 mod baseline;
 #[path = "../../tests/support/counting.rs"]
@@ -20,11 +19,11 @@ use std::process::ExitCode;
 use baseline::{Baseline, Change};
 use meter::{Cost, Meter};
 
-/// Where the baseline is.
+/// The path of the baseline.
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/baseline.txt");
-/// The compiler that has made this program, and its target.
+/// The compiler and target of this build.
 const TOOLCHAIN: &str = env!("TOOLCHAIN");
-/// The argument of the process that is counted.
+/// The argument that runs the paths, in the child process under callgrind.
 const WALK: &str = "--walk";
 
 fn main() -> ExitCode {
@@ -53,7 +52,7 @@ fn renew(costs: Vec<Cost>) -> Result<(), String> {
     fs::write(BASELINE, baseline.to_string()).map_err(|error| format!("{BASELINE}: {error}"))
 }
 
-/// Says how all costs stand to the baseline, and which of them have risen.
+/// Prints each cost beside its baseline, and fails if one has risen.
 fn judge(costs: Vec<Cost>) -> Result<(), String> {
     let text = fs::read_to_string(BASELINE).map_err(|error| format!("{BASELINE}: {error}"))?;
     let baseline: Baseline = text.parse()?;

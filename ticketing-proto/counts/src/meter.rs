@@ -1,4 +1,5 @@
-//! What is counted: allocations here, instructions by callgrind, which knows these functions by their names.
+//! Counts allocations directly, and instructions with callgrind, which identifies `counted` and `ended` by
+//! name.
 
 use std::env;
 use std::ffi::OsString;
@@ -7,7 +8,7 @@ use std::process::Command;
 
 use crate::counting::allocations;
 
-/// What one operation of a path takes.
+/// The cost of one operation of a path.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Cost {
     pub(crate) path: String,
@@ -15,14 +16,14 @@ pub(crate) struct Cost {
     pub(crate) allocations: f64,
 }
 
-/// Counts while paths are walked, and says what it has seen: a line for each path.
+/// Counts allocations, and prints a line for each path.
 #[derive(Default)]
 pub(crate) struct Meter {
     allocations: usize,
 }
 
 impl Meter {
-    /// Does a part of a path, or gets ready for it.
+    /// Runs `act`, and counts it unless it is a warm-up.
     pub(crate) fn count_if(&mut self, is_counted: bool, mut act: impl FnMut()) {
         if is_counted {
             let before = allocations();
@@ -33,7 +34,7 @@ impl Meter {
         }
     }
 
-    /// A path was walked, by so many operations.
+    /// Ends a path that ran `operations` times.
     pub(crate) fn end(&mut self, path: &str, operations: usize) {
         ended();
         println!("{}\t{operations}\t{path}", std::mem::take(&mut self.allocations));
@@ -50,8 +51,8 @@ fn ended() {
     std::hint::black_box(());
 }
 
-/// Has this program walk all paths below callgrind, which it does with this argument. The profile stays beside the program,
-/// for `callgrind_annotate`.
+/// Runs this program under callgrind with the argument `walk`, and returns the costs. The profile is kept
+/// beside the program for `callgrind_annotate`.
 pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
     let program = env::current_exe().map_err(|error| format!("where is this program? {error}"))?;
     let profile = program.with_extension("callgrind");
@@ -76,7 +77,7 @@ pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
         .ok_or_else(|| format!("callgrind has counted nothing in some path of\n{said}"))
 }
 
-/// From what a [`Meter`] has said of a path, and callgrind.
+/// Combines a line from the [`Meter`] with callgrind's instruction count.
 fn cost(said: &str, instructions: f64) -> Option<Cost> {
     let mut parts = said.splitn(3, '\t');
     let allocations: f64 = parts.next()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! The paths that are counted. Each is walked before it counts, so that nothing on it is new.
+//! The measured paths. Each has a warm-up round, so that first-use allocations are not counted.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::in_memory::{self, InMemoryServer};
 use crate::meter::Meter;
 
 const NOW: Instant = Instant::ORIGIN;
-/// How often each path is walked.
+/// The number of operations per path.
 const ROUNDS: usize = 256;
-/// How many locks others hold meanwhile.
+/// The number of unrelated locks that are held during a measurement.
 const HELD: usize = 1000;
 
 pub(crate) fn walk(meter: &mut Meter) {
@@ -35,7 +35,7 @@ pub(crate) fn walk(meter: &mut Meter) {
     renewals(meter);
 }
 
-/// Acquires and releases, in batches of so many.
+/// Acquires and releases keys in batches of `depth`.
 fn connection(name: &'static str, depth: usize, meter: &mut Meter) {
     let mut server = InMemoryServer::new();
     server.serve(&in_memory::acquires(1 << 20, HELD));
@@ -120,7 +120,7 @@ fn sets(meter: &mut Meter) {
     meter.end("four keys acquired and released together, by the table", ROUNDS);
 }
 
-/// What each node of a cluster does with what is committed.
+/// Applies committed commands, as each node of a cluster does.
 fn commands(meter: &mut Meter) {
     let mut holds = Holds::new(Token::new(1).expect("not 0"), [1, 2]);
     let (held, keys) = (keys("old", HELD), keys("new", ROUNDS));
@@ -234,7 +234,7 @@ fn empty_table() -> Table {
     Table::new(NOW, TableConfig { limits, tokens, hash_seed: [1, 2] })
 }
 
-/// A table with some keys that are held.
+/// Returns a table with `HELD` held keys.
 fn new_table() -> Table {
     let mut table = empty_table();
     for key in keys("old", HELD) {
@@ -244,7 +244,7 @@ fn new_table() -> Table {
     table
 }
 
-/// Keys of 16 bytes, in ascending order.
+/// Returns 16-byte keys in ascending order.
 fn keys(prefix: &str, count: usize) -> Vec<Key> {
     (0..count).map(|number| Key::new(format!("{prefix}-{number:012}").as_bytes()).expect("a key")).collect()
 }

@@ -1,8 +1,8 @@
-//! The bugs: each of a kind that lock services have really had, as a change of the core's sources.
+//! Mutants of the core. Each models a kind of bug that lock services have had.
 
 use crate::planting::{Bug, bug, edit};
 
-/// Those that the core's own simulation finds.
+/// The mutants that the core simulation detects.
 pub const BUGS: &[Bug] = &[
     bug(
         "a hold is ended by the timer of the one before it on its key",
@@ -291,7 +291,7 @@ edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let key
     ),
 ];
 
-/// Those that take several nodes to be seen: the cluster's simulation finds them. They are numbered behind the others.
+/// The mutants that only the cluster simulation detects. They are numbered after `BUGS`.
 pub const REPLICATED: &[Bug] = &[
     bug(
         "whose request nobody knows about is told that nothing was done",

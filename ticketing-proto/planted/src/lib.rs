@@ -1,7 +1,7 @@
-//! The core (`ticketing-proto`) with bugs planted into it. One at a time can be there.
+//! A copy of `ticketing-proto` with injected mutants, of which at most one is active.
 //!
-//! `build.rs` makes it of the core's own sources and of the list of [`bugs`]: nothing of them is in the core itself. The
-//! simulation is built against this copy as it is against the core, and must find each of them.
+//! `build.rs` generates it from the core's sources and the lists of mutants, so the core contains no trace of
+//! them. The simulation and the lock model run against this copy and must detect each mutant.
 
 include!(concat!(env!("OUT_DIR"), "/src/root.rs"));
 include!(concat!(env!("OUT_DIR"), "/src/misfits.rs"));

@@ -1,4 +1,4 @@
-//! Which bug is there, and what some of them need.
+//! The switch for the active mutant, and helpers for some mutants.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,34 +10,34 @@ const NONE: usize = usize::MAX;
 
 static PLANTED: AtomicUsize = AtomicUsize::new(NONE);
 
-/// Plants the bug with this number in [`BUGS`](crate::bugs::BUGS), for all threads, or none.
+/// Activates the mutant with this number on all threads, or none.
 pub fn plant(bug: Option<usize>) {
     PLANTED.store(bug.unwrap_or(NONE), Ordering::Relaxed);
 }
 
-/// Whether it is there.
+/// Returns whether this mutant is active.
 #[must_use]
 pub fn is(bug: usize) -> bool {
     PLANTED.load(Ordering::Relaxed) == bug
 }
 
-/// A deadline, or a moment before it.
+/// Returns `deadline`, or 20 ms before it.
 pub(crate) fn early(is_early: bool, deadline: Instant) -> Instant {
     let earlier = deadline.since_origin().saturating_sub(Duration::from_millis(20));
     if is_early { Instant::from_origin(earlier) } else { deadline }
 }
 
 thread_local! {
-    /// Keys that were released, with the deadlines that their holds had.
+    /// Released keys, with the deadlines of their holds.
     static LEFT_TIMERS: RefCell<Vec<(Instant, Vec<u8>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A timer that nobody cancels.
+/// Starts a timer that is never cancelled.
 pub(crate) fn leave_timer(deadline: Instant, key: &[u8]) {
     LEFT_TIMERS.with_borrow_mut(|timers| timers.push((deadline, key.to_vec())));
 }
 
-/// The key of a timer that is due.
+/// Removes a due timer and returns its key.
 pub(crate) fn due_timer(now: Instant) -> Option<Vec<u8>> {
     LEFT_TIMERS.with_borrow_mut(|timers| {
         let due = timers.iter().position(|&(deadline, _)| deadline <= now)?;
@@ -45,7 +45,7 @@ pub(crate) fn due_timer(now: Instant) -> Option<Vec<u8>> {
     })
 }
 
-/// A new server has none.
+/// Clears the timers when a server starts.
 pub(crate) fn forget_timers() {
     LEFT_TIMERS.with_borrow_mut(Vec::clear);
 }

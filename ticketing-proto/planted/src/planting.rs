@@ -1,22 +1,22 @@
-//! How a bug is written down.
+//! The description of a mutant.
 
-/// A bug.
+/// A mutant.
 pub struct Bug {
-    /// What it is called.
+    /// The faulty behaviour.
     pub name: &'static str,
-    /// So many seeds are enough to find it.
+    /// The number of seeds within which it must be detected.
     pub within: u64,
-    /// What it changes.
+    /// The edits that inject it.
     pub edits: &'static [Edit],
 }
 
-/// A change of one file. `PLANTED` stands for the question whether the bug is there.
+/// A replacement in one file. In `to`, `PLANTED` expands to whether the mutant is active.
 pub struct Edit {
-    /// Within the crate's `src`.
+    /// The path, relative to the crate's `src`.
     pub file: &'static str,
-    /// What stands there, exactly once.
+    /// The original text, which must occur exactly once.
     pub from: &'static str,
-    /// What stands there instead.
+    /// The replacement.
     pub to: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! The simulation finds each bug that is planted into the core, within as many seeds as the list says.
+//! The core simulation detects each of its mutants within the listed number of seeds.
 
 extern crate ticketing_planted as ticketing_proto;
 
@@ -18,7 +18,7 @@ use ticketing_planted::extended::EXTENDED;
 use ticketing_planted::planted::plant;
 use ticketing_planted::planting::Bug;
 
-/// Without a bug so many seeds find none.
+/// The number of seeds that must pass without a mutant.
 const CONTROL_SEEDS: u64 = 100;
 
 #[test]
@@ -26,7 +26,8 @@ fn each_bug_has_its_place_in_the_core() {
     assert!(MISFITS.is_empty(), "the core has changed, and planted/src/bugs.rs must follow: {MISFITS:#?}");
 }
 
-/// Of so many seeds one that breaks a promise, and how. Nobody looks at the server's own counters before the end.
+/// Describes a violation in the first `seeds` seeds, if any. The server's counters are checked only at the
+/// end of a run.
 fn find(bug: Option<usize>, seeds: u64, transport: &Transport) -> Option<String> {
     let found = Mutex::new(None);
     plant(bug);
@@ -55,7 +56,7 @@ fn every_planted_bug_is_found() {
 }
 
 fn find_all(bugs: &[Bug], first: usize, transport: &Transport) {
-    // Some end in a panic, which is told as a violation.
+    // Some mutants panic, which the simulation reports as a violation.
     panic::set_hook(Box::new(|_| {}));
     let found = (first..).zip(bugs).map(|(number, bug)| (bug, find(Some(number), bug.within, transport)));
     let found: Vec<(&Bug, _)> = found.collect();

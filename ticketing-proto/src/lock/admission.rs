@@ -1,4 +1,4 @@
-//! Gates: what closes before a hard limit is reached, and opens well below it (`AD-1`).
+//! Admission limits with hysteresis (`AD-1`).
 
 /// The usage of one admission limit (`AD-1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,16 +11,15 @@ pub struct GateUsage {
     pub is_closed: bool,
 }
 
-/// A usage and its gate. It closes when `usage * 10 >= limit * 9` and opens when `usage * 4 < limit * 3`,
-/// judged at every change of the usage.
+/// A usage counter that closes at 90% of its limit and reopens below 75%. Every change checks the thresholds.
 #[derive(Clone, Debug)]
 pub(super) struct Gate {
     used: u64,
     limit: u32,
     is_closed: bool,
-    /// The least usage that closes it.
+    /// The lowest usage that closes the gate.
     closes_at: u64,
-    /// The least usage that does not open it.
+    /// The lowest usage that keeps a closed gate closed.
     opens_below: u64,
 }
 
@@ -31,23 +30,21 @@ impl Gate {
         Self { used: 0, limit, is_closed: false, closes_at, opens_below }
     }
 
-    /// One more.
     #[inline]
     pub(super) const fn raise(&mut self) {
         self.used += 1;
         self.is_closed |= self.used >= self.closes_at;
     }
 
-    /// So many more.
     pub(super) const fn raise_by(&mut self, count: u64) {
         self.used += count;
         self.is_closed |= self.used >= self.closes_at;
     }
 
-    /// So many less.
+    /// Decreases the usage.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `count` exceeds the usage.
     #[inline]
     pub(super) const fn lower(&mut self, count: u64) {
         self.used = self.used.checked_sub(count).expect("nothing leaves that has not come");
@@ -66,16 +63,16 @@ impl Gate {
         GateUsage { used: self.used, limit: self.limit, is_closed: self.is_closed }
     }
 
-    /// Whether the gate is closed, or so many more would close it.
+    /// Returns whether the gate is closed, or adding `count` would close it.
     #[inline]
     pub(super) const fn is_tight_for(&self, count: u64) -> bool {
         self.is_closed || self.used + count >= self.closes_at
     }
 
-    /// Whether so many more may come at once: the gate is open, and they keep to the limit.
+    /// Returns whether the gate is open and adding `count` stays within the hard limit.
     #[inline]
     pub(super) const fn has_room_for(&self, count: u64) -> bool {
-        // One more keeps to it wherever the gate is open.
+        // An open gate always has room for one.
         !self.is_closed && (count == 1 || self.used + count <= self.limit as u64)
     }
 }

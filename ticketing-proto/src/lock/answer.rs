@@ -1,4 +1,4 @@
-//! What is asked of locks, and how it ends: one vocabulary for all who keep locks and all wires.
+//! The requests and results of the base protocols, shared by all backends.
 
 use core::time::Duration;
 
@@ -35,7 +35,7 @@ pub struct Release {
 pub struct Grant {
     /// The hold's fencing token.
     pub token: Token,
-    /// The hold's slot, which lets [`Locks::take_back`](super::Locks::take_back) find it without the key.
+    /// The hold's index, which lets [`Locks::take_back`](super::Locks::take_back) find it without the key.
     pub place: u32,
 }
 
@@ -67,7 +67,7 @@ pub enum Outcome {
 pub enum Asked {
     /// An acquire that did not queue.
     Acquire,
-    /// An acquire that waited for its turn.
+    /// An acquire that was queued.
     Waiter,
     /// A release.
     Release,

@@ -17,8 +17,8 @@ const FINISH: u8 = b'F';
 
 /// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
 ///
-/// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below. The kinds
-/// are `G`, `K` and `E` in format 2, and `F` in format 3.
+/// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below.
+/// The kinds are `G`, `K` and `E` in format 2, and `F` in format 3.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
@@ -37,8 +37,8 @@ pub enum Change<'a> {
     },
     /// Starts a new lease for a renewable hold.
     ///
-    /// The renewal is numbered with the next value of the token counter. A replica that knows when the counter
-    /// reached each value therefore knows when every current lease started (`XR-3`).
+    /// The renewal is numbered with the next value of the token counter. A replica that knows when the
+    /// counter reached each value therefore knows when every current lease started (`XR-3`).
     Renew {
         /// Any key of the hold.
         key: KeyRef<'a>,

@@ -1,4 +1,4 @@
-//! What changes holds: the entries of a log.
+//! The log commands of the base protocols.
 
 use alloc::vec::Vec;
 

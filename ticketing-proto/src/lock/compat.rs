@@ -110,8 +110,8 @@ impl Holds {
     }
 }
 
-// Methods that share a name with `Locks` are not deprecated: inherent methods take precedence, so callers of the trait
-// would get the warning too.
+// Methods that share a name with `Locks` are not deprecated: inherent methods take precedence, so callers of
+// the trait would get the warning too.
 impl Table {
     /// Processes the deadlines that are due at `now`.
     #[deprecated(note = "use `Locks::handle_deadlines`")]

@@ -1,5 +1,5 @@
-//! What commands and holds have in common where they are written: all numbers are big-endian, and keys are their
-//! number (u8), then each one's length (u8) and bytes.
+//! Field encodings shared by commands and snapshots. Integers are big-endian. Keys are a count (u8), then
+//! each key's length (u8) and bytes.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,8 +11,8 @@ use crate::limits::LeaseSecs;
 
 /// A version of the encoding of [`Change`](super::Change)s and [`Holds`](super::Holds).
 ///
-/// Each version adds to the previous one. A value is written in the lowest version that can express it, so older
-/// releases can read it until a newer feature is used.
+/// Each version adds to the previous one. A value is written in the lowest version that can express it, so
+/// older releases can read it until a newer feature is used.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Format {
@@ -117,7 +117,7 @@ impl Millis {
     }
 }
 
-/// What has not been read yet.
+/// The bytes that remain to be decoded.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 impl<'a> Input<'a> {
@@ -194,7 +194,7 @@ impl<'a> Input<'a> {
         Ok(Keys::set(keys?)?)
     }
 
-    /// That nothing is left.
+    /// Fails if any bytes remain.
     pub(super) const fn end(&self) -> Result<(), Malformed> {
         match self.0.len() {
             0 => Ok(()),
@@ -216,7 +216,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Writes the keys of one token: 1 to 16.
+/// Writes the 1 to 16 keys of a hold.
 pub(super) fn write_keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     out.push(keys.len() as u8);
     keys.for_each(|key| write_bytes(key, out));

@@ -1,5 +1,5 @@
-//! Deadlines: set and cancelled in O(1) but for the first one of its duration, the earliest one always at hand
-//! (`OP-6`, `EX-1`).
+//! Timers for leases and waits (`OP-6`, `EX-1`). Setting or cancelling one takes constant time, unless it is
+//! the first of its duration.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,11 +11,11 @@ use super::list::{Links, List};
 use super::slab::Slab;
 use crate::time::{Instant, saturating_nanos};
 
-/// The whole seconds below this have lists of their own from the beginning: they are what nearly all ask for.
+/// Durations of whole seconds below this have preallocated lists, because nearly all requests use them.
 const COMMON: u16 = 256;
-/// So many lists are kept for other durations that nothing has any more: they come back.
+/// The number of lists for other durations that are kept for reuse when they become empty.
 const KEPT: usize = 64;
-/// The span of a list that is not in use. No timer has it: 584 years are cut short by a nanosecond.
+/// The span of an unused list. Real spans are capped one nanosecond below it.
 const VACANT: u64 = u64::MAX;
 
 /// A value with a deadline.
@@ -25,33 +25,32 @@ pub(super) trait Timed {
     fn links(&mut self) -> &mut Links;
 }
 
-/// The list of one duration, as long as some value is in it.
+/// Identifies the list of one duration. It is valid while the list is not empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ListId(u16);
 
 impl ListId {
-    /// No list: so each lease of whole seconds can have one, up to the longest.
+    /// No list. Using 0 leaves an id for every lease from 1 to 65,535 s.
     pub(super) const NONE: Self = Self(0);
 }
 
 /// The deadlines of a slab's values.
 ///
-/// A list for each duration that some value has: as time never goes back, each list is in the order of its
-/// deadlines, and in the order of arrival. A heap of the lists' heads has the earliest at its root. Of equal
-/// deadlines the longer duration comes first, as it was set earlier. So a value costs no more than its links,
-/// and there are no more lists than durations in use, and never more than 65 535.
+/// Each duration in use has a FIFO list, which is sorted because time is monotonic. A heap orders the heads
+/// of the lists. On a tie, the longer duration comes first, because it was set earlier. There are at most
+/// 65,535 lists.
 #[derive(Debug)]
 pub(super) struct Deadlines {
     lists: Vec<List>,
-    /// The duration of each list, and where the heap has its head.
+    /// Each list's duration and position in the heap.
     infos: Vec<ListInfo>,
-    /// The head of each list that is not empty: a binary heap.
+    /// A binary heap of the heads of the non-empty lists.
     heads: Vec<Head>,
-    /// The lists of durations that are not common.
+    /// The lists that are not preallocated, by duration.
     by_span: HashTable<u16>,
-    /// The lists that are not in use.
+    /// The ids of the unused lists.
     vacant: Vec<u16>,
-    /// An odd secret: peers choose durations.
+    /// The odd, secret multiplier for hashing durations, which clients choose.
     mixer: u64,
 }
 
@@ -59,7 +58,7 @@ pub(super) struct Deadlines {
 struct ListInfo {
     /// The duration in nanoseconds, or `VACANT`.
     span: u64,
-    /// Where the heap has the list's head, unless it is empty.
+    /// The index of the list's head in the heap. It is valid only while the list is not empty.
     head_at: u16,
 }
 
@@ -71,24 +70,24 @@ struct Head {
 }
 
 impl Head {
-    /// By time; of equal times the longer duration is the earlier arrival.
+    /// Orders by deadline, then by arrival.
     #[inline]
     fn is_before(&self, other: &Self) -> bool {
         self.deadline < other.deadline || self.deadline == other.deadline && self.span > other.span
     }
 }
 
-/// The time since a deadline was set that lies so long behind that, in nanoseconds.
+/// Returns the nanoseconds since a timer was started, given its duration `span` and its deadline.
 pub(super) const fn elapsed(span: u64, deadline: Instant, now: Instant) -> u64 {
     span.saturating_sub(deadline.nanos_since(now)) + now.nanos_since(deadline)
 }
 
 impl Deadlines {
-    /// None. `seed` is for the hashes of durations.
+    /// Creates an empty set of timers. `seed` is for hashing durations.
     pub(super) fn new(seed: u64) -> Self {
         Self {
             lists: vec![List::EMPTY; usize::from(COMMON)],
-            // Number 0 is none, and no second's.
+            // List 0 is `ListId::NONE` and stays empty.
             infos: (0..COMMON).map(|secs| ListInfo { span: nanos_of(secs), head_at: 0 }).collect(),
             heads: Vec::new(),
             by_span: HashTable::new(),
@@ -97,26 +96,25 @@ impl Deadlines {
         }
     }
 
-    /// The earliest deadline.
     #[inline]
     pub(super) fn earliest(&self) -> Option<Instant> {
         self.heads.first().map(|head| head.deadline)
     }
 
-    /// The latest deadline. Looks at the end of each list.
+    /// Returns the latest deadline. Visits the tail of each list.
     pub(super) fn latest<T: Timed>(&self, slab: &Slab<T>) -> Option<Instant> {
         let last = |head: &Head| self.lists[usize::from(head.list)].last();
         self.heads.iter().filter_map(last).map(|index| slab[index].deadline()).max()
     }
 
-    /// The value with the earliest deadline, if that has come.
+    /// Returns the value with the earliest deadline, if that is due.
     #[inline]
     pub(super) fn first_due(&self, now: Instant) -> Option<u32> {
         let head = self.heads.first().filter(|head| head.deadline <= now)?;
         self.lists[usize::from(head.list)].first()
     }
 
-    /// Whether no deadline there is earlier than the earliest one here.
+    /// Returns whether `self` has a deadline, and `other` has none that is earlier.
     #[inline]
     pub(super) fn is_first(&self, other: &Self) -> bool {
         match (self.earliest(), other.earliest()) {
@@ -125,20 +123,21 @@ impl Deadlines {
         }
     }
 
-    /// The longest time since any of the deadlines was set, in nanoseconds. Looks at one for each duration.
+    /// Returns the nanoseconds since the oldest timer was started. Visits the head of each list.
     pub(super) fn longest_elapsed(&self, now: Instant) -> Option<u64> {
         self.heads.iter().map(|head| elapsed(head.span, head.deadline, now)).max()
     }
 
-    /// The value with the earliest deadline.
+    /// Returns the value with the earliest deadline.
     pub(super) fn first(&self) -> Option<u32> {
         self.lists[usize::from(self.heads.first()?.list)].first()
     }
 
-    /// The list for deadlines that are set to this duration from now on, to be used at once. `None`: there are
-    /// as many others as there can be.
+    /// Returns the list for a timer that is about to be set, or `None` if all lists are taken by other
+    /// durations.
     ///
-    /// This, `set` and `cancel` are always inlined, and what they seldom do never is: a request costs 5 % more else.
+    /// This method, `set` and `cancel` are on the request path, so they are inlined and their rare cases are
+    /// not.
     #[inline(always)]
     pub(super) fn list_for(&mut self, span: Duration) -> Option<ListId> {
         if span.subsec_nanos() == 0 && (1..u64::from(COMMON)).contains(&span.as_secs()) {
@@ -147,12 +146,12 @@ impl Deadlines {
         self.find_or_make(saturating_nanos(span).min(VACANT - 1))
     }
 
-    /// The duration of a list that is in use, in nanoseconds.
+    /// Returns the duration of a list in nanoseconds.
     pub(super) fn span(&self, list: ListId) -> u64 {
         self.infos[usize::from(list.0)].span
     }
 
-    /// Sets the deadline of a value, which is in no list.
+    /// Starts the timer of a value that is in no list.
     #[inline(always)]
     pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId, deadline: Instant) {
         let values = &mut self.lists[usize::from(list.0)];
@@ -164,7 +163,7 @@ impl Deadlines {
         }
     }
 
-    /// Cancels the deadline that was set in this list on the value with these links.
+    /// Cancels the timer of the value that has `links` in `list`.
     #[inline(always)]
     pub(super) fn cancel<T: Timed>(&mut self, slab: &mut Slab<T>, list: ListId, links: Links) {
         let values = &mut self.lists[usize::from(list.0)];
@@ -198,7 +197,7 @@ impl Deadlines {
         Some(number)
     }
 
-    /// A list is no longer empty.
+    /// Adds a list that has received its first value to the heap.
     #[inline(never)]
     fn add_head(&mut self, list: ListId, deadline: Instant) {
         let at = self.heads.len();
@@ -207,7 +206,7 @@ impl Deadlines {
         self.sift_up(at, head);
     }
 
-    /// The first value of a list has left.
+    /// Updates the heap after the first value of a list was removed.
     #[inline(never)]
     fn change_head(&mut self, list: ListId, next: Option<Instant>) {
         let at = usize::from(self.infos[usize::from(list.0)].head_at);
@@ -235,7 +234,7 @@ impl Deadlines {
         }
     }
 
-    /// A list has become empty. It is kept for the next one of its duration, unless many are.
+    /// Frees an empty list if too many exist.
     fn retire(&mut self, list: ListId) {
         if self.heads.is_empty() && self.lists.len() > usize::from(COMMON) + KEPT {
             *self = Self::new(self.mixer);
@@ -252,7 +251,6 @@ impl Deadlines {
         self.vacant.push(list.0);
     }
 
-    /// Finds the place of a head that goes to this one or further up.
     fn sift_up(&mut self, mut at: usize, head: Head) {
         while at > 0 && head.is_before(&self.heads[(at - 1) / 2]) {
             self.put(at, self.heads[(at - 1) / 2]);
@@ -261,7 +259,6 @@ impl Deadlines {
         self.put(at, head);
     }
 
-    /// Finds the place of a head that goes to this one or further down.
     fn sift_down(&mut self, mut at: usize, head: Head) {
         loop {
             let [left, right] = [2 * at + 1, 2 * at + 2];
@@ -277,7 +274,7 @@ impl Deadlines {
         self.put(at, head);
     }
 
-    /// Puts a head into a place, and tells its list.
+    /// Stores a head in the heap and records its position.
     #[inline]
     fn put(&mut self, at: usize, head: Head) {
         self.heads[at] = head;
@@ -289,7 +286,7 @@ const fn nanos_of(secs: u16) -> u64 {
     secs as u64 * 1_000_000_000
 }
 
-/// Multiplied by an odd secret, which spreads upwards; the table looks at both ends.
+/// Hashes a duration. The rotation moves well-mixed bits to the low end, which selects the bucket.
 #[inline]
 const fn hash(mixer: u64, span: u64) -> u64 {
     span.wrapping_mul(mixer).rotate_left(26)
@@ -359,7 +356,7 @@ mod tests {
 
     #[test]
     fn the_earliest_comes_first_whatever_is_set_and_cancelled() {
-        // Few durations, all of the bytes' seconds, and any number of milliseconds.
+        // Covers few durations, all preallocated ones, and many in milliseconds.
         for (durations, unit) in [(3, SECOND), (256, SECOND), (100_000, SECOND / 1000)] {
             let (mut deadlines, mut slab, mut bench) =
                 (Deadlines::new(durations), Slab::new(), Bench::default());

@@ -1,4 +1,4 @@
-//! From a hash to a slot, sharded, so that no single step moves more than a 64th of it.
+//! A sharded hash index. A resize moves only one of its 64 shards.
 
 use alloc::vec::Vec;
 
@@ -9,14 +9,14 @@ use crate::id::RequestId;
 
 const SHARD_BITS: u32 = 6;
 pub(super) const SHARDS: usize = 1 << SHARD_BITS;
-/// The table takes its buckets from the low bits of a hash and its tags from the topmost seven: shards come
-/// from those below the tags.
+/// `HashTable` selects a bucket by the low bits of a hash and a tag by the top seven. The bits below the tag
+/// select the shard.
 const SHARD_SHIFT: u32 = 32 - 7 - SHARD_BITS;
-/// A shard with room for so few is not worth shrinking.
+/// Shards up to this capacity are not shrunk.
 const SMALL: usize = 28;
 
-/// A hash index of slots. What is hashed and compared lies elsewhere; the hash is kept, so that growing reads
-/// nothing but the index itself.
+/// Maps hashes to the indices of values that are stored elsewhere. It keeps the hashes, so a resize does not
+/// read the values.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     shards: Vec<HashTable<Entry>>,
@@ -28,7 +28,7 @@ struct Entry {
     index: u32,
 }
 
-/// A slot, and where the index has it until the index changes.
+/// The result of a lookup. It is valid until the index changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
     pub(super) index: u32,
@@ -41,7 +41,7 @@ impl Index {
         Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect() }
     }
 
-    /// The slot with this hash for which `is_it` holds, and its place.
+    /// Returns the entry with `hash` whose index `is_match` accepts.
     #[inline(always)]
     pub(super) fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<Found> {
         let shard = &self.shards[shard_of(hash)];
@@ -51,17 +51,17 @@ impl Index {
         Some(Found { index, hash, bucket })
     }
 
-    /// Adds a slot that is not there yet.
+    /// Adds an index that is not present.
     #[inline]
     pub(super) fn insert(&mut self, hash: u32, index: u32) {
         let shard = &mut self.shards[shard_of(hash)];
         shard.insert_unique(spread(hash), Entry { hash, index }, |entry| spread(entry.hash));
     }
 
-    /// Takes a slot out that was found since the index changed last.
+    /// Removes an entry.
     ///
     /// # Panics
-    /// If it is not there.
+    /// If `found` is no longer valid.
     #[inline(always)]
     pub(super) fn remove(&mut self, found: Found) {
         let Found { index, hash, bucket } = found;
@@ -71,7 +71,7 @@ impl Index {
         }
     }
 
-    /// Removes `slot` if it is indexed under `hash`.
+    /// Removes `index` if it is stored under `hash`.
     #[inline]
     pub(super) fn remove_index(&mut self, hash: u32, index: u32) {
         if let Ok(entry) = self.shards[shard_of(hash)].find_entry(spread(hash), |entry| entry.index == index)
@@ -80,7 +80,7 @@ impl Index {
         }
     }
 
-    /// Gives back what one shard has too much of. Whether there was anything.
+    /// Frees excess memory in one shard, and returns whether there was any.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
         let shard = &mut self.shards[shard];
         let is_sparse = shard.capacity() > SMALL && shard.len() * 4 < shard.capacity();
@@ -90,7 +90,7 @@ impl Index {
         is_sparse
     }
 
-    /// Whether every shard is small.
+    /// Returns whether all shards are too small to shrink.
     pub(super) fn is_small(&self) -> bool {
         self.shards.iter().all(|shard| shard.capacity() <= SMALL)
     }
@@ -101,7 +101,7 @@ const fn shard_of(hash: u32) -> usize {
     (hash >> SHARD_SHIFT) as usize % SHARDS
 }
 
-/// The hash as the table wants it: 64 bits of which both ends count.
+/// Repeats the hash, because `HashTable` uses both ends of its 64 bits.
 #[inline]
 const fn spread(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
@@ -136,7 +136,7 @@ impl RequestHasher {
 mod tests {
     use super::*;
 
-    /// A mixer, as the keyed hash is one.
+    /// Stands in for the keyed hash.
     fn hash_of(slot: u32) -> u32 {
         let mixed = u64::from(slot).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32) as u32

@@ -8,7 +8,7 @@ pub trait Journal: Debug {
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>));
 }
 
-/// Nobody.
+/// Discards all changes.
 impl Journal for () {
     #[inline(always)]
     fn append(&mut self, _: impl FnOnce(&mut Vec<u8>)) {}

@@ -80,8 +80,8 @@ impl Leader {
         }
     }
 
-    /// Enables or disables the extended protocol, which is off by default. Enable it only if every replica can
-    /// decode a [`Change`](super::Change) (`XN-4`).
+    /// Enables or disables the extended protocol, which is off by default. Enable it only if every replica
+    /// can decode a [`Change`](super::Change) (`XN-4`).
     pub const fn enable_extension(&mut self, is_enabled: bool) {
         self.table.enable_extension(is_enabled);
     }
@@ -370,7 +370,7 @@ impl Locks for Leader {
     }
 }
 
-/// What it shows runs ahead of the log, and so does what an operator does. Nothing is held where it does not lead.
+/// Views and breaks run ahead of the log. A node that is not the leader reports no holds.
 impl Oversight for Leader {
     fn remember_holders(&mut self) {
         self.table.remember_holders();

@@ -29,7 +29,8 @@ pub(super) struct Leases<J> {
     now: Instant,
     pub(super) holds: Holds<Local>,
     deadlines: Deadlines,
-    /// The entries of unused keys. An expiry cannot remove an entry, because its caller may have looked it up.
+    /// The entries of unused keys. An expiry cannot remove an entry, because its caller may have looked it
+    /// up.
     idle: List,
     idle_len: usize,
     /// The token of each entry at the last restart, in ascending order.
@@ -191,7 +192,8 @@ impl<J: Journal> Leases<J> {
         hold
     }
 
-    /// Ends a hold, given its `keys`. The caller must then grant each key, leave it to its waiters, or free it.
+    /// Ends a hold, given its `keys`. The caller must then grant each key, leave it to its waiters, or free
+    /// it.
     #[inline(always)]
     pub(super) fn end(&mut self, hold: Record, keys: &[KeyId], is_expired: bool) {
         self.journal.append(|entry| {

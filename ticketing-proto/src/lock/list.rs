@@ -1,8 +1,8 @@
-//! Doubly linked lists through the values of a slab.
+//! Intrusive doubly linked lists over the values of a slab.
 
 use super::slab::{NONE, Slab};
 
-/// A value's place in one list. Packed, so that it fits wherever there is room.
+/// A value's neighbours in one list. Packed, so that it adds no padding.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(2))]
 pub(super) struct Links {
@@ -11,23 +11,22 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// In no list.
+    /// The links of a value that is in no list.
     pub(super) const NONE: Self = Self { prev: NONE, next: NONE };
 
-    /// The value that follows in the list.
     pub(super) const fn next(self) -> Option<u32> {
         if self.next == NONE { None } else { Some(self.next) }
     }
 
-    /// Whether these are the links of a list's first value.
+    /// Returns whether these are the links of the first value of a [`List`].
     pub(super) const fn is_first(self) -> bool {
         self.prev == NONE
     }
 }
 
-/// First in, first out; and out from anywhere. All is O(1), however long the list.
+/// A FIFO list with constant-time removal from any position.
 ///
-/// `links` picks, of the links in a value, those of this list. Packed as those are.
+/// A value can be in several lists, so each method takes a `links` function that selects this list's links.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(2))]
 pub(super) struct List {
@@ -74,7 +73,7 @@ impl List {
         self.tail = index;
     }
 
-    /// Takes out the value that has these links in this list.
+    /// Unlinks the value that has the links `gone`.
     #[inline(always)]
     pub(super) fn remove<T>(
         &mut self,
@@ -96,7 +95,8 @@ impl List {
     }
 }
 
-/// A list that knows its length. To fit in 8 bytes, it stores its last index as the `prev` of its first value.
+/// A list that knows its length. To fit in 8 bytes, it stores its last index as the `prev` of its first
+/// value.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(2))]
 pub(super) struct Queue {

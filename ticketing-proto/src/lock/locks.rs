@@ -94,8 +94,8 @@ pub trait Locks: Debug {
         Horizon::default()
     }
 
-    /// Revokes a grant that was not delivered to its client (`OP-7`). An extended hold stays if it has since been
-    /// found, renewed or inherited (`XA-5`).
+    /// Revokes a grant that was not delivered to its client (`OP-7`). An extended hold stays if it has since
+    /// been found, renewed or inherited (`XA-5`).
     fn take_back(&mut self, now: Instant, grant: Grant);
 
     /// Removes the connection's waiters from the queues and the in-flight count, and passes their request IDs

@@ -1,4 +1,4 @@
-//! What becomes of single locks, for those who want to read it in a log.
+//! Lock events, for logging.
 
 use core::time::Duration;
 

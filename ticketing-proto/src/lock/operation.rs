@@ -68,8 +68,8 @@ pub struct Resumable<'a> {
 }
 
 impl<'a> Resumable<'a> {
-    /// The attempt of a *shared* copy, whose request id other clients may use too (`XA-2`). No client knows all
-    /// copies of such a request, so the server makes each failure durable before it reports it (`XA-4`).
+    /// The attempt of a *shared* copy, whose request id other clients may use too (`XA-2`). No client knows
+    /// all copies of such a request, so the server makes each failure durable before it reports it (`XA-4`).
     pub const SHARED_ATTEMPT: u16 = u16::MAX;
 
     /// Creates a first copy without a label.
@@ -200,8 +200,8 @@ pub enum Status {
     Forbidden,
     /// Nothing was executed, because the extension is disabled or the node is not the leader.
     Unavailable,
-    /// The result is indeterminate: leadership was lost, a found hold could not be renewed, or there is no room to
-    /// record a finished request id.
+    /// The result is indeterminate: leadership was lost, a found hold could not be renewed, or there is no
+    /// room to record a finished request id.
     Unknown,
     /// The lease or a token reservation cannot be persisted. Nothing was granted or extended (`XR-2`).
     StorageFailed,

@@ -10,7 +10,7 @@ use crate::time::Instant;
 /// A snapshot of a held lock, for the admin API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HoldView {
-    /// The hold's slot. A listing can resume after this position.
+    /// The index of the key's entry. A listing can resume after this position.
     pub place: u32,
     /// The lock's key.
     pub key: Key,
@@ -68,8 +68,8 @@ pub trait Oversight {
         None
     }
 
-    /// Returns the labels of the first `at_most` waiters for `key`, in the order of [`inspect`](Self::inspect).
-    /// The default implementation returns an empty list.
+    /// Returns the labels of the first `at_most` waiters for `key`, in the order of
+    /// [`inspect`](Self::inspect). The default implementation returns an empty list.
     #[must_use]
     fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
         let _ = (key, at_most);

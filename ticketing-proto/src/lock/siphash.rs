@@ -1,4 +1,4 @@
-//! SipHash, a keyed hash: who does not know the seed can't choose keys that collide.
+//! SipHash, a keyed hash. A client that does not know the seed cannot choose colliding keys.
 
 /// SipHash-1-3, with the state that a seed initializes.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(mut state: [u64;
     state[0] ^ state[1] ^ state[2] ^ state[3]
 }
 
-/// Up to seven bytes as the low end of a word.
+/// Reads up to seven bytes as a little-endian word.
 #[inline]
 fn last_word(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))

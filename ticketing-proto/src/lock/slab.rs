@@ -1,28 +1,27 @@
-//! Storage with stable indices that grows without moving anything, and gives memory back.
+//! Storage with stable indices. Growing moves no values, and empty chunks are freed.
 
 use alloc::vec::Vec;
 
-/// No index: the end of a list.
+/// The null index.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Entries in a chunk.
+/// The number of entries in a chunk.
 pub(super) const CHUNK: usize = 1024;
-/// Bits in a word of the map of chunks with room.
+/// The number of bits in a word of the `room` bitmap.
 const WORD: usize = 64;
 
 /// Values by index, in chunks of 1024.
 ///
-/// Growing adds a chunk; an empty chunk is given back, but for one that stays against flapping. New values
-/// go to the lowest chunk with room, so that the upper ones run empty. All is O(1), but for the search for
-/// that chunk, which reads a bit for each chunk between.
+/// One empty chunk is kept to avoid repeated allocation. New values go to the lowest chunk with room, so that
+/// the upper ones drain. Operations take constant time, apart from the bitmap search for that chunk.
 #[derive(Debug)]
 pub(super) struct Slab<T> {
     chunks: Vec<Chunk<T>>,
     /// A bit for each chunk that has room, allocated or not.
     room: Vec<u64>,
-    /// No word of `room` below this one has a bit.
+    /// All words of `room` below this index are 0.
     first_room: usize,
-    /// The chunk that is allocated and empty.
+    /// The empty chunk that stays allocated.
     spare: Option<usize>,
     len: usize,
 }
@@ -30,7 +29,7 @@ pub(super) struct Slab<T> {
 #[derive(Debug)]
 struct Chunk<T> {
     entries: Vec<Entry<T>>,
-    /// The first entry to use again; the others follow from there.
+    /// The head of the free list.
     vacant: u32,
     used: u32,
 }
@@ -42,7 +41,7 @@ enum Entry<T> {
 }
 
 impl<T> Slab<T> {
-    /// What a value takes, in bytes.
+    /// The size of an entry in bytes.
     #[cfg(test)]
     pub(super) const ENTRY_LEN: usize = size_of::<Entry<T>>();
 
@@ -54,10 +53,10 @@ impl<T> Slab<T> {
         self.len == 0
     }
 
-    /// Stores a value. The index is free again once it is removed.
+    /// Stores a value and returns its index, which can be reused after the value is removed.
     ///
     /// # Panics
-    /// When more than 2^32 - 2 values are stored.
+    /// If more than 2^32 - 2 values are stored.
     #[inline(always)]
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let at = self.chunk_with_room();
@@ -80,7 +79,7 @@ impl<T> Slab<T> {
     /// Removes a value.
     ///
     /// # Panics
-    /// If there is none: an index outlived its value.
+    /// If `index` is vacant.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: u32) {
         let (at, entry) = place_of(index);
@@ -94,7 +93,6 @@ impl<T> Slab<T> {
         }
     }
 
-    /// The value at an index, if there is one.
     pub(super) fn get(&self, index: u32) -> Option<&T> {
         let (at, entry) = place_of(index);
         match self.chunks.get(at)?.entries.get(entry)? {
@@ -103,12 +101,12 @@ impl<T> Slab<T> {
         }
     }
 
-    /// All values with their indices.
+    /// Returns all values with their indices.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..self.chunks.len()).flat_map(|at| self.iter_chunk(index_of(at, 0)))
     }
 
-    /// The values of one chunk with their indices, from this index on.
+    /// Returns the values from index `from` to the end of its chunk, with their indices.
     pub(super) fn iter_chunk(&self, from: u32) -> impl Iterator<Item = (u32, &T)> {
         let (at, first) = place_of(from);
         let entries = self.chunks.get(at).map_or(&[][..], |chunk| &chunk.entries);
@@ -118,19 +116,19 @@ impl<T> Slab<T> {
         })
     }
 
-    /// Where the first chunk with values begins behind that of this index.
+    /// Returns the first index of the next non-empty chunk after that of `index`.
     pub(super) fn next_chunk(&self, index: u32) -> Option<u32> {
         let (at, _) = place_of(index);
         let mut behind = self.chunks.iter().enumerate().skip(at + 1);
         behind.find(|(_, chunk)| chunk.used > 0).map(|(at, _)| index_of(at, 0))
     }
 
-    /// So many chunks have indices.
+    /// Returns the number of chunks, including unallocated ones below the last.
     pub(super) const fn chunks(&self) -> usize {
         self.chunks.len()
     }
 
-    /// The lowest chunk with room; a new one behind the others if need be.
+    /// Returns the lowest chunk with room, and appends one if necessary.
     #[inline(always)]
     fn chunk_with_room(&mut self) -> usize {
         match self.room.get(self.first_room) {
@@ -163,7 +161,7 @@ impl<T> Slab<T> {
         self.first_room = self.first_room.min(at / WORD);
     }
 
-    /// Gives an empty chunk back, or the spare one if this one lies lower.
+    /// Handles a chunk that has become empty. Of it and the spare chunk, the lower one stays allocated.
     #[inline(never)]
     fn retire(&mut self, at: usize) {
         self.chunks[at].clear();
@@ -220,7 +218,7 @@ impl<T> Chunk<T> {
         Self { entries: Vec::new(), vacant: NONE, used: 0 }
     }
 
-    /// Forgets the order in which an empty chunk's entries would be used again.
+    /// Resets the free list of an empty chunk.
     fn clear(&mut self) {
         self.entries.clear();
         self.vacant = NONE;

@@ -1,16 +1,16 @@
-//! Holds in their written form.
+//! The encoding of [`Holds`].
 //!
-//! The form's version (u8), the last token given (u64), how many tokens hold something (u64); then the holds in the
-//! order of their tokens, each with its token (u64), lease in seconds (u16) and keys; then the SHA-256 of all that.
-//! No deadlines: whoever reads it times each hold anew.
+//! It starts with the format version (u8), the last token issued (u64) and the number of holds (u64). The
+//! holds follow in token order, each with its token (u64), lease in seconds (u16) and keys. The SHA-256 of
+//! all preceding bytes comes last. Deadlines are not stored; the reader computes its own.
 //!
-//! Version 2 is used only while an extended hold exists, so that older releases can read every other state. It
-//! appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16 bytes), the number
-//! of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the lease (u48), and the label's
-//! length (u8) and bytes.
+//! Version 2 is used only while an extended hold exists, so that older releases can read every other state.
+//! It appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16
+//! bytes), the number of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the
+//! lease (u48), and the label's length (u8) and bytes.
 //!
-//! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the number of those
-//! ids (u64) and the ids, oldest first.
+//! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the
+//! number of those ids (u64) and the ids, oldest first.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -27,8 +27,8 @@ use crate::limits::LeaseSecs;
 const CHECKSUM_LEN: usize = 32;
 
 impl<X: Default> Holds<X> {
-    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds that
-    /// have no time left.
+    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds
+    /// that have no time left.
     pub(super) fn write_with(&self, left: impl Fn(Record) -> Duration, out: &mut Vec<u8>) {
         let start = out.len();
         let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
@@ -187,12 +187,13 @@ mod tests {
         Holds::read(bytes, [3, 4])
     }
 
-    /// The content with its checksum.
+    /// Appends the checksum to `content`.
     fn sealed(content: &[u8]) -> Vec<u8> {
         [content, &Sha256::digest(content)].concat()
     }
 
-    /// Two holds, by tokens 0x102 and 0x104; the last one given is 0x105. Without the checksum.
+    /// Returns a state and its encoding without the checksum. It has holds 0x102 and 0x104, and its last
+    /// token is 0x105.
     fn golden() -> (Holds, Vec<u8>) {
         let mut holds = Holds::new(token(0x101), [1, 2]);
         grant(&mut holds, &["gone"], 1);
@@ -220,7 +221,7 @@ mod tests {
         assert_eq!(written(&holds), sealed(&content));
         let none = written(&Holds::new(token(1), [1, 2]));
         assert_eq!(none[..17], [&[1][..], &[0; 16]].concat());
-        // By sha256sum.
+        // Computed with `sha256sum`.
         assert_eq!(none[17..25], [0xf0, 0xd2, 0x78, 0xea, 0xcb, 0xee, 0x4e, 0xea]);
     }
 
@@ -300,7 +301,7 @@ mod tests {
             change(&mut content);
             read(&sealed(&content)).err().unwrap()
         };
-        // The first hold's token ends at 24, its lease and keys follow; the second one's token ends at 37.
+        // The first hold's token ends at byte 24, and the second one's at byte 37.
         let cases = [
             (fault(&|bytes| bytes[0] = 9), "unsupported format version 9; this build reads versions 1 to 3"),
             (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),

@@ -1,11 +1,10 @@
-//! The tokens that may be given, and where their counter starts when no earlier life of the server says where
-//! (`FI-8`).
+//! The token range, and its start on a server without persisted state (`FI-8`).
 
 use core::time::Duration;
 
 use crate::id::Token;
 
-/// What a second of the clock is worth in tokens: more than a server is likely to give in it.
+/// The tokens allotted to each second of wall-clock time. A server is unlikely to issue more.
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 /// The inclusive range of tokens that may be issued (`FI-6`, `FI-8`). It is empty if `next > last`.

@@ -176,15 +176,17 @@ impl<J: Journal> Table<J> {
         self.supports_extension = is_enabled;
     }
 
-    /// Sets the newest format that every reader of the journal can decode. Features that need a newer one stay off.
+    /// Sets the newest format that every reader of the journal can decode. Features that need a newer one
+    /// stay off.
     ///
-    /// The default with a journal is [`Format::Extended`], whose use [`enable_extension`](Self::enable_extension)
-    /// controls.
+    /// The default with a journal is [`Format::Extended`], whose use
+    /// [`enable_extension`](Self::enable_extension) controls.
     pub const fn allow_format(&mut self, format: Format) {
         self.format = format;
     }
 
-    /// Swaps the holds with those in `with`. There must be no waiters. The count of acquires in flight is kept.
+    /// Swaps the holds with those in `with`. There must be no waiters. The count of acquires in flight is
+    /// kept.
     pub(super) fn restart(&mut self, now: Instant, with: &mut Inheritance) {
         debug_assert_eq!(self.waiters.used(), 0, "waiters have left before");
         let now = self.leases.advance_clock(now);
@@ -342,7 +344,7 @@ impl<J: Journal> Locks for Table<J> {
     /// Processes up to about 1024 due deadlines in order (`OP-6`), and sweeps if a sweep is due.
     fn handle_timeout(&mut self, now: Instant) {
         let now = self.leases.advance_clock(now);
-        // What can be observed comes first.
+        // Deadlines are visible to clients, so they precede memory reclamation.
         if self.process_due(now) {
             self.leases.reclaim(BUDGET);
             self.sweep_step(now);

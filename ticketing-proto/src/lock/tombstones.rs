@@ -51,8 +51,8 @@ impl Tombstones {
         self.chunks.iter().flatten().skip(self.first as usize % CHUNK).copied()
     }
 
-    /// Removes up to `evict` of the oldest ids and appends `request`. Returns `false`, and changes nothing, if
-    /// `request` is already present.
+    /// Removes up to `evict` of the oldest ids and appends `request`. Returns `false`, and changes nothing,
+    /// if `request` is already present.
     pub(super) fn push(&mut self, request: RequestId, evict: u8) -> bool {
         if self.contains(request) {
             return false;
@@ -103,8 +103,8 @@ impl Retention {
         Self { old: 0, young: [(now, len)].into() }
     }
 
-    /// Accounts for an id that joins `len` others, and returns how many of those to evict. Returns `None` if the
-    /// set is full of ids that must be kept.
+    /// Accounts for an id that joins `len` others, and returns how many of those to evict. Returns `None` if
+    /// the set is full of ids that must be kept.
     pub(super) fn admit(&mut self, now: Instant, len: usize) -> Option<u8> {
         while let Some(&(_, count)) = self.young.front().filter(|&&(at, _)| at + FINISHED_RETENTION < now) {
             self.old += count;

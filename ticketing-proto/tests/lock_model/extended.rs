@@ -1,8 +1,9 @@
 //! Runs extended and base requests on a `Leader` with one replica, through leader changes.
 //!
-//! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce tokens,
-//! late timers, late or lost commits and forged positions. All runs check that confirmed leases never overlap,
-//! that each request completes once, that no grant follows the definite failure of a shared request, and that nothing leaks.
+//! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce
+//! tokens, late timers, late or lost commits and forged positions. All runs check that confirmed leases never
+//! overlap, that each request completes once, that no grant follows the definite failure of a shared request,
+//! and that nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -329,7 +330,8 @@ impl Run {
         });
     }
 
-    /// Drops the uncommitted entry, and starts again from a snapshot of the replica, on this node or another one.
+    /// Drops the uncommitted entry, and starts again from a snapshot of the replica, on this node or another
+    /// one.
     fn change_leader(&mut self, is_other_node: bool) {
         self.leader.step_down();
         (0..CONNECTIONS).for_each(|connection| self.disconnect(connection));

@@ -1,4 +1,4 @@
-//! What no table may ever do, judged from its answers alone.
+//! Safety properties, checked from a table's replies alone.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::reply::{Answer, Reply, Way};
 pub(crate) struct Judge {
     last_token: u64,
     holds: BTreeMap<Token, Hold>,
-    /// In the order of their asking.
+    /// In arrival order.
     waiters: Vec<Waiter>,
 }
 
@@ -21,7 +21,7 @@ pub(crate) struct Judge {
 struct Hold {
     keys: Vec<Key>,
     deadline: Instant,
-    /// Who may ask again.
+    /// The id of an `acquire_once` request.
     owner: Option<u64>,
 }
 
@@ -30,9 +30,9 @@ struct Waiter {
     request: Acquire,
     keys: Vec<Key>,
     way: Way,
-    /// `None` waits for ever.
+    /// `None` waits indefinitely.
     deadline: Option<Instant>,
-    /// Another request has its place.
+    /// Whether a retry has taken this waiter's place.
     is_replaced: bool,
 }
 
@@ -99,7 +99,7 @@ impl Judge {
         }
     }
 
-    /// Gives the token, if it is a grant.
+    /// Checks a waiter's answer, and returns the token if it is a grant.
     pub(crate) fn answered(&mut self, now: Instant, answer: &Answer) -> Option<Token> {
         let is_meant = |Waiter { request, keys, way, is_replaced, .. }: &Waiter| {
             (request.connection, request.id, &keys[0]) == (answer.connection, answer.id, &answer.key)
@@ -110,7 +110,8 @@ impl Judge {
         let waiter = self.waiters.remove(at);
         match answer.reply {
             Reply::Granted(token) => {
-                // Those in front are gone, or their time was over: their T may come later than this.
+                // Earlier waiters must be gone or overdue. An overdue one may get its timeout after this
+                // grant.
                 let overtaken = self.waiters[..at].iter().filter(|other| {
                     let is_over = other.is_replaced || other.deadline.is_some_and(|end| end <= now);
                     !is_over && other.keys.iter().any(|key| waiter.keys.contains(key))
@@ -128,7 +129,7 @@ impl Judge {
         }
     }
 
-    /// How many leave with a connection.
+    /// Removes a connection's waiters and returns their number.
     pub(crate) fn left(&mut self, connection: ConnectionId) -> usize {
         let before = self.waiters.len();
         self.waiters.retain(|waiter| waiter.request.connection != connection);

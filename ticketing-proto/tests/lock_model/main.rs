@@ -1,5 +1,5 @@
-//! Random operations with random times, against a deliberately naive table: every outcome, every answer and every
-//! count must be the same (`OP`, `EX`, `AD`, `FI-6`).
+//! Runs random operations at random times against a naive table. All results and counts must match (`OP`,
+//! `EX`, `AD`, `FI-6`).
 
 mod extended;
 mod extended_naive;

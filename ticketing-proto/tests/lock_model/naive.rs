@@ -1,4 +1,4 @@
-//! The lock table as one would write it without a thought for speed: every question is a search.
+//! A naive lock table that uses linear searches throughout.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,9 +18,9 @@ pub(crate) struct Naive {
     last: u64,
     arrivals: u64,
     holds: Vec<Hold>,
-    /// In the order of their places, which is the same in all queues.
+    /// In queue order, which all keys share.
     waiters: Vec<Waiter>,
-    /// Keys that a waiter has left to others.
+    /// Free keys whose queues have lost a waiter.
     unblocked: VecDeque<Key>,
     answers: VecDeque<Answer>,
     acquires: Gate,
@@ -28,7 +28,7 @@ pub(crate) struct Naive {
     waiting: Gate,
     waiters_per_key: usize,
     is_draining: bool,
-    /// The open connections of those who may ask again.
+    /// The open connections that have used `acquire_once`.
     askers: BTreeSet<ConnectionId>,
 }
 
@@ -38,7 +38,7 @@ struct Hold {
     keys: Vec<Key>,
     deadline: Instant,
     arrival: u64,
-    /// Who may ask again.
+    /// The id of an `acquire_once` request.
     owner: Option<u64>,
     connection: ConnectionId,
 }
@@ -48,9 +48,9 @@ struct Waiter {
     request: Acquire,
     keys: Vec<Key>,
     way: Way,
-    /// Others' deadlines may decide about this one.
+    /// Whether the deadlines of other keys can affect this waiter.
     is_entangled: bool,
-    /// `None` waits for ever.
+    /// `None` waits indefinitely.
     deadline: Option<Instant>,
     arrival: u64,
 }
@@ -103,7 +103,7 @@ impl Naive {
         }
     }
 
-    /// The latest time that it was told.
+    /// Returns the latest time seen.
     pub(crate) fn now(&self) -> Instant {
         self.now
     }
@@ -172,7 +172,7 @@ impl Naive {
         Reply::Queued
     }
 
-    /// What is overdue counts at no gate.
+    /// Checks the admission limits. Overdue holds and waiters do not count.
     fn has_room(&mut self, now: Instant, keys: &[Key], is_to_wait: bool) -> bool {
         loop {
             let fresh = keys.iter().filter(|key| !self.is_used(key)).count() as u64;
@@ -223,7 +223,7 @@ impl Naive {
         self.answers.pop_front()
     }
 
-    /// When a timer must ring at the latest.
+    /// Returns the latest acceptable value of the real table's `poll_timeout`.
     pub(crate) fn latest_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() {
             return Some(self.now);
@@ -234,7 +234,7 @@ impl Naive {
         waits.into_iter().chain(holds.filter(|_| watches)).min()
     }
 
-    /// When anything at all is due next.
+    /// Returns the earliest deadline of any hold or waiter.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.first().map(|(deadline, ..)| deadline)
     }
@@ -266,7 +266,7 @@ impl Naive {
         Usage { acquires: self.acquires.0, keys: self.keys.0, waiters: self.waiting.0 }
     }
 
-    /// The token that holds a key, and all that it holds, overdue or not.
+    /// Returns the token and all keys of the hold on `key`, even if it is overdue.
     pub(crate) fn held(&self, key: &Key) -> Option<(Token, Vec<Key>)> {
         self.hold_on(key).map(|hold| (hold.token, hold.keys.clone()))
     }
@@ -275,7 +275,7 @@ impl Naive {
         self.holds.iter().find(|hold| hold.keys.contains(key))
     }
 
-    /// Who waits for a key, in order.
+    /// Returns the waiters for `key` in queue order.
     fn queue(&self, key: &Key) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(move |waiter| waiter.keys.contains(key))
     }
@@ -293,7 +293,7 @@ impl Naive {
         self.now
     }
 
-    /// While somebody waits whose turn depends on several keys, all is done first that is due.
+    /// Advances the clock. While a linked waiter exists, also processes all due deadlines.
     fn begin(&mut self, now: Instant) -> Instant {
         let now = self.advance_clock(now);
         if self.waiters.iter().any(|waiter| waiter.is_entangled) {
@@ -307,7 +307,7 @@ impl Naive {
         self.arrivals
     }
 
-    /// The due deadlines of a key come before new input for it.
+    /// Processes the due deadlines of `key`, which precede a request for it.
     fn touch(&mut self, now: Instant, key: &Key) {
         let Some(hold) = self.hold_on(key).filter(|hold| hold.deadline <= now).cloned() else { return };
         self.time_out_first(key, |deadline| deadline < hold.deadline);
@@ -327,7 +327,8 @@ impl Naive {
         }
     }
 
-    /// The earliest deadline, with what `OP-6` says of equal ones: 0 for an expiry, 1 for a timeout.
+    /// Returns the earliest deadline, its kind and its arrival. On a tie, an expiry (0) precedes a timeout
+    /// (1), as `OP-6` requires.
     fn first(&self) -> Option<(Instant, u8, u64)> {
         let expiries = self.holds.iter().map(|hold| (hold.deadline, 0, hold.arrival));
         let timeouts = self.waiters.iter().filter_map(|waiter| Some((waiter.deadline?, 1, waiter.arrival)));
@@ -358,7 +359,7 @@ impl Naive {
         self.recount();
     }
 
-    /// A key that is free goes to who is first in its queue.
+    /// Offers a free key to the head of its queue.
     fn hand_on(&mut self, now: Instant, key: &Key) {
         if let Some(first) = self.first_of(key) {
             self.serve(now, &first);
@@ -403,7 +404,7 @@ impl Naive {
         }
     }
 
-    /// Keys count that are held or waited for.
+    /// Updates the number of keys that are held or waited for.
     fn recount(&mut self) {
         let held = self.holds.iter().flat_map(|hold| &hold.keys);
         let used: BTreeSet<&Key> = held.chain(self.waiters.iter().flat_map(|waiter| &waiter.keys)).collect();
@@ -416,7 +417,6 @@ impl Naive {
     }
 }
 
-/// A span of so many milliseconds.
 pub(crate) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }

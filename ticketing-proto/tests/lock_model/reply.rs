@@ -1,15 +1,15 @@
-//! How requests end, as far as a table and the naive one can agree: where a table keeps its holds is its own affair.
+//! Results in a form that the real and the naive table share. It omits the index in a grant.
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::lock::{self, Acquire, Asked, Outcome};
 
-/// How keys are asked for.
+/// The `Locks` method that an acquire uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Way {
     Alone,
     Set,
-    /// Whoever asks again with the same id has what that one had.
+    /// `acquire_once`: a retry takes over the hold or queue position of the same id.
     Once,
 }
 
@@ -19,7 +19,7 @@ pub(crate) enum Reply {
     TimedOut,
     Busy,
     TakenOver,
-    /// An [`Answer`] will come.
+    /// An [`Answer`] follows.
     Queued,
 }
 
@@ -41,7 +41,7 @@ impl Reply {
 pub(crate) struct Answer {
     pub(crate) connection: ConnectionId,
     pub(crate) id: u64,
-    /// The first one.
+    /// The first key.
     pub(crate) key: Key,
     pub(crate) is_set: bool,
     pub(crate) reply: Reply,

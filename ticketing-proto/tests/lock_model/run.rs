@@ -1,4 +1,4 @@
-//! One run of the table beside the naive one.
+//! Runs the same steps on the real and the naive table.
 
 use std::time::Duration;
 
@@ -18,27 +18,28 @@ pub(crate) const KEYS: [&str; 4] = ["a", "b", "a-key-of-more-than-22-bytes", "\u
 pub(crate) enum Step {
     Acquire {
         connection: u64,
-        /// `None` waits for ever.
+        /// `None` waits indefinitely.
         wait: Option<Duration>,
         lease: u16,
         asked: Asked,
     },
     Refuse,
-    /// Of the token that holds the key, with all its keys.
+    /// Releases the hold on `key`, naming all its keys.
     Release {
         key: usize,
     },
-    /// Of the token that holds the key, with these.
+    /// Releases the hold on `key`, naming `keys`.
     ReleaseSome {
         key: usize,
         keys: u8,
     },
-    /// Of some token that was given (this one, as they go round), which need not be the key's nor a current one.
+    /// Releases `key` with an issued token, which may have ended or belong to another key.
     ReleaseAny {
         token: usize,
         key: usize,
     },
-    /// Of none that is ever given: a guess could be the one that is given just before.
+    /// Releases `key` with a token that is never issued. A random one could match a grant made by the same
+    /// call.
     ReleaseNonsense {
         token: u64,
         key: usize,
@@ -51,7 +52,7 @@ pub(crate) enum Step {
     Pass {
         millis: u64,
     },
-    /// To the next deadline, and so many nanoseconds before or after it.
+    /// Advances to the next deadline plus `nanos`.
     PassToDeadline {
         nanos: i64,
     },
@@ -61,13 +62,13 @@ pub(crate) enum Step {
     },
 }
 
-/// What is asked for.
+/// The keys and method of an acquire.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asked {
     Key(usize),
-    /// The keys whose bits are set, or the first one.
+    /// The keys whose bits are set, or the first key if none is.
     Keys(u8),
-    /// By one of few who may ask again.
+    /// An `acquire_once` with one of a few ids, so that ids repeat.
     Again {
         key: usize,
         owner: u64,
@@ -78,7 +79,7 @@ fn key(index: usize) -> Key {
     Key::new(KEYS[index].as_bytes()).unwrap()
 }
 
-/// In their order, which is that of their bytes.
+/// Returns the keys whose bits are set, in ascending order.
 fn keys(bits: u8) -> Vec<Key> {
     let mut keys: Vec<Key> = (0..KEYS.len()).filter(|at| bits & 1 << at != 0).map(key).collect();
     if keys.is_empty() {
@@ -88,16 +89,16 @@ fn keys(bits: u8) -> Vec<Key> {
     keys
 }
 
-/// When the due deadlines are processed.
+/// The times at which due deadlines are processed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Habit {
     /// Before each input, as servers do.
     Punctual,
-    /// Only when a timeout is handled, which is whenever it comes.
+    /// Only in `HandleTimeout` steps.
     Careless,
 }
 
-/// Those below may ask again.
+/// Ids up to this are reserved for `acquire_once`.
 const OWNERS: u64 = 100;
 
 fn set(keys: &[Key]) -> Keys<'_> {
@@ -117,7 +118,7 @@ struct Run {
 
 impl Run {
     fn new(limits: Limits, tokens: TokenRange) -> Self {
-        // Not at the origin, so that there is a time to go back to.
+        // Start after the origin, so that time can go backwards.
         let now = Instant::ORIGIN + millis(10_000);
         Self {
             now,
@@ -228,7 +229,7 @@ impl Run {
         };
         let reply = Reply::of(outcome);
         assert_eq!(reply, self.naive.acquire(now, request, &keys, way));
-        // What was due came out first, and who is taken over last.
+        // Due deadlines were answered before this acquire, and a replaced waiter after it.
         let answers = self.poll_answers();
         let is_later = |answer: &Answer| answer.reply == Reply::TakenOver;
         let (later, earlier): (Vec<_>, Vec<_>) = answers.into_iter().partition(is_later);
@@ -288,7 +289,7 @@ impl Run {
         self.given.extend(self.judge.answered(self.naive.now(), answer));
     }
 
-    /// Lets every lease end and every wait be over: nothing may be left.
+    /// Lets all leases and waits expire, and checks that nothing remains.
     fn finish(mut self) {
         self.now = self.now + millis(3_000_000);
         while self.naive.next_deadline().is_some() {
@@ -296,7 +297,7 @@ impl Run {
             self.compare_answers();
             self.now = self.now + millis(1_000_000);
         }
-        // Those who wait for ever and get no token have no deadline.
+        // Waiters without a deadline are rejected only by a timer call once the tokens are exhausted.
         self.handle_timeout();
         self.compare_answers();
         self.real.answered(self.unanswered);
@@ -312,7 +313,7 @@ impl Run {
     }
 }
 
-/// Takes all steps, and then lets everything end.
+/// Runs all steps, and then lets everything expire.
 pub(crate) fn run(limits: Limits, tokens: TokenRange, steps: &[Step], habit: Habit) {
     let mut run = Run::new(limits, tokens);
     steps.iter().for_each(|step| run.take(step, habit));

@@ -1,4 +1,4 @@
-//! What a leader answers, and when.
+//! When a leader sends its replies.
 
 use super::*;
 use crate::limits::{LeaseSecs, Limits};
@@ -6,7 +6,7 @@ use crate::lock::{Command, Holds, TokenRange};
 
 const NOW: Instant = Instant::ORIGIN;
 
-/// A leader, and the holds that its committed entries lead to.
+/// A leader, and a replica of its committed holds.
 struct Node {
     leader: Leader,
     holds: Holds,
@@ -31,7 +31,7 @@ impl Node {
         Self { leader, holds, entries: VecDeque::new() }
     }
 
-    /// Leads again, with what is committed.
+    /// Starts a new epoch with the committed holds.
     fn lead(&mut self, now: Instant, age: Duration) {
         self.leader.lead(now, &mut Inheritance::new(now, &self.holds, |_| age, [7, 8]));
     }
@@ -46,14 +46,14 @@ impl Node {
         assert_eq!(self.leader.release(NOW, release, key()), None);
     }
 
-    /// The key is held, with the first token, and that is committed.
+    /// Commits a grant of the key with the first token.
     fn hold(&mut self) {
         self.acquire(1, 0);
         self.propose();
         self.commit();
     }
 
-    /// Proposes what there is.
+    /// Proposes the pending entry, and returns whether there was one.
     fn propose(&mut self) -> bool {
         let entry = self.leader.take_entry();
         let is_one = entry.is_some();
@@ -74,7 +74,7 @@ impl Node {
         core::iter::from_fn(|| self.leader.poll_answer()).map(|answer| (answer.id, answer.outcome)).collect()
     }
 
-    /// The ids and tokens of grants, which must be all that is answered.
+    /// Returns the id and token of each answer. All must be grants.
     fn granted(&mut self) -> Vec<(u64, u64)> {
         let token = |outcome| match outcome {
             Outcome::Granted(grant) => grant.token.value(),
@@ -98,7 +98,7 @@ fn a_grant_is_told_when_its_entry_is_committed_and_counts_before() {
     assert_eq!(node.holds.hold(key()).unwrap().token.value(), 5);
 }
 
-/// Some clients take a lock for held whenever they hear of it.
+/// Some clients trust a grant however late it arrives.
 #[test]
 fn a_grant_whose_lease_is_over_when_its_entry_is_committed_is_not_told() {
     let mut node = Node::new();
@@ -139,7 +139,7 @@ fn all_holds_outlive_their_leader() {
     node.leader.step_down();
     node.lead(NOW, Duration::ZERO);
 
-    // Whoever asks by the same id may be a process that was forked from the one that has it.
+    // A request with the same id may come from a forked process.
     let again = Acquire { connection: ConnectionId::new(9), wait: Some(Duration::ZERO), ..ask(2) };
     assert_eq!(node.leader.acquire_once(NOW, again, key()), Some(Outcome::TimedOut));
     let release = Release { connection: ConnectionId::new(0), id: 5, token: 5 };
@@ -163,7 +163,7 @@ fn what_an_operator_breaks_travels_in_an_entry() {
     assert!(!node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
 }
 
-/// Who adds up what the nodes of a cluster say would count the locks of an earlier leader again.
+/// Otherwise a sum over all nodes would count the locks of a former leader again.
 #[test]
 fn who_does_not_lead_holds_nothing_and_its_gate_is_open() {
     let mut node = Node::with(Limits { keys: 1, ..Limits::default() });
@@ -209,7 +209,7 @@ fn a_grant_that_did_not_arrive_is_taken_back_by_who_leads_again() {
     };
     for comes_before in [true, false] {
         let mut node = Node::new();
-        // Its slot is another one later, as the first one's is free then.
+        // Releasing the first hold moves the second to another entry in the next epoch.
         node.hold();
         let first = grant_of(&mut node);
         let lost = Acquire {
@@ -263,7 +263,7 @@ fn who_leads_again_has_what_was_committed_and_times_it_from_when_it_was_applied(
     assert_eq!(node.holds.last_given(), 6, "nobody else was granted anything");
 }
 
-/// Else a lock that nobody asks for would last for as long as leaders change faster than they sweep.
+/// Otherwise an uncontended lock would never expire while leaders change faster than they sweep.
 #[test]
 fn whoever_begins_to_lead_ends_at_once_what_is_over() {
     let mut node = Node::new();

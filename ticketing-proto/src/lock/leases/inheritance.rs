@@ -12,8 +12,8 @@ use crate::time::Instant;
 
 /// The committed holds that a new leader starts with, with deadlines on its own clock.
 ///
-/// Building this value visits every hold and finished id, but [installing it](crate::lock::Leader::lead) does not. Build it off
-/// the request path.
+/// Building this value visits every hold and finished id, but [installing it](crate::lock::Leader::lead) does
+/// not. Build it off the request path.
 #[derive(Debug)]
 pub struct Inheritance {
     pub(super) holds: Holds<Local>,
@@ -25,8 +25,8 @@ pub struct Inheritance {
 impl Inheritance {
     /// Computes deadlines for `holds`.
     ///
-    /// `age` returns a lower bound on the time from when the token counter reached a value to `now` (`CL-7`). It
-    /// is called with each hold's token or, if the hold was renewed, with the number of its latest
+    /// `age` returns a lower bound on the time from when the token counter reached a value to `now` (`CL-7`).
+    /// It is called with each hold's token or, if the hold was renewed, with the number of its latest
     /// [renewal](crate::lock::Change::Renew). `hash_seed` must be random and secret.
     #[must_use]
     pub fn new(now: Instant, holds: &Holds, age: impl Fn(Token) -> Duration, hash_seed: [u64; 2]) -> Self {
@@ -67,8 +67,8 @@ impl Inheritance {
         new
     }
 
-    /// Sets the epoch of the queue positions that the leader issues (`XA-7`). It must exceed the epochs of all
-    /// earlier leaders.
+    /// Sets the epoch of the queue positions that the leader issues (`XA-7`). It must exceed the epochs of
+    /// all earlier leaders.
     ///
     /// The default is the next token, which suits a standalone server because each run skips ahead.
     #[must_use]

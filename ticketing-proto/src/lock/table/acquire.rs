@@ -1,7 +1,7 @@
 //! The path of every acquire, from admission to the grant.
 //!
-//! These functions are inlined into each [`Locks`](crate::lock::Locks) method, so the compiler specializes them
-//! for the request's kind and for a single key.
+//! These functions are inlined into each [`Locks`](crate::lock::Locks) method, so the compiler specializes
+//! them for the request's kind and for a single key.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -15,7 +15,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(300);
 /// The longest lease that may be confirmed to a client, and the replies that wait for a higher bound. All
 /// leases are in seconds.
 ///
-/// The bound rises only for a lease longer than those of the last minutes, so grants rarely wait for the disk.
+/// The bound rises only for a lease longer than those of the last minutes, so grants rarely wait for the
+/// disk.
 #[derive(Debug)]
 pub(super) struct LeaseBound {
     /// The longest lease confirmed since the last review.
@@ -25,8 +26,8 @@ pub(super) struct LeaseBound {
     /// The value on disk, which is at least `limit`.
     persisted: u16,
     withheld: VecDeque<(LeaseSecs, Reply)>,
-    /// The longest lease that was refused after a failed write, or 0. The write is retried even without further
-    /// requests, so that the server's status shows when storage has recovered.
+    /// The longest lease that was refused after a failed write, or 0. The write is retried even without
+    /// further requests, so that the server's status shows when storage has recovered.
     refused: u16,
     /// `None` if nothing is persisted.
     next_review: Option<Instant>,

@@ -8,8 +8,8 @@ use crate::lock::{Journal, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
-    /// Advances the clock before a request. While a linked waiter or a reservation exists, the result can depend
-    /// on the deadlines of other keys, so those are processed too.
+    /// Advances the clock before a request. While a linked waiter or a reservation exists, the result can
+    /// depend on the deadlines of other keys, so those are processed too.
     #[inline(always)]
     pub(super) fn begin(&mut self, now: Instant) -> Instant {
         let now = self.leases.advance_clock(now);
@@ -83,8 +83,8 @@ impl<J: Journal> Table<J> {
             || self.leases.deadlines().earliest().is_some_and(|deadline| deadline <= now)
     }
 
-    /// Processes due deadlines, then rejects waiters if the tokens are exhausted. Takes at most `BUDGET` steps,
-    /// and returns whether no work remains.
+    /// Processes due deadlines, then rejects waiters if the tokens are exhausted. Takes at most `BUDGET`
+    /// steps, and returns whether no work remains.
     #[inline(always)]
     pub(super) fn process_due(&mut self, now: Instant) -> bool {
         !self.may_be_due(now) || (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one())
@@ -96,8 +96,8 @@ impl<J: Journal> Table<J> {
         (0..BUDGET).any(|_| !self.process_first(now));
     }
 
-    /// Promotes the waiters of one unblocked key, or else processes the first due deadline. Returns `false` if
-    /// there is neither.
+    /// Promotes the waiters of one unblocked key, or else processes the first due deadline. Returns `false`
+    /// if there is neither.
     pub(super) fn process_first(&mut self, now: Instant) -> bool {
         if let Some(key) = pop(&mut self.unblocked) {
             // The entry may have been removed, or reused for another key.

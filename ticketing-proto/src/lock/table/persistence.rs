@@ -1,5 +1,5 @@
-//! Results that are withheld until they are durable: on a standalone server, until their lease is covered by the
-//! persisted bound (`FI-8`, `XR-2`).
+//! Results that are withheld until they are durable: on a standalone server, until their lease is covered by
+//! the persisted bound (`FI-8`, `XR-2`).
 
 use core::time::Duration;
 
@@ -48,12 +48,13 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Reports that persisting failed and only `on_record` is durable. Requests with a longer lease fail until
-    /// [`handle_recorded`](Self::handle_recorded) covers them: with [`Status::StorageFailed`], or with
+    /// Reports that persisting failed and only `on_record` is durable. Requests with a longer lease fail
+    /// until [`handle_recorded`](Self::handle_recorded) covers them: with [`Status::StorageFailed`], or with
     /// [`Outcome::Busy`] on the base protocols.
     pub fn handle_not_recorded(&mut self, now: Instant, on_record: Duration) {
         self.handle_recorded(now, on_record);
-        // A revoked key passes to a waiter whose lease may be too long as well. The next attempt refuses the rest.
+        // A revoked key passes to a waiter whose lease may be too long as well. The next attempt refuses the
+        // rest.
         for _ in 0..self.bound.withheld_len() + BUDGET {
             let failure = match self.bound.refuse_next() {
                 Some(Reply::Base(answer)) => {
@@ -70,8 +71,9 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Reports that no more tokens could be reserved. Once the remaining ones are used, requests fail as after
-    /// [`handle_not_recorded`](Self::handle_not_recorded), until [`extend_tokens`](Self::extend_tokens) adds some.
+    /// Reports that no more tokens could be reserved. Once the remaining ones are used, requests fail as
+    /// after [`handle_not_recorded`](Self::handle_not_recorded), until [`extend_tokens`](Self::extend_tokens)
+    /// adds some.
     pub const fn handle_not_reserved(&mut self) {
         self.bound.is_unreserved = true;
     }
@@ -93,8 +95,8 @@ impl<J: Journal> Table<J> {
         Status::Busy
     }
 
-    /// Turns a withheld grant into `Busy` if its hold has ended. The key may have another holder, and not every
-    /// client checks how long a reply took.
+    /// Turns a withheld grant into `Busy` if its hold has ended. The key may have another holder, and not
+    /// every client checks how long a reply took.
     #[inline(always)]
     pub(in crate::lock) fn recheck(&self, answer: Answer) -> Answer {
         let Outcome::Granted(grant) = answer.outcome else { return answer };

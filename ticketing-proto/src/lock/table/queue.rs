@@ -1,8 +1,8 @@
 //! Queueing, promotion and the removal of waiters.
 //!
 //! A request for several keys joins all their queues in one step. It is granted once it is first in each and
-//! all keys are free. The queues therefore share one order, which rules out deadlock and starvation. A key that
-//! is free in the meantime counts as used, so later requests queue behind.
+//! all keys are free. The queues therefore share one order, which rules out deadlock and starvation. A key
+//! that is free in the meantime counts as used, so later requests queue behind.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -48,15 +48,16 @@ impl<J: Journal> Table<J> {
         if matches!(request.kind, Kind::Resumable(copy) if copy.position == Some(position)) {
             self.statistics.resumed_waiters += 1;
         }
-        // Making room may have freed the keys, or the waiter may have resumed ahead of the one they are kept for.
+        // Making room may have freed the keys, or the waiter may have resumed ahead of the one they are kept
+        // for.
         if !is_direct {
             self.try_promote(now, waiter);
         }
         Status::Queued(position)
     }
 
-    /// Checks the limits on waiters, on each queue, and on the unused keys that the waiter would keep (`AD-1`,
-    /// `AD-3`). Overdue holds and waiters do not count.
+    /// Checks the limits on waiters, on each queue, and on the unused keys that the waiter would keep
+    /// (`AD-1`, `AD-3`). Overdue holds and waiters do not count.
     fn has_room_to_wait(&mut self, now: Instant, lookups: &[KeyLookup<'_>]) -> bool {
         loop {
             let mut keys = lookups.iter().filter_map(|lookup| lookup.id());

@@ -32,7 +32,8 @@ pub(super) enum Live {
 }
 
 impl<J: Journal> Table<J> {
-    /// Ends a hold and passes its keys on. `found` is a fresh lookup of one of its keys, if the caller has one.
+    /// Ends a hold and passes its keys on. `found` is a fresh lookup of one of its keys, if the caller has
+    /// one.
     #[inline(always)]
     pub(super) fn end_hold(&mut self, now: Instant, hold: Record, reason: End, found: Option<Found>) {
         match self.leases.holds.key_set(hold) {
@@ -165,8 +166,8 @@ impl<J: Journal> Table<J> {
         })
     }
 
-    /// Ends a hold whose grant was not delivered, unless another reply may have confirmed it (`OP-7`, `XA-5`).
-    /// Returns whether it did.
+    /// Ends a hold whose grant was not delivered, unless another reply may have confirmed it (`OP-7`,
+    /// `XA-5`). Returns whether it did.
     pub(super) fn revoke(&mut self, now: Instant, hold: Record) -> bool {
         let is_revoked = self.is_live(now, hold) && self.leases.is_revocable(hold);
         if is_revoked {

@@ -37,8 +37,8 @@ impl<J: Journal> Table<J> {
     /// Renews a live extended hold and returns `confirmation`, which is `Renewed` or `Found`, or else the
     /// failure.
     ///
-    /// A lease that is not persisted yet changes nothing, because the write may fail. The caller withholds the
-    /// confirmation, and [`handle_recorded`](Self::handle_recorded) applies the renewal.
+    /// A lease that is not persisted yet changes nothing, because the write may fail. The caller withholds
+    /// the confirmation, and [`handle_recorded`](Self::handle_recorded) applies the renewal.
     #[inline(always)]
     pub(super) fn extend_lease(
         &mut self,

@@ -1,7 +1,8 @@
-//! The period after a leader change or restart in which waiters can resume without losing their turn (`XA-7`).
+//! The period after a leader change or restart in which waiters can resume without losing their turn
+//! (`XA-7`).
 //!
-//! If an inherited extended hold ends in this period, its keys are reserved: requests queue for them, but none
-//! is granted. A wait that would fail only for that reason lasts until the period ends.
+//! If an inherited extended hold ends in this period, its keys are reserved: requests queue for them, but
+//! none is granted. A wait that would fail only for that reason lasts until the period ends.
 
 use core::time::Duration;
 

@@ -58,8 +58,8 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Answers a retry of [`acquire_once`](crate::lock::Locks::acquire_once). Returns `None` if the request is
-    /// new.
+    /// Answers a retry of [`acquire_once`](crate::lock::Locks::acquire_once). Returns `None` if the request
+    /// is new.
     pub(super) fn retry_once(
         &mut self,
         now: Instant,
@@ -126,7 +126,8 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Finishes the request of `copy` if its immediate result is a definite failure. Returns the result to send.
+    /// Finishes the request of `copy` if its immediate result is a definite failure. Returns the result to
+    /// send.
     #[inline(always)]
     pub(super) fn finish_if_failed(&mut self, copy: &Resumable<'_>, status: Status) -> Status {
         match status {

@@ -1,4 +1,4 @@
-//! What a table gives back when it is no longer needed.
+//! The periodic sweep, which removes expired holds and frees memory.
 
 use super::Table;
 use crate::limits::EXPIRY_SWEEP;
@@ -6,20 +6,20 @@ use crate::lock::Journal;
 use crate::lock::index::SHARDS;
 use crate::time::Instant;
 
-/// Where the sweep stands (`EX-1`, `EX-2`).
+/// The state of the sweep (`EX-1`, `EX-2`).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sweep {
     /// There is nothing to reclaim.
     Off,
-    /// The next one starts then.
+    /// The next sweep starts at this time.
     At(Instant),
-    /// It goes on with this shard.
+    /// A sweep is in progress, and continues with this shard.
     In { shard: usize },
 }
 
 impl<J: Journal> Table<J> {
-    /// Starts a sweep when it is time, or takes its next step: first all is ended and reclaimed that is due,
-    /// then what has become too big is given back.
+    /// Starts a sweep if one is due, or takes its next step. A sweep waits until all overdue holds and idle
+    /// entries are gone, and then shrinks the indexes.
     pub(super) fn sweep_step(&mut self, now: Instant) {
         let from = match self.sweep {
             Sweep::In { shard } => shard,

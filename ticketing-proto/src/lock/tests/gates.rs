@@ -1,4 +1,4 @@
-//! Admission: three gates and a bound.
+//! The limits on keys, waiters and acquires, and on the length of a queue.
 
 use super::*;
 use alloc::format;
@@ -47,7 +47,7 @@ fn the_gate_for_keys_closes_with_the_90th_and_opens_at_74() {
     assert!(!scene.table.usage().keys.is_closed, "it opens without a new request");
     scene.take(5, "new");
 
-    // Filled again, and left to itself.
+    // Fill the table again and let all leases expire.
     while !scene.table.usage().keys.is_closed {
         scene.take_many(1, 250);
     }
@@ -89,7 +89,7 @@ fn an_overdue_hold_does_not_close_the_gate() {
     scene.take_many(9, 1);
     scene.take_many(80, 250);
     scene.sleep(millis(1000));
-    // 80 are held; with the overdue ones it would be the 90th, and 81 would not open the gate again.
+    // 80 holds are live. Counting the overdue ones would close the gate, and 81 would not reopen it.
     for held in 81..=90 {
         scene.take(250, &name(held + 1000));
         assert_eq!(scene.table.usage().keys.is_closed, held == 90);
@@ -131,7 +131,7 @@ fn the_gate_for_waiters_closes_with_the_90th_and_opens_at_74() {
 fn overdue_waiters_neither_fill_a_queue_nor_close_the_gate() {
     let mut scene = Scene::with_limits(Limits { waiters_per_key: 3, ..limits(100, 100) });
     scene.take(250, "k");
-    // The overdue one stands in the middle, so that the head of the queue tells nothing of it.
+    // The overdue waiter is in the middle, so checking the head of the queue cannot find it.
     for wait in [100, 1, 100] {
         scene.queue(wait, 5, "k");
     }
@@ -159,7 +159,7 @@ fn overdue_waiters_neither_fill_a_queue_nor_close_the_gate() {
 fn the_gate_for_acquires_counts_from_receipt_to_answer() {
     let mut scene = Scene::with_limits(Limits { acquires: 100, ..limits(1000, 1000) });
     scene.take(250, "k");
-    // Granted, timed out, queued, and refused by the connection's own bound: all are in flight.
+    // An acquire is in flight whether it was granted, timed out, queued or refused by the server.
     for number in 1..90 {
         match number % 4 {
             0 => assert_eq!(scene.ask(0, 5, "k"), Reply::TimedOut),
@@ -170,7 +170,7 @@ fn the_gate_for_acquires_counts_from_receipt_to_answer() {
     }
     let usage = scene.table.usage().acquires;
     assert_eq!((usage.used, usage.is_closed), (90, true));
-    // Those that the gate refuses are in flight too, until they are answered.
+    // Rejected acquires are in flight too, until they are answered.
     for _ in 0..5 {
         assert_eq!(scene.ask(0, 5, "free"), Reply::Busy);
         assert_eq!(scene.ask(0, 5, "k"), Reply::Busy, "before the key is looked at");
@@ -217,15 +217,15 @@ fn each_leave_from_a_full_queue_admits_one_more() {
         assert_eq!(scene.waiters(), 100);
     };
     assert_eq!(scene.ask(255, 250, "k"), Reply::Busy, "the 101st");
-    // By T,
+    // A waiter times out.
     scene.pass(millis(1000));
     assert_eq!(scene.answers(), [(short, Reply::TimedOut)]);
     admit_one(&mut scene, &mut line);
-    // by grant,
+    // A waiter is granted.
     assert!(scene.release(held, "k"));
     held = scene.granted(line.remove(0));
     admit_one(&mut scene, &mut line);
-    // by the end of its connection, from the front, the middle and the back.
+    // Waiters disconnect from the front, the middle and the back.
     for at in [0, 50, 99] {
         assert_eq!(scene.disconnect(line.remove(at)), 1);
         admit_one(&mut scene, &mut line);
@@ -248,7 +248,7 @@ fn each_leave_from_a_full_queue_admits_one_more() {
             _ => assert_eq!(scene.ask(255, 250, "k"), Reply::Busy),
         }
         assert_eq!(scene.waiters(), line.len() as u64);
-        // Whoever was answered is no longer in flight.
+        // Report all replies as delivered.
         let in_flight = scene.table.usage().acquires.used - scene.waiters();
         scene.table.answered(in_flight as usize);
     }

@@ -1,4 +1,4 @@
-//! What the table must do, scene by scene, in virtual time.
+//! Scenarios for the base protocols, in simulated time.
 
 mod extended;
 mod gates;
@@ -22,7 +22,7 @@ use crate::key::KeyRef;
 use crate::limits::{LeaseSecs, Limits};
 use crate::time::Instant;
 
-/// What the entries of the journal lead to elsewhere.
+/// A replica that applies the journal.
 #[derive(Debug)]
 struct Replica(Holds);
 
@@ -34,14 +34,14 @@ impl Journal for Replica {
     }
 }
 
-/// A table, its clock, and who asks it.
+/// A table, its clock, and the last owner id used.
 struct Scene {
     table: Table<Replica>,
     now: Instant,
     owners: u64,
 }
 
-/// What becomes of an acquire.
+/// The result of an acquire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Reply {
     Granted(Token),
@@ -97,7 +97,7 @@ impl Scene {
         Self { table, now, owners: 0 }
     }
 
-    /// Some acquire by a connection of its own. Owners count from 1.
+    /// Sends an acquire on a new connection, whose id equals the owner. Owners count from 1.
     fn ask(&mut self, wait: u8, lease: u16, name: &str) -> Reply {
         self.ask_from(self.owners + 1, wait, lease, name)
     }
@@ -106,7 +106,7 @@ impl Scene {
         self.ask_for(connection, Some(Duration::from_secs(wait.into())), lease, name)
     }
 
-    /// The same with any wait, or without an end.
+    /// Sends an acquire with any wait. `None` waits indefinitely.
     fn ask_for(&mut self, connection: u64, wait: Option<Duration>, lease: u16, name: &str) -> Reply {
         self.owners += 1;
         let lease = LeaseSecs::new(lease).expect("a legal lease");
@@ -119,7 +119,7 @@ impl Scene {
         outcome.map_or(Reply::Queued, Reply::of)
     }
 
-    /// The same for several keys, which are in order.
+    /// Sends an acquire for keys in ascending order.
     fn ask_set(&mut self, connection: u64, wait: u8, lease: u16, names: &[&str]) -> Reply {
         self.owners += 1;
         let (wait, lease) = (Some(Duration::from_secs(wait.into())), LeaseSecs::new(lease).expect("not 0"));
@@ -129,7 +129,7 @@ impl Scene {
         outcome.map_or(Reply::Queued, Reply::of)
     }
 
-    /// An acquire that is granted at once.
+    /// Acquires a free key and returns the token.
     fn take(&mut self, lease: u16, name: &str) -> u64 {
         match self.ask(0, lease, name) {
             Reply::Granted(token) => token.value(),
@@ -137,13 +137,13 @@ impl Scene {
         }
     }
 
-    /// An acquire that queues. Its owner.
+    /// Queues an acquire and returns its owner.
     fn queue(&mut self, wait: u8, lease: u16, name: &str) -> u64 {
         assert_eq!(self.ask(wait, lease, name), Reply::Queued);
         self.owners
     }
 
-    /// The same without an end of the wait.
+    /// Queues an acquire without a deadline and returns its owner.
     fn queue_for_ever(&mut self, lease: u16, name: &str) -> u64 {
         assert_eq!(self.ask_for(self.owners + 1, None, lease, name), Reply::Queued);
         self.owners
@@ -163,7 +163,7 @@ impl Scene {
         outcome.expect("a table answers at once")
     }
 
-    /// Whoever applies the journal sees the same, but for keys that are only waited for.
+    /// Checks that the replica has the same keys, apart from those that are only waited for.
     fn compare(&self) {
         let held = self.table.journal().0.len() as u64;
         assert!(held == self.keys() || held < self.keys() && self.waiters() > 0, "{held} of {}", self.keys());
@@ -175,12 +175,12 @@ impl Scene {
         left
     }
 
-    /// Time passes, and no timer rings.
+    /// Advances the clock without firing timers.
     fn sleep(&mut self, span: Duration) {
         self.now = self.now + span;
     }
 
-    /// Time passes, and each timer rings on time.
+    /// Advances the clock and fires each timer on time.
     fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         let mut calls = 0;
@@ -193,20 +193,20 @@ impl Scene {
         self.now = end;
     }
 
-    /// All that is due now.
+    /// Fires all due timers.
     fn handle_timeouts(&mut self) {
         self.table.handle_timeout(self.now);
         self.pass(Duration::ZERO);
     }
 
-    /// The answers since the last call, by owner.
+    /// Takes the answers, each with its owner.
     fn answers(&mut self) -> Vec<(u64, Reply)> {
         core::iter::from_fn(|| self.table.poll_answer())
             .map(|answer| (answer.id, Reply::of(answer.outcome)))
             .collect()
     }
 
-    /// The one answer since the last call, which must be a grant to this owner. Its token.
+    /// Takes the only answer, which must be a grant to `owner`, and returns its token.
     fn granted(&mut self, owner: u64) -> u64 {
         match self.answers()[..] {
             [(asked, Reply::Granted(token))] if asked == owner => token.value(),
@@ -223,12 +223,11 @@ impl Scene {
     }
 }
 
-/// So many seconds later.
 fn later(now: Instant, secs: u8) -> Instant {
     now + Duration::from_secs(secs.into())
 }
 
-/// A sequence of numbers that looks random.
+/// A deterministic pseudo-random generator.
 struct Random(u64);
 
 impl Random {

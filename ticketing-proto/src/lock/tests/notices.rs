@@ -1,4 +1,4 @@
-//! What those hear who watch.
+//! Lock events.
 
 use super::*;
 use crate::lock::{Event, Notice};
@@ -15,7 +15,7 @@ fn each_acquire_grant_release_expiry_and_time_out_is_told_in_its_order() {
     scene.pass(secs(2));
     scene.release(7, "k");
     scene.release(first, "k");
-    // No timer is set for a hold that nobody waits for: the sweep ends it.
+    // A hold without waiters has no timer, so the sweep expires it.
     scene.pass(secs(10));
     assert_eq!(scene.ask(0, 5, "unseen"), Reply::TimedOut);
 

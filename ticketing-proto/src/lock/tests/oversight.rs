@@ -1,9 +1,9 @@
-//! What an operator sees of a table, and does to it.
+//! Inspecting and breaking holds.
 
 use super::*;
 use crate::lock::{HoldView, Oversight as _};
 
-/// All that a walk finds, and in how many calls.
+/// Returns a complete listing, and the number of calls that it took.
 fn listed(scene: &Scene, prefix: &str) -> (Vec<HoldView>, usize) {
     let (mut found, mut from, mut calls) = (Vec::new(), Some(0), 0);
     while let Some(place) = from {
@@ -38,7 +38,7 @@ fn a_hold_is_shown_with_its_times_its_queue_and_who_acquired_it() {
     assert_eq!(scene.table.inspect(scene.now, key("early"), 1).unwrap().0.connection, None);
     assert_eq!(scene.table.inspect(scene.now, key("free"), 1), None);
 
-    // Who waited holds it now.
+    // The release passes the key to the first waiter.
     assert!(scene.release(2, "k"));
     assert_eq!(
         scene.table.inspect(scene.now, key("k"), 1).unwrap().0.connection,
@@ -57,7 +57,7 @@ fn a_walk_finds_each_lasting_hold_once_in_bounded_steps() {
     let (odd, _) = listed(&scene, "1/");
     assert!(odd.len() == 2500 && odd.iter().all(|hold| hold.key.as_str().starts_with("1/")));
 
-    // Chunks without holds cost no call, and one that ends meanwhile is no longer there.
+    // The listing skips empty chunks and omits expired holds.
     for (at, &token) in tokens.iter().enumerate().take(4096).skip(1024) {
         scene.release(token, &alloc::format!("{}/{at}", at % 2));
     }

@@ -1,4 +1,4 @@
-//! What is on record for the next life.
+//! The persisted lease bound, and holds across a restart.
 
 use super::*;
 use crate::lock::{Inheritance, Left, Oversight as _};
@@ -9,7 +9,7 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// A table whose record says so.
+/// Returns a table whose persisted bound is `earlier` seconds.
 fn scene(earlier: u64) -> Scene {
     let mut scene = Scene::new();
     scene.table.keep_record(scene.now, secs(earlier));
@@ -25,7 +25,7 @@ fn nobody_hears_of_a_lease_before_it_is_on_record() {
     let waiter = scene.queue(255, 65_535, "short");
     assert!(scene.release(1, "short"));
     assert_eq!((scene.answers().len(), scene.table.to_record()), (0, Some(secs(65_535))));
-    // The keys are held meanwhile, and others are served.
+    // Withheld grants hold their keys, and other requests are still served.
     assert_eq!(scene.ask(0, 5, "long"), Reply::TimedOut);
     scene.take(5, "other");
 
@@ -65,7 +65,7 @@ fn a_grant_whose_hold_has_ended_before_it_was_on_record_is_not_told() {
     assert_eq!(scene.answers(), [(late, Reply::Busy), (broken, Reply::Busy), (waiter, granted)]);
 }
 
-/// Nobody has asked for a lock for long, and the disk is full.
+/// The server has been idle for a long time, and the disk is full.
 #[test]
 fn while_nothing_can_be_written_what_is_on_record_counts() {
     let mut scene = scene(30);
@@ -91,13 +91,13 @@ fn the_record_is_lowered_when_longer_leases_are_over_and_not_asked_for() {
     scene.take(8, "k");
     scene.pass(secs(310));
     assert_eq!(scene.table.to_record(), Some(secs(8)));
-    // A longer one that comes before this is on record waits for its own.
+    // A longer lease that arrives before the lower bound is written needs another write.
     let owner = scene.queue(0, 9, "long");
     scene.table.handle_recorded(scene.now, secs(8));
     assert_eq!((scene.answers().len(), scene.table.to_record()), (0, Some(secs(9))));
     scene.table.handle_recorded(scene.now, secs(9));
     scene.granted(owner);
-    // With nothing held there is nothing to wait for, and no timer is left.
+    // Without holds the bound drops to 0, and no timer remains.
     scene.pass(10 * MINUTE);
     assert_eq!(scene.table.to_record(), Some(Duration::ZERO));
     scene.table.handle_recorded(scene.now, Duration::ZERO);
@@ -120,7 +120,7 @@ fn it_is_known_how_long_the_last_hold_lasts() {
     assert_eq!(scene.table.left(scene.now).longest, Duration::ZERO);
 }
 
-/// A life of the server that goes on with what another one has left.
+/// Returns a server that restarts with the saved holds.
 fn next_life(Left { longest, holds }: Left) -> Scene {
     let mut next = scene(longest.as_secs() + 1);
     let read = || {

@@ -1,4 +1,4 @@
-//! Several keys at once, and the same acquisition again.
+//! Key sets.
 
 use super::*;
 use crate::lock::{HoldView, Oversight as _};
@@ -26,7 +26,7 @@ fn a_set_waits_for_all_its_keys_and_they_are_kept_for_it() {
     assert_eq!(granted, behind);
 }
 
-/// Each of its sixteen keys has a set of sixteen others behind it.
+/// Each free key of the first set has another set of 16 keys queued behind it.
 #[test]
 fn a_wait_that_ends_frees_the_way_for_all_who_stood_behind_it() {
     let mut scene = Scene::new();
@@ -53,7 +53,7 @@ fn who_leaves_with_its_connection_makes_way_in_bounded_steps_and_not_for_itself(
     for number in 0..3000 {
         let name = format!("k{number}");
         assert_eq!(scene.ask_set(1, 200, 30, &["blocked", &name]), Reply::Queued);
-        // Its own next one would have the key first.
+        // The next waiter belongs to the closing connection and must not be granted.
         assert_eq!(scene.ask_from(1, 200, 30, &name), Reply::Queued);
         assert_eq!(scene.ask_from(2, 200, 30, &name), Reply::Queued);
     }

@@ -1,4 +1,4 @@
-//! Waits and leases end at their second, whatever else goes on.
+//! Waits and leases end exactly at their deadlines.
 
 use super::*;
 use alloc::format;
@@ -82,7 +82,7 @@ fn the_end_of_time_is_no_panic() {
     assert!(scene.table.poll_timeout().is_some());
     scene.handle_timeouts();
     assert_eq!(scene.answers(), [], "neither is over");
-    // There is no later instant, so all ends there.
+    // Deadlines saturate at the maximum instant.
     scene.now = Instant::from_origin(Duration::from_nanos(u64::MAX));
     scene.handle_timeouts();
     assert!(scene.granted(waiter) > held);
@@ -114,7 +114,7 @@ fn cancelling_waits_leaves_the_others_at_their_time() {
     for number in 0..10 {
         scene.take(250, &format!("k{number}"));
     }
-    // By owner, the time when it ends, and whether it has left before.
+    // Each waiter's owner and deadline, and whether it has disconnected.
     let mut waits: Vec<(u64, Instant, bool)> = Vec::new();
     for step in 0..300 {
         let name = format!("k{}", random.below(10));
@@ -135,7 +135,7 @@ fn cancelling_waits_leaves_the_others_at_their_time() {
 }
 
 impl Scene {
-    /// Passes a span from timer to timer. Each `T` must come at its owner's time, and none may be missing.
+    /// Advances by `span`, one timer at a time, and checks that exactly the due waiters time out.
     fn check_on_time(&mut self, waits: &[(u64, Instant, bool)], span: Duration) {
         let (start, end) = (self.now, self.now + span);
         let mut came = Vec::new();
@@ -186,7 +186,7 @@ fn a_nearer_timer_replaces_a_farther_one_and_the_last_one_leaves_none() {
     scene.queue(1, 5, "k");
     assert_eq!(scene.table.poll_timeout(), Some(later(start, 1)));
     scene.disconnect(far + 1);
-    // The sweep comes at 5 s.
+    // The sweep is due at 5 s.
     assert_eq!(scene.table.poll_timeout(), Some(later(start, 5)));
     scene.pass(millis(5000));
     scene.disconnect(far);
@@ -246,7 +246,7 @@ fn overdue_deadlines_come_in_the_order_of_their_times() {
 #[test]
 fn of_equal_deadlines_the_one_that_arrived_first_comes_first() {
     let mut scene = Scene::new();
-    // All end at 6 s.
+    // All these leases and waits end at 6 s.
     scene.take(6, "a");
     scene.pass(millis(2000));
     scene.take(4, "b");
@@ -268,7 +268,7 @@ fn of_equal_deadlines_the_one_that_arrived_first_comes_first() {
 #[test]
 fn leases_end_on_time_while_others_work_at_full_rate() {
     let mut scene = Scene::new();
-    // By owner, the time at which it is to be granted.
+    // Each waiter's owner, and the time at which it must be granted.
     let mut due: Vec<(u64, Instant)> = Vec::new();
     let step = millis(1);
     let fast: Vec<String> = (0..8).map(|connection| format!("fast-{connection}")).collect();

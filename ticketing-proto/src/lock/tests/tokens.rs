@@ -1,4 +1,4 @@
-//! Tokens rise, and end.
+//! Token order and exhaustion.
 
 use super::*;
 use alloc::string::String;
@@ -16,7 +16,7 @@ fn tokens_are_distinct_and_rise_over_all_keys() {
         let at = random.below(100) as usize;
         let name = &names[at];
         if let Some(token) = held[at].take() {
-            // With a waiter it is granted again at once.
+            // A waiter is granted the key immediately.
             let waiter = (random.below(4) == 0).then(|| scene.queue(5, 250, name));
             assert!(scene.release(token, name));
             held[at] = waiter.map(|waiter| scene.granted(waiter));
@@ -36,7 +36,7 @@ fn tokens_are_distinct_and_rise_over_all_keys() {
 
 #[test]
 fn when_the_tokens_end_it_fails_closed() {
-    // The last one given is u64::MAX - 3.
+    // Three tokens remain.
     let mut scene = Scene::with(Limits::default(), u64::MAX - 2, u64::MAX);
     let a = scene.take(250, "a");
     let b = scene.take(250, "b");
@@ -73,7 +73,7 @@ fn a_hold_that_ends_without_tokens_leaves_its_waiters_to_their_b() {
         }
         assert_eq!(scene.table.journal().0.len(), 1, "nobody holds it");
         assert!(!scene.release(first, "k"));
-        // New tokens don't let anyone overtake those who still wait.
+        // New tokens do not let a request overtake the waiters that are being rejected.
         scene.table.extend_tokens(token(9));
         assert_eq!(scene.ask(0, 5, "k"), Reply::TimedOut);
         assert_eq!(scene.ask(5, 5, "k"), Reply::Busy);

@@ -1,4 +1,4 @@
-//! Who is granted, and in which order.
+//! Releases, and the order of grants.
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn a_token_is_worth_something_with_its_key_alone() {
         assert!(!scene.release(wrong, name), "{wrong} does not hold {name}");
     }
     assert_eq!(scene.keys(), 2);
-    // By whoever knows it: there is nothing else to show.
+    // Any connection that knows the token can release.
     assert!(scene.release(a, "a") && scene.release(b, "b"));
     assert_eq!(scene.keys(), 0);
 }
@@ -46,13 +46,13 @@ fn when_the_first_waiter_leaves_the_next_one_is_first() {
         let held = scene.take(30, "k");
         let waiters: Vec<u64> = (0..5).map(|_| scene.queue(255, 2, "k")).collect();
         match rounds % 3 {
-            // It closes before the release,
+            // The first waiter disconnects before the release.
             0 => {
                 assert_eq!(scene.disconnect(waiters[0]), 1);
                 assert!(scene.release(held, "k"));
                 scene.granted(waiters[1]);
             }
-            // behind it, and is too late: its grant is released, as it was not delivered,
+            // It disconnects after the release, and its undelivered grant is released.
             1 => {
                 assert!(scene.release(held, "k"));
                 let granted = scene.granted(waiters[0]);
@@ -60,7 +60,7 @@ fn when_the_first_waiter_leaves_the_next_one_is_first() {
                 assert!(scene.release(granted, "k"));
                 scene.granted(waiters[1]);
             }
-            // or it was delivered, and lasts as long as its lease.
+            // It disconnects after receiving the grant, which lasts for its lease.
             _ => {
                 assert!(scene.release(held, "k"));
                 scene.granted(waiters[0]);
@@ -164,7 +164,7 @@ fn a_client_in_a_tight_loop_takes_turns_with_the_others() {
     let mut holder = (1, held);
     for _ in 0..1000 {
         let (connection, token) = holder;
-        // The release and the next acquire come at once.
+        // The holder releases and immediately acquires again.
         assert!(scene.release(token, "k"));
         assert_eq!(scene.ask_from(connection, 5, 5, "k"), Reply::Queued);
         line.push((connection, scene.owners));

@@ -1,4 +1,4 @@
-//! Work per call is bounded, and what is left for later is right meanwhile.
+//! Work per call is bounded, and deferred work does not change results.
 
 use super::*;
 use alloc::format;

@@ -146,8 +146,8 @@ impl Waiting {
 
     /// Registers `entry` as rejoining a key's queue at a position, and returns the entry to insert it after.
     ///
-    /// The search runs inwards from the nearest rejoined waiters on both sides. It costs the smaller part of the
-    /// gap that it splits, so rebuilding a queue in any order takes O(n log n) steps.
+    /// The search runs inwards from the nearest rejoined waiters on both sides. It costs the smaller part of
+    /// the gap that it splits, so rebuilding a queue in any order takes O(n log n) steps.
     pub(super) fn rejoin(
         &mut self,
         queue: Queue,
