@@ -278,9 +278,7 @@ edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let key
     bug(
         "a set that leaves makes way on one of its keys alone",
         50,
-        &[edit("lock/table/queue.rs", "self.unblocked.push_back(key);", "if !PLANTED || self.unblocked.is_empty() {
-                    self.unblocked.push_back(key);
-                }"),
+        &[edit("lock/table/queue.rs", "&& !self.leases.queue(key).is_empty() {", "&& !self.leases.queue(key).is_empty() && (!PLANTED || self.unblocked.is_empty()) {"),
 ],
     ),
     bug(

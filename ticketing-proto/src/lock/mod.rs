@@ -12,14 +12,23 @@
 //! | [`Table`] | Wait queues, admission limits and the token range | Leader only, because waiters belong to its connections |
 //! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table`, so clusters need no separate lock logic |
 //!
-//! A table applies each command to the slot that the request has already found, so a request costs one
-//! lookup.
+//! # Paths
+//!
+//! Each [`Locks`] method is an adapter for one of these paths in `table`:
+//!
+//! - An acquire in any protocol becomes a `Request`. `acquire_request` admits it, recognizes retries, and
+//!   then calls `grant` or `enqueue`.
+//! - `end_hold` ends a hold for any reason, and `promote` grants its keys to the heads of their queues.
+//! - A deferred result is a `Reply`. It is withheld until it is durable, and then goes to `Results`.
 //!
 //! # Data structures
 //!
-//! - **Slots** are 64 bytes, one cache line. `Holds` is generic over attached data so that a key's deadline
-//!   and queue share that line. Keys of up to 22 bytes are inline.
-//! - **Slabs** store slots and waiters in chunks of 1024, with 32-bit indices. Growth moves nothing, and
+//! - **A hold** is a `Record` with a `HoldId`. Its owner, label, keys and deadline are reached through that
+//!   record. Only `Holds::holder` and `holder_with` map a key to a hold.
+//! - **Key entries** are 64 bytes, one cache line, and contain the key, its queue, and the token, lease and
+//!   deadline of its hold. An uncontended base request therefore costs one lookup. Keys of up to 22 bytes are
+//!   inline.
+//! - **Slabs** store entries and waiters in chunks of 1024, with 32-bit indices. Growth moves nothing, and
 //!   empty chunks are freed. Intrusive lists make queueing, cancellation and promotion O(1) without further
 //!   allocation.
 //! - **The index** has 64 shards, so a resize moves only one shard. It uses SipHash-1-3 with a secret seed to
@@ -53,7 +62,7 @@
 //!
 //! # The extended protocol
 //!
-//! [`Locks::execute`] runs the [`Operation`]s of the extension (`XA`, `XR`) on the same slots and queues.
+//! [`Locks::execute`] runs the [`Operation`]s of the extension (`XA`, `XR`) on the same holds and queues.
 //! Request ids, labels and positions are stored beside the slabs, so they cost nothing until they are used.
 //!
 //! - **Renewals** take a number from the token counter. A new leader derives the start of a lease from that
