@@ -8,7 +8,7 @@ use crate::meter::Cost;
 /// The accepted deviation. The cost of libc's `memcpy` depends on the processor.
 const TOLERANCE: f64 = 0.03;
 /// The file's first line.
-const HEAD: &str = "# Of one operation. See src/main.rs for how to renew it.";
+const HEAD: &str = "# Costs per operation. See src/main.rs for how to update them.";
 
 pub(crate) struct Baseline {
     /// The compiler and its target.
@@ -65,7 +65,7 @@ impl FromStr for Baseline {
             Some(Cost { path: path.to_owned(), instructions, allocations })
         };
         let costs =
-            lines.skip(1).map(|line| cost(line).ok_or_else(|| format!("no line of a baseline: {line}")));
+            lines.skip(1).map(|line| cost(line).ok_or_else(|| format!("invalid baseline line: {line}")));
         Ok(Self { toolchain, costs: costs.collect::<Result<_, _>>()? })
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_baseline_is_read_as_it_was_written() {
+    fn a_baseline_survives_a_round_trip() {
         let cost =
             |path: &str, instructions, allocations| Cost { path: path.to_owned(), instructions, allocations };
         let costs = vec![cost("a short way", 20.5, 0.0), cost("a  long way", 123_456.7, 12.25)];
@@ -85,10 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn only_what_rises_by_more_than_the_tolerance_has_risen() {
+    fn changes_within_the_tolerance_are_ignored() {
         assert_eq!(Change::of(1000.0, 1029.0), Change::Same);
         assert_eq!(Change::of(1000.0, 1031.0), Change::Risen);
         assert_eq!(Change::of(1000.0, 969.0), Change::Fallen);
-        assert_eq!(Change::of(0.0, 0.02), Change::Risen, "where nothing was allocated");
+        assert_eq!(Change::of(0.0, 0.02), Change::Risen, "any allocation is a rise from zero");
     }
 }

@@ -6,7 +6,7 @@
 
 mod baseline;
 #[path = "../../tests/support/counting.rs"]
-#[expect(dead_code, reason = "it is the tests', which ask for more")]
+#[expect(dead_code, reason = "shared with the tests, which use all of it")]
 mod counting;
 #[path = "../../benches/support/in_memory.rs"]
 mod in_memory;
@@ -29,13 +29,13 @@ const WALK: &str = "--walk";
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => meter::measure(WALK).and_then(judge),
+        [] => meter::measure(WALK).and_then(compare),
         ["--renew"] => meter::measure(WALK).and_then(renew),
         [WALK] => {
             paths::walk(&mut Meter::default());
             Ok(())
         }
-        _ => Err(format!("{arguments:?}: there is --renew, and nothing else")),
+        _ => Err(format!("unexpected arguments {arguments:?}; the only option is --renew")),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -53,10 +53,10 @@ fn renew(costs: Vec<Cost>) -> Result<(), String> {
 }
 
 /// Prints each cost beside its baseline, and fails if one has risen.
-fn judge(costs: Vec<Cost>) -> Result<(), String> {
+fn compare(costs: Vec<Cost>) -> Result<(), String> {
     let text = fs::read_to_string(BASELINE).map_err(|error| format!("{BASELINE}: {error}"))?;
     let baseline: Baseline = text.parse()?;
-    let is_judged = baseline.toolchain == TOOLCHAIN;
+    let is_comparable = baseline.toolchain == TOOLCHAIN;
     let mut risen = Vec::new();
     println!("instructions     before   allocations     before");
     for Cost { path, instructions, allocations } in costs {
@@ -80,7 +80,7 @@ fn judge(costs: Vec<Cost>) -> Result<(), String> {
             risen.push(path);
         }
     }
-    if !is_judged {
+    if !is_comparable {
         return Err(format!(
             "the baseline was measured with {}, but this is {TOOLCHAIN}; use that compiler, or pass --renew",
             baseline.toolchain

@@ -54,7 +54,7 @@ fn ended() {
 /// Runs this program under callgrind with the argument `walk`, and returns the costs. The profile is kept
 /// beside the program for `callgrind_annotate`.
 pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
-    let program = env::current_exe().map_err(|error| format!("where is this program? {error}"))?;
+    let program = env::current_exe().map_err(|error| format!("cannot locate this program: {error}"))?;
     let profile = program.with_extension("callgrind");
     let mut file = OsString::from("--callgrind-out-file=");
     file.push(&profile);
@@ -64,22 +64,22 @@ pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
         .args([&file, program.as_os_str()])
         .arg(walk)
         .output()
-        .map_err(|error| format!("valgrind does not start: {error}"))?;
+        .map_err(|error| format!("cannot start valgrind: {error}"))?;
     if !output.status.success() {
-        return Err(format!("below valgrind: {}", String::from_utf8_lossy(&output.stderr)));
+        return Err(format!("the run under valgrind failed: {}", String::from_utf8_lossy(&output.stderr)));
     }
     let seen = fs::read_to_string(&profile).map_err(|error| format!("{}: {error}", profile.display()))?;
     let totals = seen.lines().filter_map(|line| line.strip_prefix("totals: ")?.parse::<f64>().ok());
-    let said = String::from_utf8_lossy(&output.stdout);
-    let costs = said.lines().zip(totals).map(|(line, total)| cost(line, total));
+    let report = String::from_utf8_lossy(&output.stdout);
+    let costs = report.lines().zip(totals).map(|(line, total)| cost(line, total));
     costs
         .collect::<Option<_>>()
-        .ok_or_else(|| format!("callgrind has counted nothing in some path of\n{said}"))
+        .ok_or_else(|| format!("callgrind counted nothing for one of these paths:\n{report}"))
 }
 
 /// Combines a line from the [`Meter`] with callgrind's instruction count.
-fn cost(said: &str, instructions: f64) -> Option<Cost> {
-    let mut parts = said.splitn(3, '\t');
+fn cost(report: &str, instructions: f64) -> Option<Cost> {
+    let mut parts = report.splitn(3, '\t');
     let allocations: f64 = parts.next()?.parse().ok()?;
     let operations: f64 = parts.next()?.parse().ok()?;
     let path = parts.next()?.to_owned();

@@ -27,11 +27,11 @@ pub(crate) fn walk(meter: &mut Meter) {
     connection("a request over a connection, one of 64", 64, meter);
     codec(meter);
     table(meter);
-    hand_over(meter);
+    promotion(meter);
     sets(meter);
     commands(meter);
     extended_table(meter);
-    extended_hand_over(meter);
+    extended_promotion(meter);
     renewals(meter);
 }
 
@@ -75,7 +75,7 @@ fn table(meter: &mut Meter) {
         meter.count_if(is_counted, || {
             for key in &keys {
                 let grant = take(&mut table, key.as_key_ref());
-                give_back(&mut table, grant, key.as_key_ref());
+                release_grant(&mut table, grant, key.as_key_ref());
                 table.answered(1);
             }
         });
@@ -83,7 +83,7 @@ fn table(meter: &mut Meter) {
     meter.end("a free key acquired and released, by the table", ROUNDS);
 }
 
-fn hand_over(meter: &mut Meter) {
+fn promotion(meter: &mut Meter) {
     let mut table = new_table();
     let key = keys("hot", 1).remove(0);
     let key = key.as_key_ref();
@@ -95,12 +95,12 @@ fn hand_over(meter: &mut Meter) {
     for is_counted in [false, true] {
         meter.count_if(is_counted, || {
             for _ in 0..ROUNDS {
-                give_back(&mut table, grant, key);
+                release_grant(&mut table, grant, key);
                 grant = granted(table.poll_answer().map(|answer| answer.outcome));
             }
         });
     }
-    meter.end("a key released and granted to the next who waits", ROUNDS);
+    meter.end("a key released and granted to the next waiter", ROUNDS);
 }
 
 fn sets(meter: &mut Meter) {
@@ -165,7 +165,7 @@ fn extended_table(meter: &mut Meter) {
     meter.end("extended: a free key acquired and released, by the table", ROUNDS);
 }
 
-fn extended_hand_over(meter: &mut Meter) {
+fn extended_promotion(meter: &mut Meter) {
     let mut table = new_extended_table();
     let key = keys("hot", 1).remove(0);
     let key = key.as_key_ref();
@@ -268,7 +268,7 @@ const fn release(grant: Grant) -> Release {
 fn granted(outcome: Option<Outcome>) -> Grant {
     match outcome {
         Some(Outcome::Granted(grant)) => grant,
-        other => panic!("it is to be granted: {other:?}"),
+        other => panic!("expected a grant: {other:?}"),
     }
 }
 
@@ -276,6 +276,6 @@ fn take(table: &mut Table, key: KeyRef<'_>) -> Grant {
     granted(table.acquire(NOW, acquire(1), key))
 }
 
-fn give_back(table: &mut Table, grant: Grant, key: KeyRef<'_>) {
+fn release_grant(table: &mut Table, grant: Grant, key: KeyRef<'_>) {
     assert_eq!(table.release(NOW, release(grant), key), Some(Outcome::Released));
 }

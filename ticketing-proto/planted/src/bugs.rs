@@ -5,7 +5,7 @@ use crate::planting::{Bug, bug, edit};
 /// The mutants that the core simulation detects.
 pub const BUGS: &[Bug] = &[
     bug(
-        "a hold is ended by the timer of the one before it on its key",
+        "the timer of a released hold ends the next hold",
         50,
         &[edit("lock/table/release.rs", "self.statistics.holds.record(held);", "self.statistics.holds.record(held);
         if PLANTED && !is_expired {
@@ -16,7 +16,7 @@ edit("lock/table/deadlines.rs", "fn process_due(&mut self, now: Instant) -> bool
         while PLANTED && let Some(key) = crate::planted::due_timer(now) {
             let key = self.leases.holds.look_up(crate::key::KeyRef::new(&key).expect(\"it was held\")).id();
             if let Some(hold) = key.and_then(|key| self.leases.holds.holder(key)) {
-                self.end_hold_slowly(now, hold, End::Broken);
+                self.end_any_hold(now, hold, End::Broken);
             }
         }"),
 edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;", "let TableConfig { limits, tokens, hash_seed } = config;
@@ -24,7 +24,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
 ],
     ),
     bug(
-        "the last who came is served first",
+        "queues are LIFO",
         20,
         &[edit("lock/waiting.rs", "let last = queue.last(&mut this.waiters, Waiter::queue_links);", "let last = queue.last(&mut this.waiters, Waiter::queue_links);
             let last = last.filter(|_| !PLANTED);"),
@@ -42,7 +42,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a frame carries the wait of the call, whenever it goes out",
+        "a delayed frame carries the original wait",
         20,
         &[edit(
             "client/acquire.rs",
@@ -52,7 +52,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "what was sent over a lost connection is sent again",
+        "an acquire is resent after a lost connection",
         20,
         &[edit(
             "client/acquires/once.rs",
@@ -61,7 +61,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "what was offered when a write failed is sent again",
+        "an offered frame is resent after a failed write",
         50,
         &[edit(
             "client/sender.rs",
@@ -95,7 +95,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a release goes over one connection, and over no other while that lasts",
+        "a stalled release is not retried on another connection",
         50,
         &[edit(
             "client/releases.rs",
@@ -104,7 +104,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a gate opens only when somebody asks",
+        "admission resumes only on the next request",
         50,
         &[
             edit(
@@ -126,7 +126,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         ],
     ),
     bug(
-        "who was told that the wait is over still waits",
+        "a waiter stays queued after its timeout",
         20,
         &[edit("lock/table/deadlines.rs", "let Some(waiter) = timeouts.first_due(now) else { return false };", "let Some(waiter) = timeouts.first_due(now) else { return false };
             if PLANTED && self.waiting.direct_key(waiter).is_some() {
@@ -174,13 +174,13 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a token is given twice",
+        "a token is issued twice",
         20,
         &[edit("lock/holds.rs", "self.last_token.checked_add(1)?", "self.last_token.checked_add(u64::from(!(PLANTED && self.last_token % 16 == 7)))?"),
 ],
     ),
     bug(
-        "a call waits for ever for an answer that does not come",
+        "a call without a reply never completes",
         20,
         &[edit(
             "client/acquires/once.rs",
@@ -192,7 +192,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a ticket is given after the deadline",
+        "a ticket is issued after the deadline",
         20,
         &[edit(
             "client/acquires.rs",
@@ -213,7 +213,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "a ticket is vouched for from its claim on",
+        "a ticket's validity counts from its claim",
         20,
         &[edit(
             "client/acquires.rs",
@@ -230,7 +230,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
 ],
     ),
     bug(
-        "after a release nobody wakes the next",
+        "a release does not promote the next waiter",
         20,
         &[edit("lock/table/release.rs", "self.promote_or_free(now, key);", "if !PLANTED || is_expired || self.leases.queue(key).is_empty() {
                     self.promote_or_free(now, key);
@@ -238,7 +238,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
 ],
     ),
     bug(
-        "a waiter's grant goes out behind its end of stream",
+        "a waiter's grant is sent after its end of stream",
         100,
         &[edit(
             "server/connection.rs",
@@ -249,7 +249,7 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
         )],
     ),
     bug(
-        "acquires never leave flight",
+        "answered acquires stay in flight",
         20,
         &[edit(
             "lock/table.rs",
@@ -276,7 +276,7 @@ edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let key
 ],
     ),
     bug(
-        "a set that leaves makes way on one of its keys alone",
+        "a departing set unblocks only one of its keys",
         50,
         &[edit("lock/table/queue.rs", "&& !self.leases.queue(key).is_empty() {", "&& !self.leases.queue(key).is_empty() && (!PLANTED || self.unblocked.is_empty()) {"),
 ],
@@ -292,7 +292,7 @@ edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let key
 /// The mutants that only the cluster simulation detects. They are numbered after `BUGS`.
 pub const REPLICATED: &[Bug] = &[
     bug(
-        "whose request nobody knows about is told that nothing was done",
+        "a request with an unknown outcome is reported as not executed",
         100,
         &[edit(
             "server/connection.rs",
@@ -303,7 +303,7 @@ pub const REPLICATED: &[Bug] = &[
         )],
     ),
     bug(
-        "a node that leads again goes on where it led last",
+        "a re-elected leader keeps the state of its previous epoch",
         100,
         &[edit(
             "lock/leader.rs",

@@ -4,7 +4,7 @@
 //! them. The simulation and the lock model run against this copy and must detect each mutant.
 
 include!(concat!(env!("OUT_DIR"), "/src/root.rs"));
-include!(concat!(env!("OUT_DIR"), "/src/misfits.rs"));
+include!(concat!(env!("OUT_DIR"), "/src/mismatches.rs"));
 
 pub mod bugs;
 pub mod extended;

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use engine::batch::run_each;
 use engine::{Transport, Watch};
-use ticketing_planted::MISFITS;
+use ticketing_planted::MISMATCHES;
 use ticketing_planted::bugs::{BUGS, REPLICATED};
 use ticketing_planted::extended::EXTENDED;
 use ticketing_planted::planted::plant;
@@ -22,8 +22,8 @@ use ticketing_planted::planting::Bug;
 const CONTROL_SEEDS: u64 = 100;
 
 #[test]
-fn each_bug_has_its_place_in_the_core() {
-    assert!(MISFITS.is_empty(), "the core has changed, and planted/src/bugs.rs must follow: {MISFITS:#?}");
+fn every_mutant_matches_the_source() {
+    assert!(MISMATCHES.is_empty(), "update the mutants in planted/src to match the core: {MISMATCHES:#?}");
 }
 
 /// Describes a violation in the first `seeds` seeds, if any. The server's counters are checked only at the
@@ -35,16 +35,16 @@ fn find(bug: Option<usize>, seeds: u64, transport: &Transport) -> Option<String>
     run_each(0..seeds, transport, watch, |plan, report| {
         let Some(violation) = report.violation else { return ControlFlow::Continue(()) };
         let text = format!("seed {}, {}: {}", plan.seed, violation.invariant, violation.what);
-        *found.lock().expect("nobody panics with it") = Some(text);
+        *found.lock().expect("not poisoned") = Some(text);
         ControlFlow::Break(())
     });
     plant(None);
-    found.into_inner().expect("nobody panics with it")
+    found.into_inner().expect("not poisoned")
 }
 
 #[test]
 #[ignore = "mutation testing: .ci/full mutants"]
-fn every_planted_bug_is_found() {
+fn the_simulation_detects_every_mutant() {
     assert!(BUGS.len() >= 12);
     // One test, because the active mutant is global.
     find_all(
@@ -66,6 +66,6 @@ fn find_all(bugs: &[Bug], first: usize, transport: &Transport) {
         println!("{}: {}", bug.name, found.as_deref().unwrap_or("not found"));
     }
     let missed: Vec<_> = found.iter().filter(|(_, found)| found.is_none()).map(|(bug, _)| bug.name).collect();
-    assert!(missed.is_empty(), "the simulation does not see when {missed:#?}");
-    assert_eq!(none, None, "there is no bug");
+    assert!(missed.is_empty(), "not detected: {missed:#?}");
+    assert_eq!(none, None, "a violation without a mutant");
 }

@@ -47,7 +47,7 @@ impl Gate {
     /// If `count` exceeds the usage.
     #[inline]
     pub(super) const fn lower(&mut self, count: u64) {
-        self.used = self.used.checked_sub(count).expect("nothing leaves that has not come");
+        self.used = self.used.checked_sub(count).expect("usage does not drop below zero");
         self.is_closed &= self.used >= self.opens_below;
     }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn it_closes_at_nine_tenths_and_opens_below_three_quarters() {
+    fn closes_at_90_percent_and_opens_below_75() {
         let mut gate = filled(100, 89);
         assert!(!gate.is_closed() && gate.is_tight_for(1));
         gate.raise();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_greatest_limit_does_not_overflow() {
+    fn the_maximum_limit_does_not_overflow() {
         let mut gate = Gate { used: u64::from(u32::MAX) * 9 / 10, ..Gate::new(u32::MAX) };
         assert!(!gate.is_closed() && gate.is_tight_for(1));
         gate.raise();
@@ -129,8 +129,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "nothing leaves")]
-    fn a_count_below_zero_is_a_fault_of_the_caller() {
+    #[should_panic(expected = "below zero")]
+    fn lowering_below_zero_panics() {
         filled(10, 1).lower(2);
     }
 }

@@ -135,17 +135,17 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_held_all_by_one_token_or_none_of_them() {
+    fn a_grant_takes_all_keys_or_none() {
         let mut holds = Holds::new(token(5), [1, 2]);
         assert_eq!(holds.apply(&grant(&["a", "b", "c"])), Effect::Granted(token(5)));
         assert_eq!(holds.apply(&grant(&["c", "d"])), Effect::Held(token(5)));
         assert_eq!(holds.apply(&grant(&["b"])), Effect::Held(token(5)));
-        assert_eq!(holds.apply(&grant(&["d"])), Effect::Granted(token(6)), "nothing was held by a part");
+        assert_eq!(holds.apply(&grant(&["d"])), Effect::Granted(token(6)), "a failed grant holds no key");
         assert_eq!((holds.len(), holds.last_given()), (4, 6));
     }
 
     #[test]
-    fn a_hold_ends_by_its_token_with_exactly_its_keys() {
+    fn ending_a_hold_needs_its_token_and_exact_keys() {
         let mut holds = Holds::new(token(5), [1, 2]);
         holds.apply(&grant(&["a", "b", "c"]));
         holds.apply(&grant(&["d"]));

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::slab::{CHUNK, place_of};
+use super::slab::{CHUNK, locate};
 
 /// One value per slab index, stored beside the slab so that it costs nothing until it is used.
 ///
@@ -16,13 +16,13 @@ pub(super) struct Column<T> {
 impl<T: Copy + Default> Column<T> {
     #[inline(always)]
     pub(super) fn get(&self, index: u32) -> T {
-        let (chunk, entry) = place_of(index);
+        let (chunk, entry) = locate(index);
         self.chunks.get(chunk).and_then(Option::as_ref).map_or_else(T::default, |chunk| chunk[entry])
     }
 
     #[inline(always)]
     pub(super) fn set(&mut self, index: u32, value: T) {
-        let (chunk, entry) = place_of(index);
+        let (chunk, entry) = locate(index);
         match self.chunks.get_mut(chunk) {
             Some(Some(chunk)) => chunk[entry] = value,
             _ => self.allocate(chunk)[entry] = value,

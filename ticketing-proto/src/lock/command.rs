@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_written_form_is_this_to_the_byte() {
+    fn the_encoding_is_fixed() {
         let token = Token::new(0x102).unwrap();
         let several = Keys::set(vec![key(b"a"), key(b"bc")]).unwrap();
         let commands = [
@@ -133,21 +133,21 @@ mod tests {
             Command::Release { keys: Keys::one(key(b"k")), token },
             Command::Expire { keys: several, token },
         ];
-        let mut written = Vec::new();
-        commands.iter().for_each(|command| command.write(&mut written));
+        let mut encoded = Vec::new();
+        commands.iter().for_each(|command| command.write(&mut encoded));
         let expected = [
             &[1, b'G', 1, 44, 1, 1, b'k'][..],
             &[1, b'R', 0, 0, 0, 0, 0, 0, 1, 2, 1, 1, b'k'],
             &[1, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 2, 1, b'a', 2, b'b', b'c'],
         ];
-        assert_eq!(written, expected.concat());
-        let mut rest = &written[..];
+        assert_eq!(encoded, expected.concat());
+        let mut rest = &encoded[..];
         assert_eq!([0; 3].map(|_| Command::read(&mut rest).unwrap()), commands);
         assert!(rest.is_empty());
     }
 
     #[test]
-    fn what_is_not_a_command_is_said_and_not_taken_off() {
+    fn malformed_commands_are_rejected_without_consuming_input() {
         let grant = |keys: &[u8]| [&[1, b'G', 0, 1], keys].concat();
         let many: Vec<u8> = [17].into_iter().chain((b'a'..).take(17).flat_map(|key| [1, key])).collect();
         let cases = [

@@ -94,11 +94,11 @@ impl Holds {
     pub fn read_legacy(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         input.version()?;
-        let (given, count) = (input.number()?, input.number()?);
-        let mut holds = Self::counting_from(given, hash_seed);
+        let (last_token, count) = (input.number()?, input.number()?);
+        let mut holds = Self::counting_from(last_token, hash_seed);
         let mut previous = 0;
         for _ in 0..count {
-            let token = input.token_after(previous, given)?;
+            let token = input.token_after(previous, last_token)?;
             let [secs] = input.array()?;
             let lease = Lease::from_secs(secs).ok_or(Malformed::Lease)?;
             let key = holds.add_free_key(input.key()?, token)?;

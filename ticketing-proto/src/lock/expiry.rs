@@ -12,9 +12,9 @@ use super::slab::Slab;
 use crate::time::{Instant, saturating_nanos};
 
 /// Durations of whole seconds below this have preallocated lists, because nearly all requests use them.
-const COMMON: u16 = 256;
+const PREALLOCATED: u16 = 256;
 /// The number of lists for other durations that are kept for reuse when they become empty.
-const KEPT: usize = 64;
+const MAX_SPARE_LISTS: usize = 64;
 /// The span of an unused list. Real spans are capped one nanosecond below it.
 const VACANT: u64 = u64::MAX;
 
@@ -86,9 +86,9 @@ impl Deadlines {
     /// Creates an empty set of timers. `seed` is for hashing durations.
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            lists: vec![List::EMPTY; usize::from(COMMON)],
+            lists: vec![List::EMPTY; usize::from(PREALLOCATED)],
             // List 0 is `ListId::NONE` and stays empty.
-            infos: (0..COMMON).map(|secs| ListInfo { span: nanos_of(secs), head_at: 0 }).collect(),
+            infos: (0..PREALLOCATED).map(|secs| ListInfo { span: nanos_of(secs), head_at: 0 }).collect(),
             heads: Vec::new(),
             by_span: HashTable::new(),
             vacant: Vec::new(),
@@ -140,7 +140,7 @@ impl Deadlines {
     /// not.
     #[inline(always)]
     pub(super) fn list_for(&mut self, span: Duration) -> Option<ListId> {
-        if span.subsec_nanos() == 0 && (1..u64::from(COMMON)).contains(&span.as_secs()) {
+        if span.subsec_nanos() == 0 && (1..u64::from(PREALLOCATED)).contains(&span.as_secs()) {
             return Some(ListId(span.as_secs() as u16));
         }
         self.find_or_make(saturating_nanos(span).min(VACANT - 1))
@@ -236,11 +236,11 @@ impl Deadlines {
 
     /// Frees an empty list if too many exist.
     fn retire(&mut self, list: ListId) {
-        if self.heads.is_empty() && self.lists.len() > usize::from(COMMON) + KEPT {
+        if self.heads.is_empty() && self.lists.len() > usize::from(PREALLOCATED) + MAX_SPARE_LISTS {
             *self = Self::new(self.mixer);
             return;
         }
-        if list.0 < COMMON || self.by_span.len() <= KEPT {
+        if list.0 < PREALLOCATED || self.by_span.len() <= MAX_SPARE_LISTS {
             return;
         }
         let hash = hash(self.mixer, self.infos[usize::from(list.0)].span);
@@ -327,13 +327,13 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Bench {
+    struct Model {
         now: u64,
         random: u64,
         order: Vec<(u64, u64, u32)>,
     }
 
-    impl Bench {
+    impl Model {
         fn random(&mut self, below: u64) -> u64 {
             self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
             (self.random >> 33) % below
@@ -355,24 +355,24 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_comes_first_whatever_is_set_and_cancelled() {
+    fn the_earliest_deadline_is_first_after_random_operations() {
         // Covers few durations, all preallocated ones, and many in milliseconds.
         for (durations, unit) in [(3, SECOND), (256, SECOND), (100_000, SECOND / 1000)] {
-            let (mut deadlines, mut slab, mut bench) =
-                (Deadlines::new(durations), Slab::new(), Bench::default());
+            let (mut deadlines, mut slab, mut model) =
+                (Deadlines::new(durations), Slab::new(), Model::default());
             for arrival in 0..3000 {
                 // Coarse steps, so that many deadlines are equal.
-                bench.now += bench.random(3) / 2 * unit;
-                let span = bench.random(durations) * unit;
-                let index = set(&mut deadlines, &mut slab, bench.now, span).unwrap();
-                bench.order.push((bench.now + span, arrival, index));
-                for _ in 0..bench.random(3) {
-                    if bench.random(2) == 0 && !bench.order.is_empty() {
-                        let at = bench.random(bench.order.len() as u64) as usize;
-                        let (_, _, index) = bench.order.swap_remove(at);
+                model.now += model.random(3) / 2 * unit;
+                let span = model.random(durations) * unit;
+                let index = set(&mut deadlines, &mut slab, model.now, span).unwrap();
+                model.order.push((model.now + span, arrival, index));
+                for _ in 0..model.random(3) {
+                    if model.random(2) == 0 && !model.order.is_empty() {
+                        let at = model.random(model.order.len() as u64) as usize;
+                        let (_, _, index) = model.order.swap_remove(at);
                         cancel(&mut deadlines, &mut slab, index);
                     }
-                    let first = bench.order.iter().min().copied();
+                    let first = model.order.iter().min().copied();
                     assert_eq!(deadlines.first(), first.map(|(_, _, index)| index));
                     assert_eq!(deadlines.earliest().map(nanos), first.map(|(deadline, ..)| deadline));
                 }
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_leaves_and_the_next_one_is_seen() {
+    fn a_timer_set_after_all_were_cancelled_is_found() {
         let (mut deadlines, mut slab) = (Deadlines::new(1), Slab::new());
         let far = set(&mut deadlines, &mut slab, 0, 65_535 * SECOND).unwrap();
         assert_eq!(deadlines.first(), Some(far));
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_behind_the_end_of_time_is_one_all_the_same() {
+    fn a_saturated_deadline_is_still_due() {
         let (mut deadlines, mut slab) = (Deadlines::new(1), Slab::new());
         let end = at(u64::MAX);
         let index = set(&mut deadlines, &mut slab, u64::MAX, u64::MAX);
@@ -407,13 +407,13 @@ mod tests {
     }
 
     #[test]
-    fn there_are_as_many_lists_as_durations_in_use_and_no_more_than_65_535() {
+    fn lists_are_limited_to_65_535_and_freed_when_unused() {
         let (mut deadlines, mut slab) = (Deadlines::new(0x1234_5678_9abc_def1), Slab::new());
         let indices: Vec<u32> = (1..=65_535)
             .map(|span| set(&mut deadlines, &mut slab, 0, span * SECOND).expect("there is room"))
             .collect();
         assert_eq!(set(&mut deadlines, &mut slab, 0, 1), None);
-        assert!(set(&mut deadlines, &mut slab, 0, SECOND).is_some(), "one that is in use");
+        assert!(set(&mut deadlines, &mut slab, 0, SECOND).is_some(), "a duration in use needs no new list");
         for (span, &index) in indices.iter().enumerate() {
             assert_eq!(deadlines.earliest().map(nanos), Some((span as u64 + 1) * SECOND));
             cancel(&mut deadlines, &mut slab, index);
@@ -421,15 +421,15 @@ mod tests {
                 let last = deadlines.first().unwrap();
                 cancel(&mut deadlines, &mut slab, last);
             }
-            assert!(deadlines.by_span.len() <= 65_535 - span + KEPT);
+            assert!(deadlines.by_span.len() <= 65_535 - span + MAX_SPARE_LISTS);
         }
-        assert!(deadlines.lists.capacity() <= 256, "nothing is kept of so many");
+        assert!(deadlines.lists.capacity() <= 256, "the lists are freed");
         for round in 0..10_000 {
             let far = set(&mut deadlines, &mut slab, 0, u64::MAX).unwrap();
             let near = set(&mut deadlines, &mut slab, 0, round % 1000 * SECOND).unwrap();
             assert_eq!(deadlines.first(), Some(near));
             cancel(&mut deadlines, &mut slab, near);
-            assert!(deadlines.by_span.len() <= KEPT + 1);
+            assert!(deadlines.by_span.len() <= MAX_SPARE_LISTS + 1);
             cancel(&mut deadlines, &mut slab, far);
         }
     }

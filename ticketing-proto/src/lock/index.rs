@@ -43,10 +43,10 @@ impl Index {
 
     /// Returns the entry with `hash` whose index `is_match` accepts.
     #[inline(always)]
-    pub(super) fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<Found> {
+    pub(super) fn find(&self, hash: u32, is_match: impl Fn(u32) -> bool) -> Option<Found> {
         let shard = &self.shards[shard_of(hash)];
         let bucket =
-            shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_it(entry.index))?;
+            shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_match(entry.index))?;
         let index = shard.get_bucket(bucket)?.index;
         Some(Found { index, hash, bucket })
     }
@@ -67,7 +67,7 @@ impl Index {
         let Found { index, hash, bucket } = found;
         match self.shards[shard_of(hash)].get_bucket_entry(bucket) {
             Ok(entry) if entry.get().index == index => drop(entry.remove()),
-            _ => panic!("the index has not changed since the index was found"),
+            _ => panic!("the index has not changed since the lookup"),
         }
     }
 
@@ -137,22 +137,22 @@ mod tests {
     use super::*;
 
     /// Stands in for the keyed hash.
-    fn hash_of(slot: u32) -> u32 {
-        let mixed = u64::from(slot).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    fn hash_of(value: u32) -> u32 {
+        let mixed = u64::from(value).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32) as u32
     }
 
-    fn find(index: &Index, hash: u32, slot: u32) -> Option<u32> {
-        index.find(hash, |found| found == slot).map(|found| found.index)
+    fn find(index: &Index, hash: u32, value: u32) -> Option<u32> {
+        index.find(hash, |found| found == value).map(|found| found.index)
     }
 
-    fn remove(index: &mut Index, hash: u32, slot: u32) {
-        let found = index.find(hash, |found| found == slot).unwrap();
+    fn remove(index: &mut Index, hash: u32, value: u32) {
+        let found = index.find(hash, |found| found == value).unwrap();
         index.remove(found);
     }
 
     #[test]
-    fn slots_of_equal_hash_are_told_apart() {
+    fn entries_with_equal_hashes_are_distinguished() {
         let mut index = Index::new();
         index.insert(7, 1);
         index.insert(7, 2);
@@ -166,21 +166,21 @@ mod tests {
     #[test]
     fn shards_share_the_load_and_shrink_one_by_one() {
         let mut index = Index::new();
-        let slots = 64_000;
-        for slot in 0..slots {
-            index.insert(hash_of(slot), slot);
+        let count = 64_000;
+        for value in 0..count {
+            index.insert(hash_of(value), value);
         }
         let fullest = index.shards.iter().map(HashTable::len).max();
         assert!(fullest < Some(1250), "{fullest:?} of 64 000 in one of 64 shards");
-        for slot in 0..slots {
-            assert_eq!(find(&index, hash_of(slot), slot), Some(slot));
+        for value in 0..count {
+            assert_eq!(find(&index, hash_of(value), value), Some(value));
         }
-        for slot in 100..slots {
-            remove(&mut index, hash_of(slot), slot);
+        for value in 100..count {
+            remove(&mut index, hash_of(value), value);
         }
         assert!(!index.is_small());
         assert_eq!((0..SHARDS).filter(|&shard| index.shrink(shard)).count(), SHARDS);
         assert!(index.is_small());
-        assert!((0..100).all(|slot| find(&index, hash_of(slot), slot).is_some()));
+        assert!((0..100).all(|value| find(&index, hash_of(value), value).is_some()));
     }
 }

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_kept_when_the_first_the_last_and_one_between_leave() {
+    fn removal_from_any_position_keeps_the_order() {
         let mut slab = Slab::new();
         let mut list = List::EMPTY;
         let indices: Vec<u32> = (0..5).map(|_| slab.insert(Links::NONE)).collect();

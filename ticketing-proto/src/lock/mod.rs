@@ -99,10 +99,10 @@ mod results;
 mod siphash;
 mod slab;
 mod snapshot;
-mod start;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod tombstones;
 mod waiting;
 
@@ -123,6 +123,6 @@ pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Operation, OperationKind, Resumable, Status};
 pub use oversight::{HoldView, Oversight, WaiterView};
-pub use start::TokenRange;
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
+pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};

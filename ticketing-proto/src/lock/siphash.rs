@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_vectors_of_the_reference_implementation_hold() {
+    fn hashes_match_the_reference_vectors() {
         for (len, hash) in [
             (0, 0xabac_0158_050f_c4dc),
             (1, 0xc9f4_9bf3_7d57_ca93),
@@ -98,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn the_rounds_are_those_of_the_paper() {
+    fn siphash_2_4_matches_the_paper() {
         assert_eq!(siphash::<2, 4>(SipHasher::new(SEED).0, &counting(15)), 0xa129_ca61_49be_45e5);
     }
 
     #[test]
-    fn both_halves_of_the_seed_count() {
+    fn both_halves_of_the_seed_affect_the_hash() {
         let hash = siphash_1_3(SEED, b"k");
         assert_ne!(siphash_1_3([SEED[0] ^ 1, SEED[1]], b"k"), hash);
         assert_ne!(siphash_1_3([SEED[0], SEED[1] ^ 1], b"k"), hash);

@@ -82,7 +82,7 @@ impl<T> Slab<T> {
     /// If `index` is vacant.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: u32) {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         let chunk = &mut self.chunks[at];
         chunk.remove(entry);
         self.len -= 1;
@@ -94,7 +94,7 @@ impl<T> Slab<T> {
     }
 
     pub(super) fn get(&self, index: u32) -> Option<&T> {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match self.chunks.get(at)?.entries.get(entry)? {
             Entry::Used(value) => Some(value),
             Entry::Vacant { .. } => None,
@@ -108,7 +108,7 @@ impl<T> Slab<T> {
 
     /// Returns the values from index `from` to the end of its chunk, with their indices.
     pub(super) fn iter_chunk(&self, from: u32) -> impl Iterator<Item = (u32, &T)> {
-        let (at, first) = place_of(from);
+        let (at, first) = locate(from);
         let entries = self.chunks.get(at).map_or(&[][..], |chunk| &chunk.entries);
         entries.iter().enumerate().skip(first).filter_map(move |(entry, value)| match value {
             Entry::Used(value) => Some((index_of(at, entry), value)),
@@ -118,9 +118,9 @@ impl<T> Slab<T> {
 
     /// Returns the first index of the next non-empty chunk after that of `index`.
     pub(super) fn next_chunk(&self, index: u32) -> Option<u32> {
-        let (at, _) = place_of(index);
-        let mut behind = self.chunks.iter().enumerate().skip(at + 1);
-        behind.find(|(_, chunk)| chunk.used > 0).map(|(at, _)| index_of(at, 0))
+        let (at, _) = locate(index);
+        let mut later = self.chunks.iter().enumerate().skip(at + 1);
+        later.find(|(_, chunk)| chunk.used > 0).map(|(at, _)| index_of(at, 0))
     }
 
     /// Returns the number of chunks, including unallocated ones below the last.
@@ -194,7 +194,7 @@ impl<T> core::ops::Index<u32> for Slab<T> {
 
     #[inline(always)]
     fn index(&self, index: u32) -> &T {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match &self.chunks[at].entries[entry] {
             Entry::Used(value) => value,
             Entry::Vacant { .. } => panic!("an index does not outlive its value"),
@@ -205,7 +205,7 @@ impl<T> core::ops::Index<u32> for Slab<T> {
 impl<T> core::ops::IndexMut<u32> for Slab<T> {
     #[inline(always)]
     fn index_mut(&mut self, index: u32) -> &mut T {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match &mut self.chunks[at].entries[entry] {
             Entry::Used(value) => value,
             Entry::Vacant { .. } => panic!("an index does not outlive its value"),
@@ -252,7 +252,7 @@ impl<T> Chunk<T> {
 }
 
 #[inline]
-pub(super) const fn place_of(index: u32) -> (usize, usize) {
+pub(super) const fn locate(index: u32) -> (usize, usize) {
     (index as usize / CHUNK, index as usize % CHUNK)
 }
 
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_at_their_index_and_places_are_used_again() {
+    fn indices_are_stable_and_reused() {
         let mut slab = Slab::new();
         let indices: Vec<u32> = (0..3000).map(|value| slab.insert(value)).collect();
         assert_eq!(slab.len, 3000);
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "outlive")]
-    fn an_index_is_dead_with_its_value() {
+    fn indexing_a_removed_value_panics() {
         let mut slab = Slab::new();
         let index = slab.insert(1);
         slab.insert(2);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_chunks_are_given_back_but_for_one() {
+    fn all_empty_chunks_but_one_are_freed() {
         let mut slab = Slab::new();
         let indices: Vec<u32> = (0..200 * CHUNK).map(|value| slab.insert(value)).collect();
         assert_eq!(allocated(&slab), 200);

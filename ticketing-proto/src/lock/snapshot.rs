@@ -95,11 +95,11 @@ impl Holds {
         }
         let mut input = Input(content);
         let format = input.format()?;
-        let (given, count) = (input.number()?, input.number()?);
-        let mut holds = Self::counting_from(given, hash_seed);
+        let (last_token, count) = (input.number()?, input.number()?);
+        let mut holds = Self::counting_from(last_token, hash_seed);
         let (mut previous, mut ids) = (0, Vec::new());
         for _ in 0..count {
-            let token = input.token_after(previous, given)?;
+            let token = input.token_after(previous, last_token)?;
             let (lease, keys) = (input.lease()?, input.keys()?);
             ids.clear();
             for &key in keys.as_slice() {
@@ -177,7 +177,7 @@ mod tests {
         holds.apply(&Command::Release { keys: keys(names), token: self::token(token) })
     }
 
-    fn written(holds: &Holds) -> Vec<u8> {
+    fn encoded(holds: &Holds) -> Vec<u8> {
         let mut out = Vec::new();
         holds.write(&mut out);
         out
@@ -216,31 +216,31 @@ mod tests {
     }
 
     #[test]
-    fn the_written_form_is_this_to_the_byte() {
+    fn the_encoding_is_fixed() {
         let (holds, content) = golden();
-        assert_eq!(written(&holds), sealed(&content));
-        let none = written(&Holds::new(token(1), [1, 2]));
+        assert_eq!(encoded(&holds), sealed(&content));
+        let none = encoded(&Holds::new(token(1), [1, 2]));
         assert_eq!(none[..17], [&[1][..], &[0; 16]].concat());
         // Computed with `sha256sum`.
         assert_eq!(none[17..25], [0xf0, 0xd2, 0x78, 0xea, 0xcb, 0xee, 0x4e, 0xea]);
     }
 
     #[test]
-    fn what_was_written_is_read_back() {
+    fn holds_survive_a_round_trip() {
         let (before, content) = golden();
         let mut after = read(&sealed(&content)).unwrap();
         assert_eq!((after.len(), after.last_given()), (3, before.last_given()));
         let hold = after.hold(key("d")).unwrap();
         assert_eq!((hold.token, hold.lease.secs()), (token(0x104), 65_535));
         assert_eq!(after.hold(key("gone")), None);
-        assert_eq!(written(&after), sealed(&content));
-        assert_eq!(release(&mut after, 0x104, &["d"]), Effect::NotCurrent, "it holds two");
+        assert_eq!(encoded(&after), sealed(&content));
+        assert_eq!(release(&mut after, 0x104, &["d"]), Effect::NotCurrent, "the token holds two keys");
         assert_eq!(release(&mut after, 0x104, &["d", "\u{e9}"]), Effect::Ended);
         assert_eq!(grant(&mut after, &["c"], 5), Effect::Granted(token(0x106)));
     }
 
     #[test]
-    fn the_written_form_does_not_tell_what_led_there() {
+    fn the_encoding_is_independent_of_history() {
         let (_, content) = golden();
         let mut other = Holds::new(token(0x102), [7, 8]);
         for (names, secs) in [(&["b"][..], 30), (&["x"], 1), (&["d", "\u{e9}"], 65_535), (&["y"], 1)] {
@@ -248,11 +248,11 @@ mod tests {
         }
         release(&mut other, 0x105, &["y"]);
         release(&mut other, 0x103, &["x"]);
-        assert_eq!(written(&other), sealed(&content));
+        assert_eq!(encoded(&other), sealed(&content));
     }
 
     #[test]
-    fn holds_are_read_back_whatever_their_number() {
+    fn many_holds_survive_a_round_trip() {
         let mut holds = Holds::new(token(1), [1, 2]);
         for number in 0..5000_u32 {
             grant(&mut holds, &[&number.to_string()], (number * 13 % 65_535 + 1) as u16);
@@ -260,15 +260,15 @@ mod tests {
         for number in (0..5000_u32).filter(|number| number % 3 == 0) {
             release(&mut holds, u64::from(number) + 1, &[&number.to_string()]);
         }
-        let bytes = written(&holds);
-        assert_eq!(written(&read(&bytes).unwrap()), bytes);
+        let bytes = encoded(&holds);
+        assert_eq!(encoded(&read(&bytes).unwrap()), bytes);
     }
 
     #[test]
-    fn a_counter_at_its_end_stays_there() {
+    fn an_exhausted_counter_survives_a_round_trip() {
         let mut holds = Holds::new(token(u64::MAX), [1, 2]);
         grant(&mut holds, &["k"], 1);
-        let mut after = read(&written(&holds)).unwrap();
+        let mut after = read(&encoded(&holds)).unwrap();
         assert_eq!(grant(&mut after, &["other"], 1), Effect::OutOfTokens);
         assert_eq!(grant(&mut after, &["other", "others"], 1), Effect::OutOfTokens);
         assert_eq!(grant(&mut after, &["k"], 1), Effect::Held(token(u64::MAX)));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn each_truncation_each_byte_more_and_each_bit_that_is_not_as_written_is_refused() {
+    fn truncation_trailing_bytes_and_bit_flips_are_rejected() {
         let (_, content) = golden();
         let whole = sealed(&content);
         for len in 0..whole.len() {
@@ -295,27 +295,30 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_name() {
-        let fault = |change: &dyn Fn(&mut Vec<u8>)| {
+    fn each_decoding_error_has_a_message() {
+        let error_after = |change: &dyn Fn(&mut Vec<u8>)| {
             let (_, mut content) = golden();
             change(&mut content);
             read(&sealed(&content)).err().unwrap()
         };
         // The first hold's token ends at byte 24, and the second one's at byte 37.
         let cases = [
-            (fault(&|bytes| bytes[0] = 9), "unsupported format version 9; this build reads versions 1 to 3"),
-            (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),
-            (fault(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
-            (fault(&|bytes| bytes[37] = 2), "token 258 is out of order"),
-            (fault(&|bytes| bytes[37] = 6), "token 262 is out of order"),
-            (fault(&|bytes| bytes[26] = 0), "lease out of range"),
-            (fault(&|bytes| bytes[42] = b'b'), "tokens 258 and 260 have the same key"),
-            (fault(&|bytes| bytes[29] = b' '), "the key has a space at byte 0; remove or replace it"),
+            (
+                error_after(&|bytes| bytes[0] = 9),
+                "unsupported format version 9; this build reads versions 1 to 3",
+            ),
+            (error_after(&|bytes| bytes[16] = 3), "unexpected end of data"),
+            (error_after(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
+            (error_after(&|bytes| bytes[37] = 2), "token 258 is out of order"),
+            (error_after(&|bytes| bytes[37] = 6), "token 262 is out of order"),
+            (error_after(&|bytes| bytes[26] = 0), "lease out of range"),
+            (error_after(&|bytes| bytes[42] = b'b'), "tokens 258 and 260 have the same key"),
+            (error_after(&|bytes| bytes[29] = b' '), "the key has a space at byte 0; remove or replace it"),
         ];
         for (error, message) in cases {
             assert_eq!(error.to_string(), message);
         }
-        let unordered = fault(&|bytes| bytes[42] = 0xff);
+        let unordered = error_after(&|bytes| bytes[42] = 0xff);
         assert!(matches!(unordered, Malformed::Keys(InvalidKeys::Key(_))), "{unordered:?}");
         assert!(read(b"").is_err());
     }

@@ -1,9 +1,9 @@
 //! Runs random operations at random times against a naive table. All results and counts must match (`OP`,
 //! `EX`, `AD`, `FI-6`).
 
+mod checker;
 mod extended;
 mod extended_naive;
-mod judge;
 mod naive;
 mod reply;
 mod run;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use naive::millis;
 use proptest::prelude::*;
-use run::{Asked, Habit, KEYS, Step, run};
+use run::{KEYS, Schedule, Step, Target, run};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::TokenRange;
@@ -27,21 +27,21 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(None),
     ];
     let lease = prop_oneof![3 => 1..4_u16, 1 => Just(250), 1 => Just(65_535)];
-    let asked = prop_oneof![
-        4 => key.clone().prop_map(Asked::Key),
-        3 => (1..16_u8).prop_map(Asked::Keys),
-        1 => (key.clone(), 0..3_u64).prop_map(|(key, owner)| Asked::Again { key, owner }),
+    let target = prop_oneof![
+        4 => key.clone().prop_map(Target::Key),
+        3 => (1..16_u8).prop_map(Target::Keys),
+        1 => (key.clone(), 0..3_u64).prop_map(|(key, owner)| Target::Once { key, owner }),
     ];
     prop_oneof![
-        12 => (connection.clone(), wait, lease, asked)
-            .prop_map(|(connection, wait, lease, asked)| Step::Acquire { connection, wait, lease, asked }),
+        12 => (connection.clone(), wait, lease, target)
+            .prop_map(|(connection, wait, lease, target)| Step::Acquire { connection, wait, lease, target }),
         1 => Just(Step::Refuse),
         4 => key.clone().prop_map(|key| Step::Release { key }),
         1 => (key.clone(), 0..16_u8).prop_map(|(key, keys)| Step::ReleaseSome { key, keys }),
         2 => (0..1000_usize, key.clone())
             .prop_map(|(token, key)| Step::ReleaseAny { token, key }),
         1 => (prop_oneof![Just(0), Just(1 << 40)], key)
-            .prop_map(|(token, key)| Step::ReleaseNonsense { token, key }),
+            .prop_map(|(token, key)| Step::ReleaseUnissued { token, key }),
         1 => connection.prop_map(|connection| Step::Disconnect { connection }),
         3 => Just(Step::Answered),
         2 => Just(Step::HandleTimeout),
@@ -84,16 +84,16 @@ proptest! {
     }
 
     #[test]
-    fn a_punctual_table_does_what_the_naive_one_does(
+    fn base_requests_match_the_naive_model(
         limits in limits(), tokens in tokens(), steps in prop::collection::vec(step(), 1..150)
     ) {
-        run(limits, tokens, &steps, Habit::Punctual);
+        run(limits, tokens, &steps, Schedule::Punctual);
     }
 
     #[test]
-    fn a_table_without_a_timer_is_right_whenever_it_is_asked(
+    fn base_requests_match_the_naive_model_with_late_timers(
         limits in limits(), tokens in tokens(), steps in prop::collection::vec(step(), 1..150)
     ) {
-        run(limits, tokens, &steps, Habit::Careless);
+        run(limits, tokens, &steps, Schedule::Lazy);
     }
 }

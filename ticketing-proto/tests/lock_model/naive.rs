@@ -9,12 +9,12 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Acquire, GateUsage, Outcome, TokenRange, Usage};
 use ticketing_proto::time::Instant;
 
-use super::reply::{Answer, Reply, Way};
+use super::reply::{Answer, Method, Reply};
 
 #[derive(Debug)]
 pub(crate) struct Naive {
     now: Instant,
-    given: u64,
+    last_token: u64,
     last: u64,
     arrivals: u64,
     holds: Vec<Hold>,
@@ -29,7 +29,7 @@ pub(crate) struct Naive {
     waiters_per_key: usize,
     is_draining: bool,
     /// The open connections that have used `acquire_once`.
-    askers: BTreeSet<ConnectionId>,
+    retrying: BTreeSet<ConnectionId>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,9 +47,9 @@ struct Hold {
 struct Waiter {
     request: Acquire,
     keys: Vec<Key>,
-    way: Way,
+    method: Method,
     /// Whether the deadlines of other keys can affect this waiter.
-    is_entangled: bool,
+    is_linked: bool,
     /// `None` waits indefinitely.
     deadline: Option<Instant>,
     arrival: u64,
@@ -87,7 +87,7 @@ impl Naive {
     pub(crate) fn new(now: Instant, limits: Limits, tokens: TokenRange) -> Self {
         Self {
             now,
-            given: tokens.next.value() - 1,
+            last_token: tokens.next.value() - 1,
             last: tokens.last.value(),
             arrivals: 0,
             holds: Vec::new(),
@@ -99,7 +99,7 @@ impl Naive {
             waiting: Gate::new(limits.waiters),
             waiters_per_key: limits.waiters_per_key as usize,
             is_draining: false,
-            askers: BTreeSet::new(),
+            retrying: BTreeSet::new(),
         }
     }
 
@@ -108,55 +108,56 @@ impl Naive {
         self.now
     }
 
-    pub(crate) fn acquire(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Reply {
+    pub(crate) fn acquire(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Reply {
         let now = self.begin(now);
         let was_closed = self.acquires.0.is_closed;
         self.acquires.change(1);
         if was_closed {
             return Reply::Busy;
         }
-        keys.iter().for_each(|key| self.touch(now, key));
-        if way == Way::Once {
-            self.askers.insert(request.connection);
+        keys.iter().for_each(|key| self.expire_if_due(now, key));
+        if method == Method::Once {
+            self.retrying.insert(request.connection);
             let is_own = |hold: &Hold| hold.owner == Some(request.id) && hold.keys == keys;
             if let Some(at) = self.holds.iter().position(is_own) {
                 let over = self.holds[at].connection;
-                let is_with_another = over != request.connection && self.askers.contains(&over);
+                let is_with_another = over != request.connection && self.retrying.contains(&over);
                 if is_with_another || self.tokens_left() == 0 {
                     return Reply::Busy;
                 }
                 self.holds.remove(at);
-                return Reply::Granted(self.give(now, request, keys, way));
+                return Reply::Granted(self.grant(now, request, keys, method));
             }
-            let is_same =
-                |other: &Waiter| (other.way, other.request.id, &other.keys[..]) == (way, request.id, keys);
+            let is_same = |other: &Waiter| {
+                (other.method, other.request.id, &other.keys[..]) == (method, request.id, keys)
+            };
             if let Some(at) = self.waiters.iter().position(is_same) {
                 return self.take_over(now, request, at);
             }
         }
         if keys.iter().any(|key| self.is_used(key)) {
-            return self.queue_up(now, request, keys, way);
+            return self.enqueue(now, request, keys, method);
         }
         if !self.has_room(now, keys, false) || self.tokens_left() == 0 {
             return Reply::Busy;
         }
-        Reply::Granted(self.give(now, request, keys, way))
+        Reply::Granted(self.grant(now, request, keys, method))
     }
 
-    fn queue_up(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Reply {
+    fn enqueue(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Reply {
         if request.wait == Some(Duration::ZERO) {
             return Reply::TimedOut;
         }
-        let is_entangled = way != Way::Alone || self.hold_on(&keys[0]).is_none();
+        let is_linked = method != Method::Single || self.hold_on(&keys[0]).is_none();
         if self.is_draining || !self.has_room(now, keys, true) || self.tokens_left() == 0 {
             return Reply::Busy;
         }
         let (keys, deadline, arrival) = (keys.to_vec(), request.wait.map(|wait| now + wait), self.arrive());
-        let waiter = Waiter { request, keys, way, is_entangled, deadline, arrival };
+        let waiter = Waiter { request, keys, method, is_linked, deadline, arrival };
         self.waiters.push(waiter.clone());
         self.waiting.change(1);
         self.recount();
-        self.serve(now, &waiter);
+        self.try_grant(now, &waiter);
         Reply::Queued
     }
 
@@ -168,7 +169,7 @@ impl Naive {
         }
         let (deadline, arrival) = (request.wait.map(|wait| now + wait), self.arrive());
         self.waiters[at] = Waiter { request, deadline, arrival, ..old.clone() };
-        self.answers.push_back(Answer::new(old.request, old.way, &old.keys, Reply::TakenOver));
+        self.answers.push_back(Answer::new(old.request, old.method, &old.keys, Reply::TakenOver));
         Reply::Queued
     }
 
@@ -191,7 +192,7 @@ impl Naive {
 
     pub(crate) fn release(&mut self, now: Instant, token: u64, keys: &[Key]) -> Outcome {
         let now = self.begin(now);
-        keys.iter().for_each(|key| self.touch(now, key));
+        keys.iter().for_each(|key| self.expire_if_due(now, key));
         let held = keys.iter().find_map(|key| self.hold_on(key).filter(|hold| hold.token.value() == token));
         let Some(hold) = held.cloned() else { return Outcome::NotHeld };
         if hold.keys != keys {
@@ -204,7 +205,7 @@ impl Naive {
 
     pub(crate) fn disconnect(&mut self, now: Instant, connection: ConnectionId) -> usize {
         self.advance_clock(now);
-        self.askers.remove(&connection);
+        self.retrying.remove(&connection);
         let of_it = self.waiters.iter().filter(|waiter| waiter.request.connection == connection);
         let mut leaving: Vec<Waiter> = of_it.cloned().collect();
         leaving.sort_by_key(|waiter| waiter.arrival);
@@ -259,7 +260,7 @@ impl Naive {
     }
 
     pub(crate) fn tokens_left(&self) -> u64 {
-        self.last.saturating_sub(self.given)
+        self.last.saturating_sub(self.last_token)
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -296,7 +297,7 @@ impl Naive {
     /// Advances the clock. While a linked waiter exists, also processes all due deadlines.
     fn begin(&mut self, now: Instant) -> Instant {
         let now = self.advance_clock(now);
-        if self.waiters.iter().any(|waiter| waiter.is_entangled) {
+        if self.waiters.iter().any(|waiter| waiter.is_linked) {
             while self.process_first(now) {}
         }
         now
@@ -308,7 +309,7 @@ impl Naive {
     }
 
     /// Processes the due deadlines of `key`, which precede a request for it.
-    fn touch(&mut self, now: Instant, key: &Key) {
+    fn expire_if_due(&mut self, now: Instant, key: &Key) {
         let Some(hold) = self.hold_on(key).filter(|hold| hold.deadline <= now).cloned() else { return };
         self.time_out_first(key, |deadline| deadline < hold.deadline);
         self.expire(now, &hold);
@@ -321,8 +322,8 @@ impl Naive {
         self.end(now, hold);
     }
 
-    fn time_out_first(&mut self, key: &Key, has_come: impl Fn(Instant) -> bool) {
-        while let Some(first) = self.first_of(key).filter(|first| first.deadline.is_some_and(&has_come)) {
+    fn time_out_first(&mut self, key: &Key, is_due: impl Fn(Instant) -> bool) {
+        while let Some(first) = self.first_of(key).filter(|first| first.deadline.is_some_and(&is_due)) {
             self.answer(&first, Reply::TimedOut);
         }
     }
@@ -337,7 +338,7 @@ impl Naive {
 
     fn process_first(&mut self, now: Instant) -> bool {
         if let Some(key) = self.unblocked.pop_front() {
-            self.hand_on(now, &key);
+            self.promote(now, &key);
             return true;
         }
         let Some((_, kind, arrival)) = self.first().filter(|&(deadline, ..)| deadline <= now) else {
@@ -355,33 +356,33 @@ impl Naive {
 
     fn end(&mut self, now: Instant, hold: &Hold) {
         self.holds.retain(|other| other.token != hold.token);
-        hold.keys.iter().for_each(|key| self.hand_on(now, key));
+        hold.keys.iter().for_each(|key| self.promote(now, key));
         self.recount();
     }
 
     /// Offers a free key to the head of its queue.
-    fn hand_on(&mut self, now: Instant, key: &Key) {
+    fn promote(&mut self, now: Instant, key: &Key) {
         if let Some(first) = self.first_of(key) {
-            self.serve(now, &first);
+            self.try_grant(now, &first);
         }
     }
 
     /// Grants a waiter its keys, if all are free and it is first in all their queues.
-    fn serve(&mut self, now: Instant, waiter: &Waiter) {
+    fn try_grant(&mut self, now: Instant, waiter: &Waiter) {
         let is_first =
             |key: &Key| self.queue(key).next().is_some_and(|first| first.arrival == waiter.arrival);
-        let is_its_turn = waiter.keys.iter().all(|key| self.hold_on(key).is_none() && is_first(key));
-        if is_its_turn && self.tokens_left() > 0 {
-            let token = self.give(now, waiter.request, &waiter.keys, waiter.way);
+        let is_grantable = waiter.keys.iter().all(|key| self.hold_on(key).is_none() && is_first(key));
+        if is_grantable && self.tokens_left() > 0 {
+            let token = self.grant(now, waiter.request, &waiter.keys, waiter.method);
             self.answer(waiter, Reply::Granted(token));
         }
     }
 
-    fn give(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Token {
-        self.given += 1;
-        let (token, arrival) = (Token::new(self.given).unwrap(), self.arrive());
+    fn grant(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Token {
+        self.last_token += 1;
+        let (token, arrival) = (Token::new(self.last_token).unwrap(), self.arrive());
         let (deadline, keys) = (now + request.lease.duration(), keys.to_vec());
-        let owner = (way == Way::Once).then_some(request.id);
+        let owner = (method == Method::Once).then_some(request.id);
         let connection = request.connection;
         self.holds.push(Hold { token, keys, deadline, arrival, owner, connection });
         self.recount();
@@ -390,14 +391,14 @@ impl Naive {
 
     fn answer(&mut self, waiter: &Waiter, reply: Reply) {
         self.leave(waiter);
-        self.answers.push_back(Answer::new(waiter.request, waiter.way, &waiter.keys, reply));
+        self.answers.push_back(Answer::new(waiter.request, waiter.method, &waiter.keys, reply));
     }
 
     fn leave(&mut self, waiter: &Waiter) {
         self.waiters.retain(|other| other.arrival != waiter.arrival);
         self.waiting.change(-1);
         self.recount();
-        if waiter.is_entangled {
+        if waiter.is_linked {
             let is_left = |key: &&Key| self.hold_on(key).is_none() && self.is_used(key);
             let left: Vec<Key> = waiter.keys.iter().filter(is_left).cloned().collect();
             self.unblocked.extend(left);

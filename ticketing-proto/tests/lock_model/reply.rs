@@ -6,8 +6,8 @@ use ticketing_proto::lock::{self, Acquire, Asked, Outcome};
 
 /// The `Locks` method that an acquire uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Way {
-    Alone,
+pub(crate) enum Method {
+    Single,
     Set,
     /// `acquire_once`: a retry takes over the hold or queue position of the same id.
     Once,
@@ -31,7 +31,7 @@ impl Reply {
             Some(Outcome::TimedOut) => Self::TimedOut,
             Some(Outcome::Busy) => Self::Busy,
             Some(Outcome::TakenOver) => Self::TakenOver,
-            Some(other) => panic!("no acquire ends so: {other:?}"),
+            Some(other) => panic!("not a result of an acquire: {other:?}"),
         }
     }
 }
@@ -48,9 +48,9 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    pub(crate) fn new(request: Acquire, way: Way, keys: &[Key], reply: Reply) -> Self {
+    pub(crate) fn new(request: Acquire, method: Method, keys: &[Key], reply: Reply) -> Self {
         let Acquire { connection, id, .. } = request;
-        Self { connection, id, key: keys[0].clone(), is_set: way == Way::Set, reply }
+        Self { connection, id, key: keys[0].clone(), is_set: method == Method::Set, reply }
     }
 
     pub(crate) fn of(answer: lock::Answer) -> Self {

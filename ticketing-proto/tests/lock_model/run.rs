@@ -8,9 +8,9 @@ use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{Acquire, Keys, Locks as _, Release, Table, TableConfig, TokenRange};
 use ticketing_proto::time::Instant;
 
-use super::judge::Judge;
+use super::checker::Checker;
 use super::naive::{Naive, millis};
-use super::reply::{Answer, Reply, Way};
+use super::reply::{Answer, Method, Reply};
 
 pub(crate) const KEYS: [&str; 4] = ["a", "b", "a-key-of-more-than-22-bytes", "\u{e9}"];
 
@@ -21,7 +21,7 @@ pub(crate) enum Step {
         /// `None` waits indefinitely.
         wait: Option<Duration>,
         lease: u16,
-        asked: Asked,
+        target: Target,
     },
     Refuse,
     /// Releases the hold on `key`, naming all its keys.
@@ -40,7 +40,7 @@ pub(crate) enum Step {
     },
     /// Releases `key` with a token that is never issued. A random one could match a grant made by the same
     /// call.
-    ReleaseNonsense {
+    ReleaseUnissued {
         token: u64,
         key: usize,
     },
@@ -64,12 +64,12 @@ pub(crate) enum Step {
 
 /// The keys and method of an acquire.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum Target {
     Key(usize),
     /// The keys whose bits are set, or the first key if none is.
     Keys(u8),
     /// An `acquire_once` with one of a few ids, so that ids repeat.
-    Again {
+    Once {
         key: usize,
         owner: u64,
     },
@@ -91,11 +91,11 @@ fn keys(bits: u8) -> Vec<Key> {
 
 /// The times at which due deadlines are processed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Habit {
+pub(crate) enum Schedule {
     /// Before each input, as servers do.
     Punctual,
     /// Only in `HandleTimeout` steps.
-    Careless,
+    Lazy,
 }
 
 /// Ids up to this are reserved for `acquire_once`.
@@ -110,7 +110,7 @@ struct Run {
     now: Instant,
     real: Table,
     naive: Naive,
-    judge: Judge,
+    checker: Checker,
     owners: u64,
     given: Vec<Token>,
     unanswered: usize,
@@ -124,24 +124,24 @@ impl Run {
             now,
             real: Table::new(now, TableConfig { limits, tokens, hash_seed: [3, 4] }),
             naive: Naive::new(now, limits, tokens),
-            judge: Judge::default(),
+            checker: Checker::default(),
             owners: OWNERS,
             given: Vec::new(),
             unanswered: 0,
         }
     }
 
-    fn take(&mut self, step: &Step, habit: Habit) {
+    fn take(&mut self, step: &Step, schedule: Schedule) {
         let now = self.now;
-        if let Habit::Punctual = habit {
+        if let Schedule::Punctual = schedule {
             self.real.handle_deadlines(now);
             self.naive.handle_deadlines(now);
             self.compare_answers();
         }
         match step {
-            &Step::Acquire { connection, wait, lease, asked } => {
+            &Step::Acquire { connection, wait, lease, target } => {
                 let lease = LeaseSecs::new(lease).unwrap();
-                self.acquire(ConnectionId::new(connection), wait, lease, asked);
+                self.acquire(ConnectionId::new(connection), wait, lease, target);
             }
             Step::Refuse => {
                 self.real.refuse();
@@ -165,13 +165,13 @@ impl Run {
                 self.release(self.given[token % self.given.len()].value(), &[key(*index)]);
             }
             Step::ReleaseAny { .. } => {}
-            Step::ReleaseNonsense { token, key: index } => self.release(*token, &[key(*index)]),
+            Step::ReleaseUnissued { token, key: index } => self.release(*token, &[key(*index)]),
             Step::Disconnect { connection } => {
                 let connection = ConnectionId::new(*connection);
                 let mut left = 0;
                 self.real.disconnect(now, connection, |_| left += 1);
                 assert_eq!(left, self.naive.disconnect(now, connection));
-                assert_eq!(left, self.judge.left(connection));
+                assert_eq!(left, self.checker.disconnected(connection));
             }
             Step::Answered => {
                 self.real.answered(self.unanswered);
@@ -192,7 +192,7 @@ impl Run {
                 self.naive.handle_deadlines(past);
             }
             Step::ExtendTokens { by } => {
-                let last = Token::new(self.judge.last_token().saturating_add(*by)).unwrap();
+                let last = Token::new(self.checker.last_token().saturating_add(*by)).unwrap();
                 self.real.extend_tokens(last);
                 self.naive.extend_tokens(last);
             }
@@ -205,37 +205,43 @@ impl Run {
         }
     }
 
-    fn acquire(&mut self, connection: ConnectionId, wait: Option<Duration>, lease: LeaseSecs, asked: Asked) {
+    fn acquire(
+        &mut self,
+        connection: ConnectionId,
+        wait: Option<Duration>,
+        lease: LeaseSecs,
+        target: Target,
+    ) {
         self.owners += 1;
         let now = self.now;
         let mut request = Acquire { connection, id: self.owners, wait, lease };
-        let (keys, way, outcome) = match asked {
-            Asked::Key(index) => {
+        let (keys, method, outcome) = match target {
+            Target::Key(index) => {
                 let key = key(index);
                 let outcome = self.real.acquire(now, request, key.as_key_ref());
-                (vec![key], Way::Alone, outcome)
+                (vec![key], Method::Single, outcome)
             }
-            Asked::Keys(bits) => {
+            Target::Keys(bits) => {
                 let keys = keys(bits);
                 let outcome = self.real.acquire_set(now, request, &set(&keys));
-                (keys, Way::Set, outcome)
+                (keys, Method::Set, outcome)
             }
-            Asked::Again { key: index, owner } => {
+            Target::Once { key: index, owner } => {
                 request.id = owner;
                 let key = key(index);
                 let outcome = self.real.acquire_once(now, request, key.as_key_ref());
-                (vec![key], Way::Once, outcome)
+                (vec![key], Method::Once, outcome)
             }
         };
         let reply = Reply::of(outcome);
-        assert_eq!(reply, self.naive.acquire(now, request, &keys, way));
+        assert_eq!(reply, self.naive.acquire(now, request, &keys, method));
         // Due deadlines were answered before this acquire, and a replaced waiter after it.
         let answers = self.poll_answers();
         let is_later = |answer: &Answer| answer.reply == Reply::TakenOver;
         let (later, earlier): (Vec<_>, Vec<_>) = answers.into_iter().partition(is_later);
-        earlier.iter().for_each(|answer| self.judge(answer));
-        self.judge.asked(now, request, &keys, way, reply);
-        later.iter().for_each(|answer| self.judge(answer));
+        earlier.iter().for_each(|answer| self.check(answer));
+        self.checker.acquired(now, request, &keys, method, reply);
+        later.iter().for_each(|answer| self.check(answer));
         if let Reply::Granted(token) = reply {
             self.given.push(token);
         }
@@ -252,7 +258,7 @@ impl Run {
         };
         let outcome = outcome.expect("a table answers at once");
         assert_eq!(outcome, self.naive.release(self.now, token, keys));
-        self.judge.released(self.now, token, keys, outcome);
+        self.checker.released(self.now, token, keys, outcome);
     }
 
     fn handle_timeout(&mut self) {
@@ -264,13 +270,13 @@ impl Run {
             if self.real.poll_timeout().is_none_or(|timeout| timeout > self.now) {
                 break;
             }
-            assert!(calls < 200, "it never comes to rest");
+            assert!(calls < 200, "a timer is always due");
         }
     }
 
     fn compare_answers(&mut self) {
         for answer in self.poll_answers() {
-            self.judge(&answer);
+            self.check(&answer);
         }
     }
 
@@ -285,8 +291,8 @@ impl Run {
         }
     }
 
-    fn judge(&mut self, answer: &Answer) {
-        self.given.extend(self.judge.answered(self.naive.now(), answer));
+    fn check(&mut self, answer: &Answer) {
+        self.given.extend(self.checker.answered(self.naive.now(), answer));
     }
 
     /// Lets all leases and waits expire, and checks that nothing remains.
@@ -304,18 +310,18 @@ impl Run {
         let usage = self.real.usage();
         assert_eq!((usage.acquires.used, usage.keys.used, usage.waiters.used), (0, 0, 0));
         assert!(!usage.acquires.is_closed && !usage.keys.is_closed && !usage.waiters.is_closed);
-        self.judge.finish();
+        self.checker.finish();
         for _ in 0..1000 {
             let Some(timeout) = self.real.poll_timeout() else { return };
             self.real.handle_timeout(timeout);
         }
-        panic!("a timer without a reason");
+        panic!("a timer remains on an empty table");
     }
 }
 
 /// Runs all steps, and then lets everything expire.
-pub(crate) fn run(limits: Limits, tokens: TokenRange, steps: &[Step], habit: Habit) {
+pub(crate) fn run(limits: Limits, tokens: TokenRange, steps: &[Step], schedule: Schedule) {
     let mut run = Run::new(limits, tokens);
-    steps.iter().for_each(|step| run.take(step, habit));
+    steps.iter().for_each(|step| run.take(step, schedule));
     run.finish();
 }

@@ -85,7 +85,7 @@ impl Node {
 }
 
 #[test]
-fn a_grant_is_told_when_its_entry_is_committed_and_counts_before() {
+fn a_grant_takes_effect_immediately_and_is_reported_after_commit() {
     let mut node = Node::new();
     assert_eq!(node.acquire(1, 0), None);
     assert_eq!(node.acquire(2, 0), Some(Outcome::TimedOut), "the proposed grant counts");
@@ -100,7 +100,7 @@ fn a_grant_is_told_when_its_entry_is_committed_and_counts_before() {
 
 /// Some clients trust a grant however late it arrives.
 #[test]
-fn a_grant_whose_lease_is_over_when_its_entry_is_committed_is_not_told() {
+fn a_grant_that_expires_before_its_commit_is_reported_as_busy() {
     let mut node = Node::new();
     node.acquire(1, 0);
     node.propose();
@@ -109,7 +109,7 @@ fn a_grant_whose_lease_is_over_when_its_entry_is_committed_is_not_told() {
 }
 
 #[test]
-fn a_release_and_the_grant_to_the_next_waiter_travel_in_one_entry() {
+fn a_release_and_the_next_grant_share_one_entry() {
     let mut node = Node::new();
     node.acquire(1, 0);
     node.acquire(2, 9);
@@ -152,7 +152,7 @@ fn all_holds_outlive_their_leader() {
 }
 
 #[test]
-fn what_an_operator_breaks_travels_in_an_entry() {
+fn breaking_a_hold_is_replicated() {
     let mut node = Node::new();
     node.hold();
     assert!(node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
@@ -165,7 +165,7 @@ fn what_an_operator_breaks_travels_in_an_entry() {
 
 /// Otherwise a sum over all nodes would count the locks of a former leader again.
 #[test]
-fn who_does_not_lead_holds_nothing_and_its_gate_is_open() {
+fn a_follower_reports_no_key_usage() {
     let mut node = Node::with(Limits { keys: 1, ..Limits::default() });
     node.acquire(1, 0);
     let keys = node.leader.usage().keys;
@@ -176,7 +176,7 @@ fn who_does_not_lead_holds_nothing_and_its_gate_is_open() {
 }
 
 #[test]
-fn that_nothing_was_held_needs_a_confirmed_lead() {
+fn not_held_waits_for_confirmed_leadership() {
     let mut node = Node::new();
     node.release(77);
     assert!(node.propose());
@@ -187,7 +187,7 @@ fn that_nothing_was_held_needs_a_confirmed_lead() {
 }
 
 #[test]
-fn whoever_waits_for_an_entry_when_the_lead_is_lost_learns_that_nobody_knows() {
+fn uncommitted_results_become_unknown_on_step_down() {
     let mut node = Node::new();
     node.hold();
     node.release(5);
@@ -202,7 +202,7 @@ fn whoever_waits_for_an_entry_when_the_lead_is_lost_learns_that_nobody_knows() {
 
 /// `OP-7`
 #[test]
-fn a_grant_that_did_not_arrive_is_taken_back_by_who_leads_again() {
+fn an_undelivered_grant_is_revoked_in_the_next_epoch() {
     let grant_of = |node: &mut Node| match node.answers()[..] {
         [(_, Outcome::Granted(grant))] => grant,
         ref other => panic!("{other:?}"),
@@ -235,14 +235,14 @@ fn a_grant_that_did_not_arrive_is_taken_back_by_who_leads_again() {
         if !comes_before {
             node.leader.take_back(NOW, lost);
         }
-        assert!(node.propose(), "a release, where it comes before: {comes_before}");
+        assert!(node.propose(), "a release is proposed; reported before the epoch: {comes_before}");
         node.commit();
         assert!(node.holds.is_empty());
     }
 }
 
 #[test]
-fn who_leads_again_has_what_was_committed_and_times_it_from_when_it_was_applied() {
+fn a_new_epoch_times_committed_holds_from_when_they_were_applied() {
     let mut node = Node::new();
     node.hold();
     node.release(5);
@@ -265,7 +265,7 @@ fn who_leads_again_has_what_was_committed_and_times_it_from_when_it_was_applied(
 
 /// Otherwise an uncontended lock would never expire while leaders change faster than they sweep.
 #[test]
-fn whoever_begins_to_lead_ends_at_once_what_is_over() {
+fn a_new_leader_expires_overdue_holds_immediately() {
     let mut node = Node::new();
     node.hold();
     let later = NOW + Duration::from_secs(31);

@@ -170,7 +170,7 @@ impl<J: Journal> Table<J> {
         let Recipient { connection, id, key, is_set, request, is_shared } = recipient;
         let Some(request) = request else {
             let (key, outcome) =
-                (self.leases.holds.key(key).clone(), outcome_of(status).expect("it is final"));
+                (self.leases.holds.key(key).clone(), outcome_of(status).expect("the status is final"));
             return Reply::Base(Answer { connection, asked: Asked::Waiter, id, key, is_set, outcome });
         };
         let hold = if let Status::Granted { grant, .. } = status {

@@ -38,13 +38,13 @@ impl<J: Journal> Table<J> {
     pub(super) fn end_hold(&mut self, now: Instant, hold: Record, reason: End, found: Option<Found>) {
         match self.leases.holds.key_set(hold) {
             None => self.end_keys(now, hold, &[hold.key], reason, found),
-            Some(_) => self.end_hold_slowly(now, hold, reason),
+            Some(_) => self.end_any_hold(now, hold, reason),
         }
     }
 
     /// Like [`end_hold`](Self::end_hold), but not specialized for one key.
     #[inline(never)]
-    pub(super) fn end_hold_slowly(&mut self, now: Instant, hold: Record, reason: End) {
+    pub(super) fn end_any_hold(&mut self, now: Instant, hold: Record, reason: End) {
         let keys = self.leases.holds.keys(&hold).to_vec();
         self.end_keys(now, hold, &keys, reason, None);
     }
@@ -132,7 +132,7 @@ impl<J: Journal> Table<J> {
         let finished = self.finish(request, Status::Finished, true);
         let cancelled = match live {
             Some(Live::Hold(hold)) => {
-                self.end_hold_slowly(now, hold, End::Released(caller.connection));
+                self.end_any_hold(now, hold, End::Released(caller.connection));
                 Cancelled::Hold
             }
             Some(Live::Waiter(waiter)) => {
@@ -171,7 +171,7 @@ impl<J: Journal> Table<J> {
     pub(super) fn revoke(&mut self, now: Instant, hold: Record) -> bool {
         let is_revoked = self.is_live(now, hold) && self.leases.is_revocable(hold);
         if is_revoked {
-            self.end_hold_slowly(now, hold, End::Revoked);
+            self.end_any_hold(now, hold, End::Revoked);
         }
         is_revoked
     }

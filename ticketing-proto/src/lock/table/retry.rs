@@ -77,7 +77,7 @@ impl<J: Journal> Table<J> {
             if holder != connection && self.retrying.contains(&holder) || self.tokens_left() == 0 {
                 return Some(Status::Busy);
             }
-            self.end_hold_slowly(now, hold, End::Replaced);
+            self.end_any_hold(now, hold, End::Replaced);
             let grant = self.grant(now, connection, &[key], request.terms());
             return Some(Status::Granted { grant, queued: Duration::ZERO });
         }

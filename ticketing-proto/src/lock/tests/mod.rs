@@ -1,15 +1,15 @@
 //! Scenarios for the base protocols, in simulated time.
 
+mod admin;
+mod admission;
+mod budget;
+mod events;
 mod extended;
-mod gates;
-mod notices;
-mod oversight;
-mod record;
+mod persistence;
+mod queue;
 mod sets;
 mod time;
 mod tokens;
-mod turns;
-mod work;
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -30,12 +30,12 @@ impl Journal for Replica {
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut entry = Vec::new();
         write(&mut entry);
-        self.0.apply(&Command::read(&mut &entry[..]).expect("it was written so"));
+        self.0.apply(&Command::read(&mut &entry[..]).expect("the journal contains valid commands"));
     }
 }
 
 /// A table, its clock, and the last owner id used.
-struct Scene {
+struct Fixture {
     table: Table<Replica>,
     now: Instant,
     owners: u64,
@@ -58,7 +58,7 @@ impl Reply {
             Outcome::TimedOut => Self::TimedOut,
             Outcome::Busy => Self::Busy,
             Outcome::TakenOver => Self::TakenOver,
-            other => panic!("no acquire ends so: {other:?}"),
+            other => panic!("not a result of an acquire: {other:?}"),
         }
     }
 }
@@ -79,7 +79,7 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         Self::with_limits(Limits { acquires: u32::MAX, ..Limits::default() })
     }
@@ -98,21 +98,21 @@ impl Scene {
     }
 
     /// Sends an acquire on a new connection, whose id equals the owner. Owners count from 1.
-    fn ask(&mut self, wait: u8, lease: u16, name: &str) -> Reply {
-        self.ask_from(self.owners + 1, wait, lease, name)
+    fn acquire(&mut self, wait: u8, lease: u16, name: &str) -> Reply {
+        self.acquire_from(self.owners + 1, wait, lease, name)
     }
 
-    fn ask_from(&mut self, connection: u64, wait: u8, lease: u16, name: &str) -> Reply {
-        self.ask_for(connection, Some(Duration::from_secs(wait.into())), lease, name)
+    fn acquire_from(&mut self, connection: u64, wait: u8, lease: u16, name: &str) -> Reply {
+        self.acquire_with(connection, Some(Duration::from_secs(wait.into())), lease, name)
     }
 
     /// Sends an acquire with any wait. `None` waits indefinitely.
-    fn ask_for(&mut self, connection: u64, wait: Option<Duration>, lease: u16, name: &str) -> Reply {
+    fn acquire_with(&mut self, connection: u64, wait: Option<Duration>, lease: u16, name: &str) -> Reply {
         self.owners += 1;
         let lease = LeaseSecs::new(lease).expect("a legal lease");
         let acquire = Acquire { connection: ConnectionId::new(connection), id: self.owners, wait, lease };
         let outcome = self.table.acquire(self.now, acquire, key(name));
-        self.compare();
+        self.check_replica();
         if let Some(Outcome::Granted(grant)) = outcome {
             assert_eq!(grant.token.value(), self.table.journal().0.last_given());
         }
@@ -120,18 +120,18 @@ impl Scene {
     }
 
     /// Sends an acquire for keys in ascending order.
-    fn ask_set(&mut self, connection: u64, wait: u8, lease: u16, names: &[&str]) -> Reply {
+    fn acquire_set(&mut self, connection: u64, wait: u8, lease: u16, names: &[&str]) -> Reply {
         self.owners += 1;
         let (wait, lease) = (Some(Duration::from_secs(wait.into())), LeaseSecs::new(lease).expect("not 0"));
         let acquire = Acquire { connection: ConnectionId::new(connection), id: self.owners, wait, lease };
         let outcome = self.table.acquire_set(self.now, acquire, &keys(names));
-        self.compare();
+        self.check_replica();
         outcome.map_or(Reply::Queued, Reply::of)
     }
 
     /// Acquires a free key and returns the token.
     fn take(&mut self, lease: u16, name: &str) -> u64 {
-        match self.ask(0, lease, name) {
+        match self.acquire(0, lease, name) {
             Reply::Granted(token) => token.value(),
             other => panic!("{name} is free: {other:?}"),
         }
@@ -139,32 +139,32 @@ impl Scene {
 
     /// Queues an acquire and returns its owner.
     fn queue(&mut self, wait: u8, lease: u16, name: &str) -> u64 {
-        assert_eq!(self.ask(wait, lease, name), Reply::Queued);
+        assert_eq!(self.acquire(wait, lease, name), Reply::Queued);
         self.owners
     }
 
     /// Queues an acquire without a deadline and returns its owner.
-    fn queue_for_ever(&mut self, lease: u16, name: &str) -> u64 {
-        assert_eq!(self.ask_for(self.owners + 1, None, lease, name), Reply::Queued);
+    fn queue_indefinitely(&mut self, lease: u16, name: &str) -> u64 {
+        assert_eq!(self.acquire_with(self.owners + 1, None, lease, name), Reply::Queued);
         self.owners
     }
 
     fn release(&mut self, token: u64, name: &str) -> bool {
         let release = Release { connection: ConnectionId::new(0), id: token, token };
         let outcome = self.table.release(self.now, release, key(name));
-        self.compare();
+        self.check_replica();
         outcome == Some(Outcome::Released)
     }
 
     fn release_set(&mut self, token: u64, names: &[&str]) -> Outcome {
         let release = Release { connection: ConnectionId::new(0), id: token, token };
         let outcome = self.table.release_set(self.now, release, &keys(names));
-        self.compare();
+        self.check_replica();
         outcome.expect("a table answers at once")
     }
 
     /// Checks that the replica has the same keys, apart from those that are only waited for.
-    fn compare(&self) {
+    fn check_replica(&self) {
         let held = self.table.journal().0.len() as u64;
         assert!(held == self.keys() || held < self.keys() && self.waiters() > 0, "{held} of {}", self.keys());
     }
@@ -186,7 +186,7 @@ impl Scene {
         let mut calls = 0;
         while let Some(timeout) = self.table.poll_timeout().filter(|&timeout| timeout <= end) {
             calls = if timeout <= self.now { calls + 1 } else { 0 };
-            assert!(calls < 1000, "it does not come to rest");
+            assert!(calls < 1000, "a timer is always due");
             self.now = self.now.max(timeout);
             self.table.handle_timeout(self.now);
         }
@@ -228,9 +228,9 @@ fn later(now: Instant, secs: u8) -> Instant {
 }
 
 /// A deterministic pseudo-random generator.
-struct Random(u64);
+struct Rng(u64);
 
-impl Random {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         (self.0 >> 33) % bound

@@ -1,11 +1,11 @@
 //! Differential test of the lock table against the naive model.
 
+#[path = "../../lock_model/checker.rs"]
+mod checker;
 #[path = "../../lock_model/extended.rs"]
 mod extended;
 #[path = "../../lock_model/extended_naive.rs"]
 mod extended_naive;
-#[path = "../../lock_model/judge.rs"]
-mod judge;
 #[path = "../../lock_model/naive.rs"]
 mod naive;
 #[path = "../../lock_model/reply.rs"]
@@ -15,7 +15,7 @@ mod run;
 
 use arbitrary::{Result, Unstructured};
 use naive::millis;
-use run::{Asked, Habit, KEYS, Step};
+use run::{KEYS, Schedule, Step, Target};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::TokenRange;
@@ -42,13 +42,13 @@ fn case(u: &mut Unstructured<'_>) -> Result<()> {
         _ => (u64::MAX - u.int_in_range(0..=20)?, u64::MAX),
     };
     let token = |value| Token::new(value).expect("not 0");
-    let habit = if u.arbitrary()? { Habit::Punctual } else { Habit::Careless };
+    let schedule = if u.arbitrary()? { Schedule::Punctual } else { Schedule::Lazy };
     let mut steps = Vec::new();
     // The naive table uses linear searches, so the run time is quadratic in the number of steps.
     while !u.is_empty() && steps.len() < 300 {
         steps.push(step(u)?);
     }
-    run::run(limits, TokenRange { next: token(next), last: token(last) }, &steps, habit);
+    run::run(limits, TokenRange { next: token(next), last: token(last) }, &steps, schedule);
     Ok(())
 }
 
@@ -61,17 +61,17 @@ fn step(u: &mut Unstructured<'_>) -> Result<Step> {
                 .choose(&[Some(0), Some(0), Some(10), Some(19), Some(30), None])?
                 .map(|tenths| millis(100 * tenths)),
             lease: *u.choose(&[1, 2, 3, 65_535])?,
-            asked: match u.int_in_range(0..=7)? {
-                0..=3 => Asked::Key(key(u)?),
-                4..=6 => Asked::Keys(u.int_in_range(1..=15)?),
-                _ => Asked::Again { key: key(u)?, owner: u.int_in_range(0..=2)? },
+            target: match u.int_in_range(0..=7)? {
+                0..=3 => Target::Key(key(u)?),
+                4..=6 => Target::Keys(u.int_in_range(1..=15)?),
+                _ => Target::Once { key: key(u)?, owner: u.int_in_range(0..=2)? },
             },
         },
         12 => Step::Refuse,
         13..=15 => Step::Release { key: key(u)? },
         16 => Step::ReleaseSome { key: key(u)?, keys: u.int_in_range(0..=15)? },
         17..=18 => Step::ReleaseAny { token: u.arbitrary::<u8>()?.into(), key: key(u)? },
-        19 => Step::ReleaseNonsense { token: *u.choose(&[0, 1 << 40])?, key: key(u)? },
+        19 => Step::ReleaseUnissued { token: *u.choose(&[0, 1 << 40])?, key: key(u)? },
         20 => Step::Disconnect { connection: u.int_in_range(0..=3)? },
         21..=23 => Step::Answered,
         24..=25 => Step::HandleTimeout,

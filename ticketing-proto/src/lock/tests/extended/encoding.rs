@@ -32,7 +32,7 @@ fn sealed(content: &[u8]) -> Vec<u8> {
     [content, &Sha256::digest(content)].concat()
 }
 
-fn written(holds: &Holds) -> Vec<u8> {
+fn encoded(holds: &Holds) -> Vec<u8> {
     let mut bytes = Vec::new();
     holds.write(&mut bytes);
     bytes
@@ -63,13 +63,13 @@ fn holds_use_format_2_only_while_an_extended_hold_exists() {
     let mut holds = Holds::new(token(1), [1, 2]);
     let [changes @ .., expiry] = changes();
     assert_eq!(changes.map(|change| holds.apply_change(&change)), [1, 2, 1].map(token).map(Effect::Granted));
-    assert_eq!(written(&holds), sealed(&content()));
+    assert_eq!(encoded(&holds), sealed(&content()));
     let mut holds = Holds::read(&sealed(&content()), [3, 4]).unwrap();
     let duplicate = Change::Grant { keys: keys(&["d"]), lease: lease(9), request: id(7), label: None };
     assert_eq!(holds.apply_change(&duplicate), Effect::Held(token(1)));
-    assert_eq!(written(&holds), sealed(&content()));
+    assert_eq!(encoded(&holds), sealed(&content()));
     assert_eq!(holds.apply_change(&expiry), Effect::Ended);
-    assert_eq!((written(&holds)[0], holds.len()), (1, 1));
+    assert_eq!((encoded(&holds)[0], holds.len()), (1, 1));
 }
 
 #[test]
@@ -91,8 +91,8 @@ fn finished_ids_use_format_3() {
         let ids: Vec<u8> = numbers.iter().flat_map(|&number| id(number).expose()).collect();
         sealed(&[&[3], &content()[1..], &(numbers.len() as u64).to_be_bytes(), &ids].concat())
     };
-    assert_eq!(written(&holds), with_ids(&[9, 8]));
-    assert_eq!(written(&Holds::read(&with_ids(&[9, 8]), [5, 6]).unwrap()), with_ids(&[9, 8]));
+    assert_eq!(encoded(&holds), with_ids(&[9, 8]));
+    assert_eq!(encoded(&Holds::read(&with_ids(&[9, 8]), [5, 6]).unwrap()), with_ids(&[9, 8]));
     assert_eq!(Holds::read(&with_ids(&[9, 9]), [5, 6]).err(), Some(Malformed::RequestId));
     assert_eq!(Holds::read(&with_ids(&[]), [5, 6]).err(), Some(Malformed::HoldKind));
 }

@@ -4,23 +4,23 @@ use super::*;
 use crate::lock::{Event, Notice};
 
 #[test]
-fn each_acquire_grant_release_expiry_and_time_out_is_told_in_its_order() {
-    let mut scene = Scene::new();
-    scene.take(99, "unseen");
-    scene.table.watch(true);
+fn events_are_reported_in_order() {
+    let mut fixture = Fixture::new();
+    fixture.take(99, "unseen");
+    fixture.table.watch(true);
     let (secs, lease) = (Duration::from_secs, |secs| LeaseSecs::new(secs).expect("a lease"));
-    let first = scene.take(9, "k");
-    let impatient = scene.queue(1, 5, "k");
-    let patient = scene.queue(99, 5, "k");
-    scene.pass(secs(2));
-    scene.release(7, "k");
-    scene.release(first, "k");
+    let first = fixture.take(9, "k");
+    let impatient = fixture.queue(1, 5, "k");
+    let patient = fixture.queue(99, 5, "k");
+    fixture.pass(secs(2));
+    fixture.release(7, "k");
+    fixture.release(first, "k");
     // A hold without waiters has no timer, so the sweep expires it.
-    scene.pass(secs(10));
-    assert_eq!(scene.ask(0, 5, "unseen"), Reply::TimedOut);
+    fixture.pass(secs(10));
+    assert_eq!(fixture.acquire(0, 5, "unseen"), Reply::TimedOut);
 
     let told = |connection: u64, event| (Some(ConnectionId::new(connection)), event);
-    let events: Vec<_> = scene
+    let events: Vec<_> = fixture
         .table
         .take_notices()
         .into_iter()
@@ -39,7 +39,7 @@ fn each_acquire_grant_release_expiry_and_time_out_is_told_in_its_order() {
         told(4 + 1, Event::TimedOut { waited: Duration::ZERO }),
     ];
     assert_eq!(events, expected);
-    scene.table.watch(false);
-    scene.take(5, "k");
-    assert_eq!(scene.table.take_notices(), []);
+    fixture.table.watch(false);
+    fixture.take(5, "k");
+    assert_eq!(fixture.table.take_notices(), []);
 }

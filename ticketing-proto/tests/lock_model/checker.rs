@@ -7,10 +7,10 @@ use ticketing_proto::key::Key;
 use ticketing_proto::lock::{Acquire, Outcome};
 use ticketing_proto::time::Instant;
 
-use super::reply::{Answer, Reply, Way};
+use super::reply::{Answer, Method, Reply};
 
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct Checker {
     last_token: u64,
     holds: BTreeMap<Token, Hold>,
     /// In arrival order.
@@ -29,35 +29,42 @@ struct Hold {
 struct Waiter {
     request: Acquire,
     keys: Vec<Key>,
-    way: Way,
+    method: Method,
     /// `None` waits indefinitely.
     deadline: Option<Instant>,
     /// Whether a retry has taken this waiter's place.
     is_replaced: bool,
 }
 
-impl Judge {
+impl Checker {
     pub(crate) fn last_token(&self) -> u64 {
         self.last_token
     }
 
-    pub(crate) fn asked(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way, reply: Reply) {
+    pub(crate) fn acquired(
+        &mut self,
+        now: Instant,
+        request: Acquire,
+        keys: &[Key],
+        method: Method,
+        reply: Reply,
+    ) {
         let mut taken = keys.iter().filter(|key| self.is_held(now, key) || self.queue(key).next().is_some());
         let is_taken = taken.next().is_some();
         let is_same = |other: &Waiter| {
-            way == Way::Once
+            method == Method::Once
                 && !other.is_replaced
-                && (other.way, other.request.id, &other.keys[..]) == (way, request.id, keys)
+                && (other.method, other.request.id, &other.keys[..]) == (method, request.id, keys)
         };
         let replaced = self.waiters.iter().position(is_same);
         match reply {
             Reply::Granted(token) => {
-                if way == Way::Once {
+                if method == Method::Once {
                     self.holds.retain(|_, hold| hold.owner != Some(request.id) || hold.keys != keys);
                 } else {
-                    assert!(!is_taken, "it overtook someone (OP-9)");
+                    assert!(!is_taken, "the grant overtook a waiter (OP-9)");
                 }
-                self.hold(now, keys, way, token, request);
+                self.hold(now, keys, method, token, request);
             }
             Reply::TimedOut => {
                 assert_eq!(request.wait, Some(std::time::Duration::ZERO));
@@ -68,7 +75,7 @@ impl Judge {
             }
             Reply::Queued => {
                 let deadline = request.wait.map(|wait| now + wait);
-                let waiter = Waiter { request, keys: keys.to_vec(), way, deadline, is_replaced: false };
+                let waiter = Waiter { request, keys: keys.to_vec(), method, deadline, is_replaced: false };
                 match replaced {
                     Some(at) => {
                         let replaced = std::mem::replace(&mut self.waiters[at], waiter);
@@ -81,7 +88,7 @@ impl Judge {
                 }
             }
             Reply::Busy => {}
-            Reply::TakenOver => panic!("only who waits is taken over"),
+            Reply::TakenOver => panic!("only a waiter can be taken over"),
         }
     }
 
@@ -93,7 +100,7 @@ impl Judge {
             Some(hold) if keys.iter().any(|key| hold.keys.contains(key)) => Outcome::OtherKeys,
             _ => Outcome::NotHeld,
         };
-        assert_eq!(outcome, expected, "R is for the current token with its keys (OP-5)");
+        assert_eq!(outcome, expected, "a release needs the current token and its keys (OP-5)");
         if outcome == Outcome::Released {
             self.holds.retain(|held, _| held.value() != token);
         }
@@ -101,12 +108,12 @@ impl Judge {
 
     /// Checks a waiter's answer, and returns the token if it is a grant.
     pub(crate) fn answered(&mut self, now: Instant, answer: &Answer) -> Option<Token> {
-        let is_meant = |Waiter { request, keys, way, is_replaced, .. }: &Waiter| {
+        let is_meant = |Waiter { request, keys, method, is_replaced, .. }: &Waiter| {
             (request.connection, request.id, &keys[0]) == (answer.connection, answer.id, &answer.key)
-                && (*way == Way::Set) == answer.is_set
+                && (*method == Method::Set) == answer.is_set
                 && *is_replaced == (answer.reply == Reply::TakenOver)
         };
-        let at = self.waiters.iter().position(is_meant).expect("answers are for those who wait, once");
+        let at = self.waiters.iter().position(is_meant).expect("each waiter is answered once");
         let waiter = self.waiters.remove(at);
         match answer.reply {
             Reply::Granted(token) => {
@@ -117,34 +124,34 @@ impl Judge {
                     !is_over && other.keys.iter().any(|key| waiter.keys.contains(key))
                 });
                 assert_eq!(overtaken.count(), 0, "first come, first served (OP-9)");
-                self.hold(now, &waiter.keys, waiter.way, token, waiter.request);
+                self.hold(now, &waiter.keys, waiter.method, token, waiter.request);
                 Some(token)
             }
             Reply::TimedOut => {
-                assert!(waiter.deadline.is_some_and(|end| end <= now), "a T that is early (OP-3)");
+                assert!(waiter.deadline.is_some_and(|end| end <= now), "an early timeout (OP-3)");
                 None
             }
             Reply::Busy | Reply::TakenOver => None,
-            Reply::Queued => panic!("that is no answer"),
+            Reply::Queued => panic!("not a final reply"),
         }
     }
 
     /// Removes a connection's waiters and returns their number.
-    pub(crate) fn left(&mut self, connection: ConnectionId) -> usize {
+    pub(crate) fn disconnected(&mut self, connection: ConnectionId) -> usize {
         let before = self.waiters.len();
         self.waiters.retain(|waiter| waiter.request.connection != connection);
         before - self.waiters.len()
     }
 
     pub(crate) fn finish(&self) {
-        assert!(self.waiters.is_empty(), "someone waits for ever");
+        assert!(self.waiters.is_empty(), "a waiter was never answered");
     }
 
-    fn hold(&mut self, now: Instant, keys: &[Key], way: Way, token: Token, request: Acquire) {
+    fn hold(&mut self, now: Instant, keys: &[Key], method: Method, token: Token, request: Acquire) {
         assert!(token.value() > self.last_token, "tokens rise (FI-6)");
         assert!(!keys.iter().any(|key| self.is_held(now, key)), "one holder (OP-6)");
         self.last_token = token.value();
-        let owner = (way == Way::Once).then_some(request.id);
+        let owner = (method == Method::Once).then_some(request.id);
         let deadline = now + request.lease.duration();
         self.holds.insert(token, Hold { keys: keys.to_vec(), deadline, owner });
     }

@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_counter_starts_at_its_second_and_somewhere_in_it() {
+    fn a_fresh_counter_starts_within_the_range_of_its_second() {
         assert_eq!(start(1_700_000_000, 5), 1_700_000_000 * 1_048_576 + 5);
         assert_eq!(start(1_700_000_000, u64::MAX), 1_700_000_001 * 1_048_576 - 1);
         assert!(start(8_500_000_000, u64::MAX) < 1 << 53);
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn no_clock_makes_it_panic_or_start_at_0() {
+    fn extreme_clocks_give_a_valid_start() {
         assert_eq!(start(0, 0), 1);
         assert_eq!(start(u64::MAX, u64::MAX), u64::MAX);
     }
