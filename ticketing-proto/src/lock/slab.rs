@@ -76,21 +76,22 @@ impl<T> Slab<T> {
         index_of(at, entry)
     }
 
-    /// Removes a value.
+    /// Removes and returns a value.
     ///
     /// # Panics
     /// If `index` is vacant.
     #[inline(always)]
-    pub(super) fn remove(&mut self, index: u32) {
+    pub(super) fn remove(&mut self, index: u32) -> T {
         let (at, entry) = locate(index);
         let chunk = &mut self.chunks[at];
-        chunk.remove(entry);
+        let value = chunk.remove(entry);
         self.len -= 1;
         match chunk.used as usize {
             0 => self.retire(at),
             used if used == CHUNK - 1 => self.mark_room(at),
             _ => {}
         }
+        value
     }
 
     pub(super) fn get(&self, index: u32) -> Option<&T> {
@@ -242,12 +243,15 @@ impl<T> Chunk<T> {
     }
 
     #[inline(always)]
-    fn remove(&mut self, at: usize) {
-        let entry = &mut self.entries[at];
-        assert!(matches!(entry, Entry::Used(_)), "an index does not outlive its value");
-        *entry = Entry::Vacant { next: self.vacant };
+    fn remove(&mut self, at: usize) -> T {
+        let Entry::Used(value) =
+            core::mem::replace(&mut self.entries[at], Entry::Vacant { next: self.vacant })
+        else {
+            panic!("an index does not outlive its value")
+        };
         self.vacant = at as u32;
         self.used -= 1;
+        value
     }
 }
 

@@ -4,7 +4,6 @@ mod order;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use core::slice;
 use core::time::Duration;
 
 use super::expiry::{Deadlines, ListId, Timed, elapsed};
@@ -181,9 +180,14 @@ impl Waiting {
         core::iter::successors(first, |&entry| self.next_entry(entry)).map(|entry| self.waiter_at(entry))
     }
 
+    /// Returns the deadline of a waiter, or of the waiter that a queue entry belongs to.
     #[inline(always)]
-    pub(super) fn deadline_of(&self, waiter: u32) -> Option<Instant> {
-        let Waiter { deadline, list, .. } = self.waiters[waiter];
+    pub(super) fn deadline_at(&self, entry: u32) -> Option<Instant> {
+        let mut waiter = &self.waiters[entry];
+        if waiter.connection == NONE {
+            waiter = &self.waiters[waiter.id as u32];
+        }
+        let Waiter { deadline, list, .. } = *waiter;
         (list != ListId::NONE).then_some(deadline)
     }
 
@@ -293,19 +297,17 @@ impl Waiting {
     /// Removes a waiter from all its queues.
     #[inline(always)]
     pub(super) fn leave(&mut self, queues: &mut KeyEntries, waiter: u32) {
-        let left = self.waiters[waiter];
-        if { left.key } == KeyId::NONE {
-            self.unlink(queues, waiter);
-        } else {
-            self.unregister(waiter, slice::from_ref(&waiter));
-            queues[left.key.0].local.queue.remove(
+        self.unregister(waiter);
+        let left = self.waiters.remove(waiter);
+        match left.key {
+            KeyId::NONE => self.unlink(queues, waiter, left.id),
+            key => queues[key.0].local.queue.remove(
                 &mut self.waiters,
                 waiter,
                 left.in_queue,
                 Waiter::queue_links,
-            );
+            ),
         }
-        self.waiters.remove(waiter);
         self.detach(left);
     }
 
@@ -321,15 +323,13 @@ impl Waiting {
 
     /// Removes the queue entries of a linked waiter.
     #[inline(never)]
-    fn unlink(&mut self, queues: &mut KeyEntries, waiter: u32) {
+    fn unlink(&mut self, queues: &mut KeyEntries, waiter: u32, id: u64) {
         let Linked { entries, is_retryable, .. } = self.linked.remove(&waiter).expect("the waiter is linked");
         if is_retryable {
-            self.retryable.remove(&(self.waiters[entries[0]].key, self.waiters[waiter].id));
+            self.retryable.remove(&(self.waiters[entries[0]].key, id));
         }
-        self.unregister(waiter, &entries);
         for entry in entries {
-            let Waiter { key, in_queue, .. } = self.waiters[entry];
-            self.waiters.remove(entry);
+            let Waiter { key, in_queue, .. } = self.waiters.remove(entry);
             queues[key.0].local.queue.remove(&mut self.waiters, entry, in_queue, Waiter::queue_links);
         }
     }

@@ -34,7 +34,7 @@ impl<J: Journal> Table<J> {
     fn view_waiter(&self, now: Instant, waiter: u32) -> WaiterView {
         let deadline = match self.waiting.is_postponed(waiter) {
             true => self.reserved_until,
-            false => self.waiting.deadline_of(waiter),
+            false => self.waiting.deadline_at(waiter),
         };
         WaiterView {
             connection: self.waiting.origin(waiter).0,

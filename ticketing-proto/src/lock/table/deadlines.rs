@@ -65,11 +65,10 @@ impl<J: Journal> Table<J> {
     #[inline(always)]
     pub(super) fn time_out_first(&mut self, key: KeyId, is_due: impl Fn(Instant) -> bool) {
         while let Some(entry) = self.leases.queue(key).first() {
-            let waiter = self.waiting.waiter_at(entry);
-            if !self.waiting.deadline_of(waiter).is_some_and(&is_due) {
+            if !self.waiting.deadline_at(entry).is_some_and(&is_due) {
                 return;
             }
-            self.fail_waiter(waiter, Status::TimedOut);
+            self.fail_waiter(self.waiting.waiter_at(entry), Status::TimedOut);
         }
     }
 

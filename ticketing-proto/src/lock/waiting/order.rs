@@ -192,20 +192,20 @@ impl Waiting {
         self.order.postponed.first().map(|&(_, waiter)| waiter)
     }
 
-    /// Removes a waiter that is about to leave `entries` from the order.
+    /// Removes a waiter that is about to leave from the order.
     #[inline(always)]
-    pub(super) fn unregister(&mut self, waiter: u32, entries: &[u32]) {
+    pub(super) fn unregister(&mut self, waiter: u32) {
         if self.order.next != 0 {
-            self.unregister_numbered(waiter, entries);
+            self.unregister_numbered(waiter);
         }
     }
 
     #[inline(never)]
-    fn unregister_numbered(&mut self, waiter: u32, entries: &[u32]) {
+    fn unregister_numbered(&mut self, waiter: u32) {
         if !self.order.rejoined.is_empty() || !self.order.postponed.is_empty() {
             let position = self.position_of(waiter);
             self.order.postponed.remove(&(position, waiter));
-            for entry in entries {
+            for entry in self.linked.get(&waiter).map_or(&[waiter][..], |linked| &linked.entries) {
                 let key = (self.waiters[*entry].key, position);
                 if self.order.rejoined.get(&key) == Some(entry) {
                     self.order.rejoined.remove(&key);
