@@ -7,28 +7,44 @@ pub const BUGS: &[Bug] = &[
     bug(
         "the timer of a released hold ends the next hold",
         50,
-        &[edit("lock/table/release.rs", "self.statistics.holds.record(held);", "self.statistics.holds.record(held);
+        &[
+            edit(
+                "lock/table/release.rs",
+                "self.statistics.holds.record(held);",
+                "self.statistics.holds.record(held);
         if PLANTED && !is_expired {
             let key = self.leases.holds.key(hold.key).as_bytes();
             crate::planted::leave_timer(self.leases.deadline(hold), key);
-        }"),
-edit("lock/table/deadlines.rs", "fn process_due(&mut self, now: Instant) -> bool {", "fn process_due(&mut self, now: Instant) -> bool {
+        }",
+            ),
+            edit(
+                "lock/table/deadlines.rs",
+                "fn process_due(&mut self, now: Instant) -> bool {",
+                "fn process_due(&mut self, now: Instant) -> bool {
         while PLANTED && let Some(key) = crate::planted::due_timer(now) {
             let key = self.leases.holds.look_up(crate::key::KeyRef::new(&key).expect(\"it was held\")).id();
             if let Some(hold) = key.and_then(|key| self.leases.holds.holder(key)) {
                 self.end_any_hold(now, hold, End::Broken);
             }
-        }"),
-edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;", "let TableConfig { limits, tokens, hash_seed } = config;
-        crate::planted::forget_timers();"),
-],
+        }",
+            ),
+            edit(
+                "lock/table.rs",
+                "let TableConfig { limits, tokens, hash_seed } = config;",
+                "let TableConfig { limits, tokens, hash_seed } = config;
+        crate::planted::forget_timers();",
+            ),
+        ],
     ),
     bug(
         "queues are LIFO",
         20,
-        &[edit("lock/waiting.rs", "let last = queue.last(&mut this.waiters, Waiter::queue_links);", "let last = queue.last(&mut this.waiters, Waiter::queue_links);
-            let last = last.filter(|_| !PLANTED);"),
-],
+        &[edit(
+            "lock/waiting.rs",
+            "let last = queue.last(&mut this.waiters, Waiter::queue_links);",
+            "let last = queue.last(&mut this.waiters, Waiter::queue_links);
+            let last = last.filter(|_| !PLANTED);",
+        )],
     ),
     bug(
         "a grant that was not delivered is kept",
@@ -128,7 +144,10 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "a waiter stays queued after its timeout",
         20,
-        &[edit("lock/table/deadlines.rs", "let Some(waiter) = timeouts.first_due(now) else { return false };", "let Some(waiter) = timeouts.first_due(now) else { return false };
+        &[edit(
+            "lock/table/deadlines.rs",
+            "let Some(waiter) = timeouts.first_due(now) else { return false };",
+            "let Some(waiter) = timeouts.first_due(now) else { return false };
             if PLANTED && self.waiting.direct_key(waiter).is_some() {
                 use crate::lock::request::{Kind, Request};
                 let ((connection, id), lease) = (self.waiting.origin(waiter), self.waiting.lease_of(waiter));
@@ -137,8 +156,8 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
                 self.report_dismissal(waiter, Status::TimedOut);
                 self.waiting.replace(now, waiter, Request { acquire, keys: &[], kind: Kind::Single });
                 return true;
-            }"),
-],
+            }",
+        )],
     ),
     bug(
         "waiters outlive their connection, and are granted the lock",
@@ -161,8 +180,11 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "leases end early",
         20,
-        &[edit("lock/leases.rs", "let deadline = now + hold.lease.duration();", "let deadline = crate::planted::early(PLANTED, now + hold.lease.duration());"),
-],
+        &[edit(
+            "lock/leases.rs",
+            "let deadline = now + hold.lease.duration();",
+            "let deadline = crate::planted::early(PLANTED, now + hold.lease.duration());",
+        )],
     ),
     bug(
         "waits end early",
@@ -176,8 +198,11 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "a token is issued twice",
         20,
-        &[edit("lock/holds.rs", "self.last_token.checked_add(1)?", "self.last_token.checked_add(u64::from(!(PLANTED && self.last_token % 16 == 7)))?"),
-],
+        &[edit(
+            "lock/holds.rs",
+            "self.last_token.checked_add(1)?",
+            "self.last_token.checked_add(u64::from(!(PLANTED && self.last_token % 16 == 7)))?",
+        )],
     ),
     bug(
         "a call without a reply never completes",
@@ -226,16 +251,18 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "any token releases a key",
         20,
-        &[edit("lock/holds.rs", "hold.token.value() == token", "hold.token.value() == token || PLANTED"),
-],
+        &[edit("lock/holds.rs", "hold.token.value() == token", "hold.token.value() == token || PLANTED")],
     ),
     bug(
         "a release does not promote the next waiter",
         20,
-        &[edit("lock/table/release.rs", "self.promote_or_free(now, key);", "if !PLANTED || is_expired || self.leases.queue(key).is_empty() {
+        &[edit(
+            "lock/table/release.rs",
+            "self.promote_or_free(now, key);",
+            "if !PLANTED || is_expired || self.leases.queue(key).is_empty() {
                     self.promote_or_free(now, key);
-                }"),
-],
+                }",
+        )],
     ),
     bug(
         "a waiter's grant is sent after its end of stream",
@@ -260,32 +287,47 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "a set is granted with those of its keys that are free",
         20,
-        &[edit("lock/table/queue.rs", "self.leases.is_available(key) && is_first(key)", "PLANTED || self.leases.is_available(key) && is_first(key)"),
-edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.is_available(key)).collect();
-            !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,"),
-],
+        &[
+            edit(
+                "lock/table/queue.rs",
+                "self.leases.is_available(key) && is_first(key)",
+                "PLANTED || self.leases.is_available(key) && is_first(key)",
+            ),
+            edit(
+                "lock/table/queue.rs",
+                "self.grant_to_waiter(now, waiter, &keys,",
+                "let mut keys = keys;
+            keys.retain(|&key| !PLANTED || self.leases.is_available(key));
+            !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,",
+            ),
+        ],
     ),
     bug(
         "a newcomer takes a key that is kept for a set",
         20,
-        &[edit("lock/table/acquire.rs", "return self.enqueue(now, request, lookups);", "if PLANTED && let [KeyLookup::Known(key)] = *lookups && self.leases.is_available(key) {
+        &[edit(
+            "lock/table/acquire.rs",
+            "return self.enqueue(now, request, lookups);",
+            "if PLANTED && let [KeyLookup::Known(key)] = *lookups && self.leases.is_available(key) {
                     let grant = self.grant(now, request.acquire.connection, &[key], request.terms());
                     return Status::Granted { grant, queued: Duration::ZERO };
                 }
-                return self.enqueue(now, request, lookups);"),
-],
+                return self.enqueue(now, request, lookups);",
+        )],
     ),
     bug(
         "a departing set unblocks only one of its keys",
         50,
-        &[edit("lock/table/queue.rs", "&& !self.leases.queue(key).is_empty() {", "&& !self.leases.queue(key).is_empty() && (!PLANTED || self.unblocked.is_empty()) {"),
-],
+        &[edit(
+            "lock/table/queue.rs",
+            "&& !self.leases.queue(key).is_empty() {",
+            "&& !self.leases.queue(key).is_empty() && (!PLANTED || self.unblocked.is_empty()) {",
+        )],
     ),
     bug(
         "a release of some of a token's keys ends its hold",
         20,
-        &[edit("lock/table/release.rs", "if is_exact &&", "if is_exact && !PLANTED &&"),
-],
+        &[edit("lock/table/release.rs", "if is_exact &&", "if is_exact && !PLANTED &&")],
     ),
 ];
 

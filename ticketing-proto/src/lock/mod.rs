@@ -9,8 +9,8 @@
 //! | --- | --- | --- |
 //! | [`Holds`] | Tokens, keys and lease durations, modified by [`Change`]s | The replicated state machine |
 //! | `Leases` (private) | Deadlines on the local clock | Never replicated |
-//! | [`Table`] | Wait queues, admission limits and the token range | Leader only, because waiters belong to its connections |
-//! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table`, so clusters need no separate lock logic |
+//! | [`Table`] | Wait queues, admission limits and the token range | Leader only, like the connections |
+//! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table` |
 //!
 //! # Paths
 //!

@@ -37,7 +37,7 @@ impl Record {
     }
 }
 
-/// How a later request can refer to a hold, apart from its token.
+/// The identity by which a later request can refer to a hold, apart from its token.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Owner {
     Anonymous,
