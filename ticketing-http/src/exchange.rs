@@ -10,7 +10,7 @@ use ticketing_proto::client::{AcquireId, Broker, CallId, Cancelled, Event, Relea
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
-use crate::limits::{PROMPT_GRANT, RETRY_WINDOW};
+use crate::limits::{LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW};
 use crate::problem::Problem;
 use crate::request::{AcquireTerms, Kind, Request};
 
@@ -127,9 +127,15 @@ impl Exchange {
 
     fn end_poll(&self, now: Instant, broker: &mut Broker, id: AcquireId, terms: AcquireTerms) -> Problem {
         let left = (self.received + terms.wait).saturating_since(now).as_secs_f64().ceil() as u64;
-        let problem = Problem::still_waiting(left, broker.position(id));
+        let position = broker.position(id).or(terms.position);
+        // Each repeat restarts the leader timeout, so short polls would keep a caller on a node that is cut
+        // off. A 503 has no `position`, so a new one is reported first.
+        let is_cut_off = terms.poll <= Some(LEADER_TIMEOUT) && !broker.is_ready();
         broker.cancel_after(now, id, RETRY_WINDOW);
-        problem
+        if is_cut_off && position == terms.position {
+            return Problem::unavailable("this node has no connection to a leader");
+        }
+        Problem::still_waiting(left, position)
     }
 
     /// Gives up a request whose caller has disconnected.

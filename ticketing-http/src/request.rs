@@ -4,7 +4,7 @@ use std::slice;
 use std::time::Duration;
 
 use ticketing_proto::client::LockOptions;
-use ticketing_proto::id::{RequestId, Token};
+use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
 
@@ -46,6 +46,7 @@ pub(crate) struct AcquireTerms {
     pub(crate) may_repeat: bool,
     pub(crate) wait: Duration,
     pub(crate) poll: Option<Duration>,
+    pub(crate) position: Option<Position>,
 }
 
 impl Request {
@@ -117,6 +118,7 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
         may_repeat: chosen_id.is_some(),
         wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
         poll: given.optional("poll", fields::poll)?,
+        position: given.optional("position", fields::position)?,
     };
     if terms.poll.is_some() && !terms.may_repeat {
         return Err(Problem::of_field(
@@ -134,7 +136,7 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
         .leader_timeout(LEADER_TIMEOUT)
         .long_wait()
         .unless_full();
-    if let Some(position) = given.optional("position", fields::position)? {
+    if let Some(position) = terms.position {
         options = options.position(position);
     }
     Ok(Kind::Acquire { keys, options: Box::new(options), terms })

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::support::{Api, ID, OTHER_ID};
 use crate::cluster::Cluster;
 use crate::storage::break_state;
-use crate::support::{Evidence, Server, Wire};
+use crate::support::{Evidence, Server, Wire, eventually};
 
 #[test]
 fn a_key_set_is_acquired_renewed_and_released() {
@@ -232,6 +232,18 @@ fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
     leader.await_metric("ticketing_silent_waiters_total 12");
     assert!(leader.release("k", &holder));
     waiting.ok();
+}
+
+#[test]
+fn a_node_without_a_leader_fails_polls_that_are_shorter_than_its_leader_timeout() {
+    let (cluster, [_, api, _], index) = three_gateways();
+    api.take("connected");
+    for other in [1, 2] {
+        cluster.nodes[(index + other) % 3].as_ref().unwrap().signal(Signal::SIGSTOP);
+    }
+    let poll = json!({"key": "free", "wait": 600, "poll": 1, "request_id": ID});
+    eventually("a poll fails", || !api.send("acquire", &poll).text().contains("still_waiting"));
+    assert_eq!(api.send("acquire", &poll).problem(503, "unavailable")["definite"], false);
 }
 
 #[test]
