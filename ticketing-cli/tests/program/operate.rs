@@ -155,6 +155,7 @@ fn cross_origin_requests_cannot_break_a_lock() {
     assert_eq!(fixture.break_k(&format!("{JSON}\r\nSec-Fetch-Site: cross-site"), token), 403);
     let rebound = format!("POST /api/locks/k/break HTTP/1.1\r\nHost: evil.example{JSON}");
     assert_eq!(fixture.ask(&rebound, &format!("{{\"token\":{token}}}")).0, 403);
+    assert_eq!(fixture.ask("GET /api/status HTTP/1.1", "").0, 400, "no Host");
     let own = format!("{JSON}\r\nOrigin: http://{}\r\nSec-Fetch-Site: same-origin", fixture.admin);
     assert_eq!(fixture.break_k(&own, token), 200, "a same-origin request succeeds");
 }

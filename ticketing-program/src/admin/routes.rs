@@ -73,6 +73,8 @@ pub(super) async fn handle(
 
 async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
     let credentials = state.credentials();
+    check_host(request.headers(), true)
+        .map_err(|_| ApiError(StatusCode::BAD_REQUEST, "send exactly one valid Host header".to_owned()))?;
     let host = check_host(request.headers(), !credentials.token.is_empty())?;
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
