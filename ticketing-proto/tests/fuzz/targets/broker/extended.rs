@@ -26,7 +26,7 @@ pub(super) struct Peer {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// Whether any connection has negotiated the extension.
+    /// Whether any connection has negotiated the extension, or an acquire has a shared request ID.
     pub(super) was_used: bool,
     pub(super) granted: BTreeSet<Token>,
     /// The end of validity of each ticket that is not lost.
@@ -154,7 +154,10 @@ impl Run {
         let extended = match (u.int_in_range(0..=3)?, LockOptions::from(options)) {
             (0, it) => it.auto_renew(),
             (1, it) => it.auto_renew().max_hold(Duration::from_secs(3)),
-            (2, it) => it.request_id(shared_id()),
+            (2, it) => {
+                self.extended.was_used = true;
+                it.request_id(shared_id())
+            }
             (_, it) => it.label_if_supported("job"),
         };
         let keys = &KEYS[..u.int_in_range(1..=2)?];
