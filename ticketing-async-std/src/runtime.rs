@@ -28,7 +28,7 @@ impl Runtime for AsyncIo {
         crate::spawn::spawn(task);
     }
 
-    /// Wakes the task, which requeues it last. async-io polls for I/O on its own thread.
+    /// Yields by moving the task to the back of the run queue. async-io polls for I/O on its own thread.
     fn give_way(cx: &mut Context<'_>) {
         cx.waker().wake_by_ref();
     }

@@ -94,10 +94,11 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, slot: &Slot, 
     }
 }
 
-/// Serves requests. The headers of the first must arrive by `deadline`.
+/// Serves requests. The first request's headers must arrive by `deadline`.
 ///
-/// The gateway pings the leader for its callers, so it must notice a dead one itself (`XF-5`). `probe` enables the
-/// fast keepalive while a request waits. Other requests and idle connections cause no system calls or probes.
+/// The gateway pings the leader on behalf of its callers, so the gateway must detect dead callers (`XF-5`).
+/// `probe` enables the fast keepalive while a request waits. Other requests and idle connections cause no
+/// system calls or probes.
 async fn serve_http(
     transport: &mut dyn Transport,
     peer: SocketAddr,

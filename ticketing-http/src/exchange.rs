@@ -104,7 +104,8 @@ impl Exchange {
         id: AcquireId,
         terms: AcquireTerms,
     ) -> Option<Result<Value, Problem>> {
-        // A proxy can hide that the caller has left. A repeat proves that it has not, and finds the grant.
+        // A proxy can hide the caller's disconnect, so end the poll instead of returning a late grant. A
+        // caller that is still connected repeats the request and receives the grant then.
         let is_caller_in_doubt = terms.poll.is_some() && now > self.received + PROMPT_GRANT;
         if is_caller_in_doubt && broker.is_granted_from_queue(id) {
             return Some(Err(self.end_poll(now, broker, id, terms)));
@@ -128,8 +129,8 @@ impl Exchange {
     fn end_poll(&self, now: Instant, broker: &mut Broker, id: AcquireId, terms: AcquireTerms) -> Problem {
         let left = (self.received + terms.wait).saturating_since(now).as_secs_f64().ceil() as u64;
         let position = broker.position(id).or(terms.position);
-        // Each repeat restarts the leader timeout, so short polls would keep a caller on a node that is cut
-        // off. A 503 has no `position`, so a new one is reported first.
+        // Each repeated request restarts the leader timeout, so short polls would keep a caller on a
+        // partitioned node. A 503 cannot carry `position`, so report a changed position before failing.
         let is_cut_off = terms.poll <= Some(LEADER_TIMEOUT) && !broker.is_ready();
         broker.cancel_after(now, id, RETRY_WINDOW);
         if is_cut_off && position == terms.position {
@@ -140,8 +141,8 @@ impl Exchange {
 
     /// Gives up a request whose caller has disconnected.
     ///
-    /// An acquire is withdrawn, after time for a repeat if the caller can send one. Cancelling by request id would be
-    /// unsafe, because a repeat through another node may hold the lock (`XA-5`).
+    /// Withdraws an acquire, after `RETRY_WINDOW` if the caller can repeat the request. Cancelling by request
+    /// id would be unsafe, because a repeat through another node may hold the lock (`XA-5`).
     pub fn abandon(&self, now: Instant, broker: &mut Broker) {
         match self.pending {
             Pending::Acquire(id, terms) if terms.may_repeat => broker.cancel_after(now, id, RETRY_WINDOW),

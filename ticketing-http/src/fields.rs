@@ -21,7 +21,7 @@ impl Fields {
     pub(crate) fn parse(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let fields: Self = serde_json::from_slice(body).map_err(|error| {
-            // Data errors quote the input.
+            // serde's message for a data error quotes the input, which may contain a secret.
             let cause = if error.is_data() { "found another JSON type".into() } else { error.to_string() };
             let example = format_args!(r#"{{"{}": "..."}}"#, known[0]).to_string();
             Problem::new(

@@ -13,10 +13,11 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long an interrupted acquire keeps its queue position or grant for a retry.
 pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(3);
-/// How soon after its arrival a polled acquire must be granted for the caller to count as present.
+/// A long poll returns a grant from the queue only within this time of the request's arrival. After that, the
+/// caller may have disconnected, and must repeat the request to receive the grant.
 pub(crate) const PROMPT_GRANT: Duration = Duration::from_secs(1);
-/// How long an acquire stays pending without an answer from a leader. It outlasts an election, and is far shorter
-/// than the cluster's memory of finished request ids (`XA-4`).
+/// How long an acquire stays pending without a reply from a leader. This is longer than an election, and far
+/// shorter than the time for which the cluster remembers finished request ids (`XA-4`).
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long an acquire waits past its deadline for the leader's result (`CA-12`).
 pub(crate) const RESPONSE_GRACE: Duration = Duration::from_secs(3);

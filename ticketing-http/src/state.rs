@@ -16,7 +16,8 @@ pub(crate) struct State {
     pub(crate) access: watch::Sender<Access>,
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) connections: ConnectionSlots,
-    /// Acquires with a wait. They cannot use every connection, or holders could neither renew nor release.
+    /// Slots for acquires that may wait. There are fewer slots than connections, so that holders can still
+    /// renew and release.
     pub(crate) waiting: Slots,
     pub(crate) metrics: Metrics,
 }
@@ -24,7 +25,9 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(backend: Arc<dyn Backend>, access: Access, max_connections: u32) -> Self {
         Self {
-            // Interrupted acquires are kept for a repeat only below half of this limit.
+            // A client keeps an interrupted acquire for a retry only while it uses less than half of this
+            // limit.
+            // limit.
             pool: Pool::new(Arc::clone(&backend), (max_connections as usize).saturating_mul(4)),
             backend,
             access: watch::Sender::new(access),

@@ -78,7 +78,7 @@ impl Reply {
         Ok(self.grant()?.0)
     }
 
-    /// Checks for the `A` that finds the existing hold of `token`.
+    /// Checks that the reply is an `A` for an existing hold with `token`, rather than a new grant.
     pub(crate) fn finds(&self, token: u64) -> Verdict {
         self.is(b'A', &[&token.to_be_bytes()[..], &[0; 4]].concat())
     }

@@ -51,8 +51,8 @@ fn a_leader_that_cannot_receive_is_replaced() {
     partition_leader(|cluster, leader, other| cluster.nodes[leader].drop_packets_from(&cluster.nodes[other]));
 }
 
-/// A node that alone loses contact with the leader must not depose it, whether its connections are reset or
-/// go silent.
+/// A single follower that loses contact with the leader must not depose the leader, whether the follower's
+/// connections are reset or go silent.
 #[test]
 #[ignore = "needs Docker and root: .ci/full containers"]
 fn a_partial_partition_does_not_change_the_leader() {

@@ -32,7 +32,7 @@ pub struct Report {
     /// The first invariant violation.
     pub violation: Option<String>,
     pub tally: Tally,
-    /// By client, or by index in [`Plan::jobs`].
+    /// The timelines, keyed by client number or by index in [`Plan::jobs`].
     pub timelines: BTreeMap<u64, Timeline>,
     /// A hash of all events, which is equal for identical runs.
     pub trace: u64,

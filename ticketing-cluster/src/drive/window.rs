@@ -44,7 +44,7 @@ impl Window {
         !self.is_narrow && self.linger.deadline().is_some()
     }
 
-    /// Reports the number of withheld replies, which may end the lingering.
+    /// Records the number of replies that await a commit. This may end the wait for a larger batch.
     pub(super) fn update(&mut self, replies: usize) {
         self.linger.update(replies);
     }
@@ -64,7 +64,7 @@ impl Window {
             && (self.in_flight.len() < unpaced || self.next_paced().is_some_and(|at| at <= Instant::now()))
     }
 
-    /// Waits until the lingering times out or a paced entry may be proposed.
+    /// Waits until the linger deadline passes or a paced entry may be proposed.
     pub(super) async fn opened(&self) {
         match self.linger.deadline().or_else(|| self.next_paced()) {
             Some(at) => sleep_until(at).await,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long one measurement of the drift lasts.
 const WINDOW: Duration = Duration::from_secs(60);
-/// A smaller gain within a window is not reported.
+/// The minimum gain within one window that triggers a warning.
 const REPORTED_GAIN: Duration = Duration::from_millis(50);
 
 /// The drift relative to each peer, by id.
@@ -20,7 +20,7 @@ pub(super) struct Drifts(Mutex<BTreeMap<u64, Drift>>);
 /// The local interval runs from the first response to the latest request, so it lies within the peer's
 /// interval whatever the network does.
 pub(super) struct Drift {
-    /// When the window's first response arrived, and the peer's clock in it.
+    /// The local arrival time of the window's first response, and the peer's clock reading in that response.
     start: (Instant, Duration),
     last_reading: Duration,
     /// The gain in this window, beyond the 0.1% that clients allow for (`CD-3`).

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The number of returns to an older connection that proves that two processes are running.
+/// The number of *returns* that proves that two processes are running. A return is a probe that arrives on an
+/// older connection than the previous probe did.
 const PROOF: u32 = 3;
 /// Returns that are closer together count as one, because a healed partition delivers old probes in a burst.
 const MIN_GAP: Duration = Duration::from_millis(500);
-/// The count restarts after this long without a return.
+/// The count of returns is reset if no probe arrives on an older connection for this long.
 const MAX_GAP: Duration = Duration::from_secs(10);
 /// A clone is logged again after this many returns.
 const LOG_EVERY: u32 = 60;

@@ -408,8 +408,8 @@ impl Shared {
         self.lock().broker.note_connect_error(error);
     }
 
-    /// Returns whether a dropped driver may still use its connections. It may not during a panic, or in a
-    /// forked child, which shares them with its parent.
+    /// Returns whether a dropped driver may still use its connections. Returns `false` during a panic, and in
+    /// a forked child, which shares the connections with its parent.
     pub fn has_last_turn(&self) -> bool {
         !thread::panicking() && self.process == process::id()
     }

@@ -155,8 +155,8 @@ impl Shared {
         self.change(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
     }
 
-    /// Locks the core for a turn. A busy loop would starve the handles, so it first yields a few times while
-    /// any are waiting.
+    /// Locks the core for a turn. First yields the thread a few times while `ServerHandle` calls are waiting
+    /// for the mutex, because a busy event loop would otherwise starve them.
     pub(super) fn lock_for_turn(&self) -> MutexGuard<'_, Core> {
         for _ in 0..MAX_YIELDS {
             if self.waiting_handles.load(Ordering::Relaxed) == 0 {
@@ -167,7 +167,7 @@ impl Shared {
         self.lock()
     }
 
-    /// Locks the core without yielding to handles.
+    /// Locks the core without first letting waiting `ServerHandle` calls take the mutex.
     pub(super) fn lock(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -110,7 +110,7 @@ fn id_change_on_rename_is_not_mistaken_for_a_copy() {
 
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), "tokens up to 999\n").expect("written");
-    // Birth times are coarse, so wait until a new file gets another one.
+    // File creation times are coarse, so wait until a new file's ID differs from the state file's.
     let id = |file: File| FileId::of(&file).expect("an id");
     let old = id(File::open(dir.path().join(STATE)).expect("opened"));
     while id(tempfile::tempfile_in(dir.path()).expect("a file")).is_same_file(old) {

@@ -1,4 +1,5 @@
-//! Mutants of the lock table that need shared copies, which only the lock model sends.
+//! Lock table mutants that only the lock model can detect, because only the model sends acquires marked
+//! `SHARED_ATTEMPT` (`XA-4`).
 
 use crate::planting::{Bug, bug, edit};
 

@@ -140,7 +140,8 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
     }
 }
 
-/// Uses a ticket at its register, then releases it, drops it or lets it expire first.
+/// Writes to the key's fenced register with the ticket's token, occasionally until the lease has expired.
+/// Then releases or drops the ticket.
 async fn hold(world: &World, key: usize, ticket: Ticket, rng: &mut Rng) {
     let (token, valid_until) = (ticket.token(), ticket.valid_until());
     if !world.access(world.registers.enter(key, token, valid_until)) {

@@ -204,7 +204,8 @@ fn shutdown_answers_waiting_requests() {
     assert!(server.child.wait().unwrap().success());
 }
 
-/// Starts three nodes with gateways. Returns the leader's API first, and the index of the second API's node.
+/// Starts three nodes with gateways. Returns the cluster, the APIs of the leader and the two followers in
+/// that order, and the first follower's node index.
 fn three_gateways() -> (Cluster, [Api; 3], usize) {
     let mut cluster = Cluster::empty(3);
     let start = |id| {

@@ -144,7 +144,8 @@ fn proofs_match_those_of_the_release() {
     assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), captured("proof"));
 }
 
-/// Replays the release's side of a handshake in both directions. Returns the negotiated protocols.
+/// Replays the captured handshake of release 741c9fa against a current node, first as the initiator and then
+/// as the acceptor. Returns the negotiated protocol versions.
 async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
     let [hello, welcome] = captured("hello").map(BytesMut::freeze);
     let current = node("shop", 9, SECRET);

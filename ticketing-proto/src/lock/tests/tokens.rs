@@ -73,7 +73,8 @@ fn waiters_get_busy_if_a_hold_ends_without_tokens() {
         }
         assert_eq!(fixture.table.journal().0.len(), 1, "nobody holds it");
         assert!(!fixture.release(first, "k"));
-        // New tokens do not let a request overtake the waiters that are being rejected.
+        // Even after the token range is extended, a new request must not overtake the waiters that are about
+        // to be rejected.
         fixture.table.extend_tokens(token(9));
         assert_eq!(fixture.acquire(0, 5, "k"), Reply::TimedOut);
         assert_eq!(fixture.acquire(5, 5, "k"), Reply::Busy);
