@@ -223,8 +223,9 @@ impl Broker {
     /// background for up to 30 s if it is unconfirmed.
     pub fn release(&mut self, now: Instant, key: &Key, token: Token) -> ReleaseId {
         let now = self.advance(now);
+        let is_other_key = self.state.tickets.base_key(token).is_some_and(|newest| newest != key);
         let (is_started, from) = self.release_ticket(now, key, token);
-        let id = if !is_started && self.state.tickets.base_key(token).is_some_and(|other| other != key) {
+        let id = if !is_started && is_other_key {
             self.state.releases.refuse(token)
         } else {
             self.state.releases.begin(now, key, token, from)

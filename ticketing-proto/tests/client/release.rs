@@ -192,6 +192,16 @@ fn a_release_with_the_wrong_key_does_not_block_the_real_one() {
     assert_eq!(rig.claim_release(wrong), Some(Err(ReleaseError::Unconfirmed)));
 }
 
+/// CR-2: a restarted server can repeat a token while the client still has the earlier ticket.
+#[test]
+fn the_newest_ticket_with_a_repeated_token_is_released() {
+    let (mut rig, first) = Rig::ready();
+    granted(&mut rig, first, "earlier", 7);
+    let grant = granted(&mut rig, first, "later", 7);
+    rig.release(&grant);
+    assert_eq!(rig.peer(first).seen.last(), Some(&Seen::Release { token: 7, key: "later".into() }));
+}
+
 /// C04, CR-1: the 5 s count from the call and include reconnects. The silent connection is then closed.
 #[test]
 fn a_release_without_an_answer_is_unconfirmed_after_5_s() {
