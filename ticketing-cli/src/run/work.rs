@@ -350,7 +350,7 @@ impl<'a> Work<'a> {
         let wants_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
         let is_told = mem::take(&mut self.is_stop_forwarded) || had_terminal;
         if signal == Signal::SIGSTOP && !is_told {
-            // Whoever sent this SIGSTOP will also resume the command. After Ctrl-Z, however, some programs
+            // The sender of this SIGSTOP will also resume the command. After Ctrl-Z, however, some programs
             // send SIGSTOP to themselves, and that does stop the job.
             return;
         }
