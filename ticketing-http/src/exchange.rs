@@ -47,10 +47,10 @@ impl Exchange {
                 let started = broker.acquire_with(now, &keys, options);
                 Pending::Acquire(started.map_err(|error| request.interrupted(error.into()))?, *terms)
             }
-            Kind::Renew { key, token, request_id, lease } => {
-                Pending::Renew(broker.renew_by_id(now, key, *token, *request_id, lease.duration()))
+            Kind::Renew { keys, token, request_id, lease } => {
+                Pending::Renew(broker.renew_by_id(now, &keys[0], *token, *request_id, lease.duration()))
             }
-            Kind::Release { key, token } => Pending::Release(broker.release(now, key, *token)),
+            Kind::Release { keys, token } => Pending::Release(broker.release(now, &keys[0], *token)),
             Kind::Cancel(request_id) => Pending::Cancel(broker.cancel_by_id(now, *request_id)),
         };
         Ok(Self { received, pending })
@@ -105,9 +105,10 @@ impl Exchange {
         terms: AcquireTerms,
     ) -> Option<Result<Value, Problem>> {
         // A proxy can hide the caller's disconnect, so end the poll instead of returning a late grant. A
-        // caller that is still connected repeats the request and receives the grant then.
+        // caller that is still connected repeats the request and receives the grant then. A short lease
+        // gives the same bound by itself, and could expire before the repeat.
         let is_caller_in_doubt = terms.poll.is_some() && now > self.received + PROMPT_GRANT;
-        if is_caller_in_doubt && broker.is_granted_from_queue(id) {
+        if is_caller_in_doubt && terms.lease > RETRY_WINDOW && broker.is_granted_from_queue(id) {
             return Some(Err(self.end_poll(now, broker, id, terms)));
         }
         match broker.claim(now, id) {

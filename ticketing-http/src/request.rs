@@ -1,6 +1,5 @@
 //! Parses the body of a lock operation.
 
-use std::slice;
 use std::time::Duration;
 
 use ticketing_proto::client::LockOptions;
@@ -33,8 +32,8 @@ pub struct Request(pub(crate) Kind);
 #[derive(Debug)]
 pub(crate) enum Kind {
     Acquire { keys: Vec<Key>, options: Box<LockOptions>, terms: AcquireTerms },
-    Renew { key: Key, token: Token, request_id: RequestId, lease: Lease },
-    Release { key: Key, token: Token },
+    Renew { keys: Vec<Key>, token: Token, request_id: RequestId, lease: Lease },
+    Release { keys: Vec<Key>, token: Token },
     Cancel(RequestId),
 }
 
@@ -45,6 +44,7 @@ pub(crate) struct AcquireTerms {
     /// Whether the caller chose the request id, and can therefore repeat the request.
     pub(crate) may_repeat: bool,
     pub(crate) wait: Duration,
+    pub(crate) lease: Duration,
     pub(crate) poll: Option<Duration>,
     pub(crate) position: Option<Position>,
 }
@@ -64,7 +64,7 @@ impl Request {
             Operation::Renew => {
                 let given = Fields::parse(body, &["key", "keys", "token", "request_id", "lease"])?;
                 Kind::Renew {
-                    key: given.key_set()?.swap_remove(0),
+                    keys: given.key_set()?,
                     token: given.required("token", fields::token)?,
                     request_id: given.required("request_id", fields::request_id)?,
                     lease: given.optional("lease", fields::lease)?.unwrap_or_default(),
@@ -74,10 +74,7 @@ impl Request {
                 let given = Fields::parse(body, &["key", "keys", "token", "request_id"])?;
                 // The token identifies the hold. The id is accepted so that one body can serve renewal and release.
                 given.optional("request_id", fields::request_id)?;
-                Kind::Release {
-                    key: given.key_set()?.swap_remove(0),
-                    token: given.required("token", fields::token)?,
-                }
+                Kind::Release { keys: given.key_set()?, token: given.required("token", fields::token)? }
             }
             Operation::Cancel => Kind::Cancel(
                 Fields::parse(body, &["request_id"])?.required("request_id", fields::request_id)?,
@@ -88,8 +85,7 @@ impl Request {
     /// Returns the keys to authorize. The leader checks the other keys of a hold, and those of a cancelled request.
     pub(crate) fn keys(&self) -> &[Key] {
         match &self.0 {
-            Kind::Acquire { keys, .. } => keys,
-            Kind::Renew { key, .. } | Kind::Release { key, .. } => slice::from_ref(key),
+            Kind::Acquire { keys, .. } | Kind::Renew { keys, .. } | Kind::Release { keys, .. } => keys,
             Kind::Cancel(_) => &[],
         }
     }
@@ -117,6 +113,7 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
         request_id: chosen_id.map_or_else(|| random().map(uuid), Ok)?,
         may_repeat: chosen_id.is_some(),
         wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
+        lease: given.optional("lease", fields::lease)?.unwrap_or_default().duration(),
         poll: given.optional("poll", fields::poll)?,
         position: given.optional("position", fields::position)?,
     };
@@ -129,7 +126,7 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
     }
     let mut options = LockOptions::new(Duration::ZERO)
         .wait(terms.wait)
-        .lease(given.optional("lease", fields::lease)?.unwrap_or_default().duration())
+        .lease(terms.lease)
         .label(given.optional("label", fields::label)?.unwrap_or_default())
         .request_id(terms.request_id)
         .response_grace(RESPONSE_GRACE)

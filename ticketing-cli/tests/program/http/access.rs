@@ -41,7 +41,11 @@ fn scopes_apply_to_every_operation_and_secrets_stay_out_of_the_log() {
     team.send("cancel", json!({"request_id": ID})).problem(403, "forbidden");
     team.send(&format!("cancel/{ID}"), "").problem(404, "not_found");
     assert!(all.release("a/1", token));
-    team.take("a/1");
+    let own = team.take("a/1");
+    let mixed = json!({"keys": ["a/1", "b/1"], "token": own, "request_id": ID});
+    for operation in ["renew", "release"] {
+        team.send(operation, &mixed).problem(403, "forbidden");
+    }
 
     server.signal(Signal::SIGTERM);
     server.child.wait().unwrap();

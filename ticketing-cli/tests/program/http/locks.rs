@@ -101,6 +101,18 @@ fn a_late_grant_to_a_poll_is_withdrawn_unless_a_repeat_collects_it() {
 }
 
 #[test]
+fn a_late_grant_is_returned_at_once_if_it_could_expire_before_a_repeat() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let poll = json!({"key": "k", "wait": 600, "poll": 300, "lease": 3, "request_id": ID});
+    let waiting = api.send("acquire", &poll);
+    api.await_waiters(1);
+    thread::sleep(Duration::from_millis(1100));
+    api.release("k", &holder);
+    assert!(waiting.ok()["token"].as_u64() > holder.as_u64());
+}
+
+#[test]
 fn cancel_removes_a_waiter_or_releases_a_hold() {
     let (_server, api) = Api::start(&[]);
     let cancel = |id| api.send("cancel", json!({"request_id": id})).ok()["cancelled"].take();
