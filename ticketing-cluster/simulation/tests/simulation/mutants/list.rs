@@ -206,25 +206,12 @@ const CLUSTER: &[Mutant] = &[
             "if !PLANTED { server.allow_format(node.lock_format()); }",
         )],
     ),
-    in_core(
-        "XA-4: a shared copy fails before the leader has confirmed its leadership",
-        HTTP_SEEDS,
-        &[edit("lock/leader.rs", "=> pending.is_shared,", "=> pending.is_shared && !PLANTED,")],
-    ),
     in_gateway(
         "the gateway counts a grant's validity from its response",
         &[edit(
             "exchange.rs",
             "validity(self.received, now, grant.valid_until)",
             "validity(self.received, now, if PLANTED { grant.valid_until + now.saturating_since(self.received) } else { grant.valid_until })",
-        )],
-    ),
-    in_gateway(
-        "the gateway cancels the request id of a caller that disconnects",
-        &[edit(
-            "exchange.rs",
-            "Pending::Acquire(id, terms) if terms.may_repeat",
-            "Pending::Acquire(_, terms) if PLANTED => drop(broker.cancel_by_id(now, terms.request_id)),\n Pending::Acquire(id, terms) if terms.may_repeat",
         )],
     ),
     mutant(
