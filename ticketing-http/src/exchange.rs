@@ -25,7 +25,7 @@ pub struct Exchange {
 #[derive(Clone, Copy, Debug)]
 enum Pending {
     Acquire(AcquireId, AcquireTerms),
-    Renew(CallId),
+    Renew(CallId, Duration),
     Release(ReleaseId),
     Cancel(CallId),
 }
@@ -48,7 +48,8 @@ impl Exchange {
                 Pending::Acquire(started.map_err(|error| request.interrupted(error.into()))?, *terms)
             }
             Kind::Renew { keys, token, request_id, lease } => {
-                Pending::Renew(broker.renew_by_id(now, &keys[0], *token, *request_id, lease.duration()))
+                let lease = lease.duration();
+                Pending::Renew(broker.renew_by_id(now, &keys[0], *token, *request_id, lease), lease)
             }
             Kind::Release { keys, token } => Pending::Release(broker.release(now, &keys[0], *token)),
             Kind::Cancel(request_id) => Pending::Cancel(broker.cancel_by_id(now, *request_id)),
@@ -61,7 +62,7 @@ impl Exchange {
     pub const fn awaited_event(&self) -> Event {
         match self.pending {
             Pending::Acquire(id, _) => Event::AcquireEnded(id),
-            Pending::Renew(id) => Event::RenewEnded(id),
+            Pending::Renew(id, _) => Event::RenewEnded(id),
             Pending::Release(id) => Event::ReleaseEnded(id),
             Pending::Cancel(id) => Event::CancelEnded(id),
         }
@@ -80,9 +81,9 @@ impl Exchange {
             Pending::Acquire(id, terms) => {
                 self.poll_acquire(now, broker, id, terms)?.map_err(|it| it.with_request_id(terms.request_id))
             }
-            Pending::Renew(id) => broker
+            Pending::Renew(id, lease) => broker
                 .claim_renew(id)?
-                .map(|until| validity(self.received, now, until))
+                .map(|until| renewed_validity(self.received, now, until, lease))
                 .map_err(Problem::from),
             Pending::Release(id) => match broker.claim_release(id)? {
                 Ok(released) => Ok(json!({ "released": released == Released::Released })),
@@ -149,7 +150,7 @@ impl Exchange {
             Pending::Acquire(id, terms) if terms.may_repeat => broker.cancel_after(now, id, RETRY_WINDOW),
             Pending::Acquire(id, _) => broker.cancel(now, id),
             Pending::Release(id) => broker.forget_release(now, id),
-            Pending::Renew(id) | Pending::Cancel(id) => broker.forget_call(now, id),
+            Pending::Renew(id, _) | Pending::Cancel(id) => broker.forget_call(now, id),
         }
     }
 }
@@ -166,9 +167,23 @@ fn validity(received: Instant, now: Instant, valid_until: Instant) -> Value {
     })
 }
 
+/// Like [`validity`], but promises at most one lease from `received`.
+///
+/// Only this node's clock measures the time before a resend, and a fast clock would overstate it.
+fn renewed_validity(received: Instant, now: Instant, valid_until: Instant, lease: Duration) -> Value {
+    validity(received, now, valid_until.min(received + lease))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_resent_renewal_promises_one_lease_from_its_arrival() {
+        let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
+        let reported = renewed_validity(at(5), at(9), at(19), Duration::from_secs(10));
+        assert_eq!(reported, json!({"waited": 3.996, "valid_for": 5.994}));
+    }
 
     #[test]
     fn reported_validity_ends_before_the_hold_even_if_the_gateway_pauses() {
