@@ -5,9 +5,10 @@ use core::time::Duration;
 use arbitrary::{Arbitrary, Result, Unstructured};
 
 use crate::id::{RequestId, Token};
-use crate::key::{Key, KeyRef, MAX_KEY_LEN};
+use crate::key::{Key, KeyRef, MAX_KEY_LEN, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::{Lease, MAX_WORK_BUDGET, WorkBudget};
+use crate::sharing::{Blocker, Holder, KeyState};
 use crate::wire::{Reason, Reply, is_address};
 
 impl<'a> Arbitrary<'a> for KeyRef<'a> {
@@ -67,6 +68,34 @@ impl<'a> Arbitrary<'a> for WorkBudget {
 
     fn size_hint(_: usize) -> (usize, Option<usize>) {
         (0, Some(size_of::<u64>()))
+    }
+}
+
+impl<'a> Arbitrary<'a> for Holder {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        let (token, slot, limit, age_ms, renews, label) = u.arbitrary()?;
+        Ok(Self { token, slot, limit, age: Duration::from_millis(age_ms), renews, label })
+    }
+}
+
+impl<'a> Arbitrary<'a> for Blocker {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        let (holder_count, waiting, reserved, key) = u.arbitrary()?;
+        let holder = if holder_count == 0 { None } else { Some(u.arbitrary()?) };
+        Ok(Self { key, holder_count, waiting, reserved, holder })
+    }
+}
+
+impl<'a> Arbitrary<'a> for KeyState {
+    /// Generates a state that may have more holders than fit in a frame.
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        let (version, holder_count, waiting, needs, holders) = u.arbitrary()?;
+        let mut state = Self { version, holders, holder_count, waiting, needs };
+        state.holders.truncate(holder_count.into());
+        state.needs.sort();
+        state.needs.dedup();
+        state.needs.truncate(MAX_KEYS - 1);
+        Ok(state)
     }
 }
 

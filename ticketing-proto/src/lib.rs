@@ -154,6 +154,7 @@ pub mod limits;
 pub mod lock;
 mod scan;
 pub mod server;
+pub mod sharing;
 pub mod time;
 pub mod tls;
 pub mod wire;

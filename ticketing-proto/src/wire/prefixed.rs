@@ -15,20 +15,19 @@ pub(super) struct Splitter<E> {
     error: Option<E>,
 }
 
-/// Validates the head of a frame and returns the frame's total length, once it is known.
-type FrameLen<E> = fn(&[u8]) -> Result<Option<usize>, E>;
-
 impl<E: Copy> Splitter<E> {
     pub(super) const fn new() -> Self {
         Self { carry: Vec::new(), spent: false, error: None }
     }
 
     /// Consumes the next frame of `input` and returns its op and body, or `None` if more input is needed.
+    ///
+    /// `frame_len` validates the head of a frame and returns the frame's total length, once it is known.
     #[inline(always)]
     pub(super) fn next<'a, 'input: 'a>(
         &'a mut self,
         input: &mut &'input [u8],
-        frame_len: FrameLen<E>,
+        frame_len: impl Fn(&[u8]) -> Result<Option<usize>, E>,
     ) -> Result<Option<(u8, &'a [u8])>, E> {
         if let Some(error) = self.error {
             return Err(error);
@@ -47,7 +46,12 @@ impl<E: Copy> Splitter<E> {
         self.next_carried(input, frame_len)
     }
 
-    fn next_carried(&mut self, input: &mut &[u8], frame_len: FrameLen<E>) -> Result<Option<(u8, &[u8])>, E> {
+    #[inline(never)]
+    fn next_carried(
+        &mut self,
+        input: &mut &[u8],
+        frame_len: impl Fn(&[u8]) -> Result<Option<usize>, E>,
+    ) -> Result<Option<(u8, &[u8])>, E> {
         loop {
             let len = frame_len(&self.carry).map_err(|error| self.fail(error))?;
             let missing = len.unwrap_or(HEAD_LEN).saturating_sub(self.carry.len());

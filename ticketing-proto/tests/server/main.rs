@@ -13,6 +13,7 @@ mod forwarding;
 mod framing;
 mod handshake;
 mod hub;
+#[expect(dead_code, reason = "shared with other test binaries")]
 #[path = "../support/extended.rs"]
 mod messages;
 mod pauses;

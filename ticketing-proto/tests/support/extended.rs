@@ -4,8 +4,9 @@ use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::{KeyRef, Keys};
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::Lease;
+use ticketing_proto::sharing::{Holder, Limit, Version};
 use ticketing_proto::wire::FromServer;
-use ticketing_proto::wire::extended::{Acquire, Decoder, Reply, Request};
+use ticketing_proto::wire::extended::{Acquire, Decoder, Features, Reply, Request};
 
 fn request_id(number: u64) -> RequestId {
     RequestId::from_bytes(u128::from(number).to_be_bytes()).unwrap()
@@ -32,6 +33,22 @@ pub(crate) fn acquire_with(
     keys: &str,
     edit: impl FnOnce(&mut Acquire<'_>),
 ) -> Vec<u8> {
+    encoded(&Request::Acquire(copy(id, request, keys, edit)))
+}
+
+/// Like [`acquire_with`], for the frame with a limit.
+pub(crate) fn acquire_limited(
+    id: u64,
+    request: u64,
+    keys: &str,
+    limit: u16,
+    edit: impl FnOnce(&mut Acquire<'_>),
+) -> Vec<u8> {
+    let (acquire, limit) = (copy(id, request, keys, edit), Limit::new(limit).unwrap());
+    encoded(&Request::AcquireLimited { acquire, limit })
+}
+
+fn copy(id: u64, request: u64, keys: &str, edit: impl FnOnce(&mut Acquire<'_>)) -> Acquire<'_> {
     let mut acquire = Acquire {
         id,
         stamp: 0,
@@ -44,7 +61,7 @@ pub(crate) fn acquire_with(
         position: None,
     };
     edit(&mut acquire);
-    encoded(&Request::Acquire(acquire))
+    acquire
 }
 
 pub(crate) fn resume(id: u64, request: u64, keys: &str) -> Vec<u8> {
@@ -77,9 +94,17 @@ pub(crate) fn ping(id: u64) -> Vec<u8> {
     encoded(&Request::Ping { id })
 }
 
+pub(crate) fn query(id: u64, name: &str, version: Option<Version>, wait: u16) -> Vec<u8> {
+    encoded(&Request::Query { id, wait, key: key(name), version })
+}
+
+pub(crate) fn stop(id: u64, query: u64) -> Vec<u8> {
+    encoded(&Request::Stop { id, query })
+}
+
 /// Describes a sequence of complete replies, without the opaque positions.
 pub(crate) fn replies(mut bytes: &[u8]) -> Vec<String> {
-    let (mut decoder, mut replies) = (Decoder::<FromServer>::new(), Vec::new());
+    let (mut decoder, mut replies) = (Decoder::<FromServer>::with_features(Features::SHARING), Vec::new());
     while let Some(frame) = decoder.next(&mut bytes).unwrap() {
         replies.push(match Reply::parse(frame).unwrap() {
             Reply::Queued { id, .. } => format!("queued id={id}"),
@@ -112,6 +137,38 @@ pub(crate) fn describe(reply: Reply<'_>) -> String {
         Reply::Moved { id, leader } => format!("moved id={id} leader={leader}"),
         Reply::Error { id, reason } => format!("error id={id} reason={reason}"),
         Reply::LeaderChanged { leader } => format!("leader_changed leader={}", leader.unwrap_or_default()),
+        Reply::AcquiredSlot { id, token, queued_ms, slot } => {
+            format!("acquired_slot id={id} token={token} queued_ms={queued_ms} slot={slot}")
+        }
+        Reply::Blocked { id, blocker } => {
+            let blocker = blocker.decode();
+            let (key, holder) = (hex(blocker.key.as_bytes()), holders(blocker.holder.as_slice()));
+            let (holds, waiters, reserved) =
+                (blocker.holder_count, blocker.waiting, u8::from(blocker.reserved));
+            format!(
+                "blocked id={id} key={key} holds={holds} waiters={waiters} reserved={reserved} holder={holder}"
+            )
+        }
+        Reply::Holders { id, state } => {
+            let state = state.decode();
+            let needs = Vec::from_iter(state.needs.iter().map(|key| hex(key.as_bytes()))).join(",");
+            let (version, holds, waiters) = (state.version, state.holder_count, state.waiting);
+            format!(
+                "holders id={id} version={version} holds={holds} waiters={waiters} needs={needs} holders={}",
+                holders(&state.holders)
+            )
+        }
         other => panic!("no notation for {other:?}"),
     }
+}
+
+fn holders(holders: &[Holder]) -> String {
+    let describe = |Holder { token, slot, limit, age, renews, label, .. }: &Holder| {
+        format!("{token}/{slot}/{limit}/{}/{}/{}", age.as_millis(), u8::from(*renews), hex(label.as_bytes()))
+    };
+    Vec::from_iter(holders.iter().map(describe)).join(",")
+}
+
+fn hex(bytes: &[u8]) -> String {
+    Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat()
 }

@@ -1,8 +1,12 @@
-//! The extended codec against `conformance/vectors/extension.txt`.
+//! The extended codec against `conformance/vectors/extension.txt` and `sharing.txt`.
+
+use std::time::Duration;
 
 use proptest::prelude::*;
 use ticketing_proto::id::{Position, Token};
+use ticketing_proto::key::Key;
 use ticketing_proto::label::Label;
+use ticketing_proto::sharing::{Holder, KeyState, Limit, Version};
 use ticketing_proto::wire::auth::{self, Secret, Verdict};
 use ticketing_proto::wire::extended::{
     self, Acquire, Decoder, Features, Malformed, Reason, Refused, Reply, Request,
@@ -13,13 +17,18 @@ use super::frames::hex;
 use super::messages;
 use super::text::{Case, cases};
 
-fn cases_with(field: &str) -> Vec<Case> {
+/// Returns the cases that have `field`, each with the features that its file assumes.
+fn cases_with(field: &str) -> Vec<(Case, Features)> {
     let fields =
         ["side", "frame", "end", "at", "secret", "offered", "answer", "nonce", "verdict", "selected"];
-    let mut cases = cases("extension.txt", &fields);
-    cases.retain(|case| case.field(field).is_some());
-    assert!(!cases.is_empty());
-    cases
+    let mut found = Vec::new();
+    for (file, features) in [("extension.txt", Features::EXTENDED), ("sharing.txt", Features::SHARING)] {
+        let mut cases = cases(file, &fields);
+        cases.retain(|case| case.field(field).is_some());
+        assert!(!cases.is_empty());
+        found.extend(cases.into_iter().map(|case| (case, features)));
+    }
+    found
 }
 
 fn describe(request: Request<'_>) -> String {
@@ -50,13 +59,27 @@ fn describe(request: Request<'_>) -> String {
             token.map_or(0, Token::value)
         ),
         Request::Ping { id } => format!("ping id={id}"),
+        Request::AcquireLimited { acquire, limit } => {
+            let fields =
+                describe(Request::Acquire(acquire)).replace(" stamp", &format!(" limit={limit} stamp"));
+            fields.replace("acquire", "acquire_limited")
+        }
+        Request::Query { id, wait, key, version } => {
+            let version = version.map(|version| version.to_string()).unwrap_or_default();
+            format!("query id={id} wait={wait} key={} version={version}", hex(key.as_bytes()))
+        }
+        Request::Stop { id, query } => format!("stop id={id} query={query}"),
         other => panic!("no notation for {other:?}"),
     }
 }
 
 /// Returns the messages, the final state, and the valid messages encoded again.
-fn decode<'a>(is_client: bool, pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<String>, String, Vec<u8>) {
-    let (mut requests, mut replies) = (Decoder::<FromClient>::new(), Decoder::<FromServer>::new());
+fn decode<'a>(
+    (is_client, features): (bool, Features),
+    pieces: impl IntoIterator<Item = &'a [u8]>,
+) -> (Vec<String>, String, Vec<u8>) {
+    let mut requests = Decoder::<FromClient>::with_features(features);
+    let mut replies = Decoder::<FromServer>::with_features(features);
     let (mut texts, mut encoded) = (Vec::new(), Vec::new());
     let result = pieces.into_iter().try_for_each(|mut piece| {
         while is_client && let Some(frame) = requests.next(&mut piece)? {
@@ -70,7 +93,13 @@ fn decode<'a>(is_client: bool, pieces: impl IntoIterator<Item = &'a [u8]>) -> (V
         }
         while let Some(frame) = replies.next(&mut piece)? {
             let reply = Reply::parse(frame)?;
-            reply.encode(&mut encoded);
+            match reply {
+                Reply::Blocked { id, blocker } => {
+                    extended::encode_blocked(id, &blocker.decode(), &mut encoded);
+                }
+                Reply::Holders { id, state } => extended::encode_holders(id, &state.decode(), &mut encoded),
+                _ => reply.encode(&mut encoded),
+            }
             texts.push(messages::describe(reply));
         }
         Ok::<(), Malformed>(())
@@ -86,37 +115,39 @@ fn decode<'a>(is_client: bool, pieces: impl IntoIterator<Item = &'a [u8]>) -> (V
 
 #[test]
 fn frames_match_the_vectors_however_they_are_split() {
-    for case in cases_with("end") {
-        let (name, stream, is_client) = (case.name(), case.stream(), case.field("side") == Some("client"));
-        let whole = decode(is_client, [&stream[..]]);
+    for (case, features) in cases_with("end") {
+        let selected = case.field("selected").and_then(|bits| Features::from_bits(bits.parse().unwrap()));
+        let side = (case.field("side") == Some("client"), selected.unwrap_or(features));
+        let (name, stream) = (case.name(), case.stream());
+        let whole = decode(side, [&stream[..]]);
         let (texts, end, encoded) = &whole;
         assert_eq!(*texts, case.fields("frame").collect::<Vec<_>>(), "{name}");
         assert_eq!(Some(&**end), case.field("end"), "{name}");
         if end == "between" && !texts[0].starts_with("refused") {
             assert_eq!(*encoded, stream, "{name}");
         }
-        assert_eq!(decode(is_client, stream.chunks(1)), whole, "{name}");
+        assert_eq!(decode(side, stream.chunks(1)), whole, "{name}");
         for at in 0..stream.len().min(200) {
-            assert_eq!(decode(is_client, [&stream[..at], &stream[at..]]), whole, "{name}, split at {at}");
+            assert_eq!(decode(side, [&stream[..at], &stream[at..]]), whole, "{name}, split at {at}");
         }
         if let Some(at) = case.field("at") {
             let at: usize = at.parse().unwrap();
-            assert_eq!(decode(is_client, [&stream[..at]]).1, *end, "{name}");
-            assert_ne!(decode(is_client, [&stream[..at - 1]]).1, *end, "{name}");
+            assert_eq!(decode(side, [&stream[..at]]).1, *end, "{name}");
+            assert_ne!(decode(side, [&stream[..at - 1]]).1, *end, "{name}");
         }
     }
 }
 
 #[test]
 fn offers_match_the_vectors() {
-    for case in cases_with("offered") {
+    for (case, known) in cases_with("offered") {
         let stream = case.stream();
         let nonce = auth::parse_challenge(stream.trim_ascii_end()).unwrap();
         let offered = extended::offered(nonce);
         assert_eq!(Some(&*offered.bits().to_string()), case.field("offered"), "{}", case.name());
         let mut answer = auth::respond(&Secret::new(case.secret()), nonce).to_vec();
-        if offered.contains(Features::EXTENDED) {
-            extended::encode_selection(Features::EXTENDED, &mut answer);
+        if let Some(selected) = [known, Features::EXTENDED].into_iter().find(|&mask| offered.contains(mask)) {
+            extended::encode_selection(selected, &mut answer);
         }
         assert_eq!(str::from_utf8(&answer).ok(), case.field("answer"), "{}", case.name());
     }
@@ -124,7 +155,7 @@ fn offers_match_the_vectors() {
 
 #[test]
 fn selections_match_the_vectors() {
-    for case in cases_with("verdict") {
+    for (case, _) in cases_with("verdict") {
         let (stream, nonce) = (case.stream(), case.field("nonce").unwrap().as_bytes());
         let (response, selected) =
             extended::split_selection(stream.strip_suffix(b"\n").unwrap(), extended::offered(nonce));
@@ -154,7 +185,77 @@ fn debug_output_omits_request_ids() {
     assert!(!text.contains("222") && !text.contains("dede"), "{text}");
 }
 
+fn decode_state(mut frame: &[u8]) -> KeyState {
+    let mut decoder = Decoder::<FromServer>::with_features(Features::SHARING);
+    match Reply::parse(decoder.next(&mut frame).unwrap().unwrap()).unwrap() {
+        Reply::Holders { state, .. } if frame.is_empty() => state.decode(),
+        other => panic!("{other:?} and {} more bytes", frame.len()),
+    }
+}
+
+#[test]
+fn a_reply_lists_up_to_the_maximum_number_of_holders() {
+    let (mut state, mut frame) = (KeyState::default(), Vec::new());
+    state.holders = (1..=200).filter_map(Token::new).map(Holder::new).collect();
+    state.holder_count = 200;
+    extended::encode_holders(1, &state, &mut frame);
+    assert_eq!(decode_state(&frame).holders, state.holders[..extended::MAX_LISTED_HOLDERS]);
+}
+
+#[test]
+fn unknown_flags_are_ignored() {
+    let (mut state, mut frame) = (KeyState::default(), Vec::new());
+    (state.holders, state.holder_count) = (vec![Holder::new(Token::new(7).unwrap())], 1);
+    extended::encode_holders(1, &state, &mut frame);
+    *frame.iter_mut().nth_back(1).unwrap() = 0xfe;
+    assert_eq!(decode_state(&frame), state);
+}
+
 proptest! {
+    #[test]
+    fn a_key_state_keeps_the_oldest_holders_that_fit(
+        version: [u8; 16],
+        needs in prop::collection::btree_set("[a-z]{1,128}", 0..=15),
+        holders in prop::collection::vec((1..=u64::MAX, 1..=u16::MAX, any::<(u16, u64, bool)>(), ".{0,50}"), 0..40),
+    ) {
+        let mut state = KeyState::default();
+        (state.version, state.holder_count) = (Version::from_bytes(version), holders.len() as u16);
+        state.needs = needs.iter().map(|key| Key::new(key.as_bytes()).unwrap()).collect();
+        for (token, limit, (slot, age_ms, renews), label) in holders {
+            let mut holder = Holder::new(Token::new(token).unwrap());
+            (holder.slot, holder.limit, holder.renews) = (slot, Limit::new(limit).unwrap(), renews);
+            (holder.age, holder.label) = (Duration::from_millis(age_ms), Label::truncated(&label));
+            state.holders.push(holder);
+        }
+        let mut out = b"earlier output".to_vec();
+        extended::encode_holders(1, &state, &mut out);
+        let frame = out.strip_prefix(b"earlier output").unwrap();
+        let decoded = decode_state(frame);
+        let omitted = state.holders.split_off(decoded.holders.len());
+        prop_assert_eq!(&decoded, &state);
+        prop_assert_eq!(decoded.is_truncated(), !omitted.is_empty());
+        if let Some(next) = omitted.first() {
+            prop_assert!(frame.len() - 3 + 22 + next.label.as_bytes().len() > extended::MAX_BODY_LEN);
+        }
+    }
+
+    #[test]
+    fn sharing_requests_round_trip(
+        id in 1..=u64::MAX,
+        limit in 1..=u16::MAX,
+        (wait, version, query) in any::<(u16, Option<[u8; 16]>, u64)>(),
+        key in "[^ ,\n]{1,32}",
+        piece in 1..100_usize,
+    ) {
+        let bytes = [
+            messages::acquire_limited(id, id, &key, limit, |acquire| acquire.wait = wait),
+            messages::query(id, &key, version.map(Version::from_bytes), wait),
+            messages::stop(id, query),
+        ].concat();
+        let (texts, end, encoded) = decode((true, Features::SHARING), bytes.chunks(piece));
+        prop_assert_eq!((texts.len(), &*end, encoded), (3, "between", bytes));
+    }
+
     #[test]
     fn an_offer_is_a_valid_nonce_and_keeps_its_random_tail(random: [u8; 32], bits in 1..4096_u16) {
         let mut nonce = auth::nonce_text(&random);
@@ -180,6 +281,6 @@ proptest! {
             acquire.label = Label::truncated(&label);
             sent.push(describe(Request::Acquire(acquire.clone())));
         });
-        prop_assert_eq!(decode(true, bytes.chunks(piece)), (sent, "between".to_owned(), bytes));
+        prop_assert_eq!(decode((true, Features::EXTENDED), bytes.chunks(piece)), (sent, "between".to_owned(), bytes));
     }
 }

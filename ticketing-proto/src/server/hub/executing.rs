@@ -61,6 +61,9 @@ pub(super) fn serve<L: Locks>(
             Request::Withdraw { request, acquire, token, .. } => {
                 Ok(Operation::Withdraw { request, acquire, token: token.map_or(0, Token::value) })
             }
+            Request::AcquireLimited { .. } | Request::Query { .. } | Request::Stop { .. } => {
+                Err(Reply::Error { id, reason: Reason::BadOp })
+            }
         };
         match &operation {
             Ok(operation) => serving.execute(id, operation, delivery, scope),
@@ -73,10 +76,14 @@ pub(super) fn serve<L: Locks>(
 /// Checks the keys in the frame. The lock table checks the other keys of the hold or waiter.
 fn covers(scope: &Credential, request: &Request<'_>) -> bool {
     match request {
-        Request::Acquire(acquire) => acquire.keys.as_slice().iter().all(|&key| scope.covers(key)),
+        Request::Acquire(acquire) | Request::AcquireLimited { acquire, .. } => {
+            acquire.keys.as_slice().iter().all(|&key| scope.covers(key))
+        }
         Request::Release { token, key, .. } => *token == 0 || scope.covers(*key),
-        Request::Renew { key, .. } => scope.covers(*key),
-        Request::Cancel { .. } | Request::Withdraw { .. } | Request::Ping { .. } => true,
+        Request::Renew { key, .. } | Request::Query { key, .. } => scope.covers(*key),
+        Request::Cancel { .. } | Request::Withdraw { .. } | Request::Ping { .. } | Request::Stop { .. } => {
+            true
+        }
     }
 }
 

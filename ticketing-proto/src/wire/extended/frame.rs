@@ -2,6 +2,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
+use super::negotiation::Features;
 use super::reason::Reason;
 use crate::wire::prefixed::{HEAD_LEN, Splitter};
 use crate::wire::{FromClient, FromServer};
@@ -49,6 +50,9 @@ pub enum Malformed {
         /// The value received.
         effect: u8,
     },
+    /// A `D` or `O` reply has an invalid key, label, limit or count.
+    #[error("the description of a key's holders has an invalid key, label, limit or count")]
+    BadHolders,
 }
 
 impl Malformed {
@@ -106,14 +110,28 @@ impl<D> fmt::Debug for Frame<'_, D> {
 #[derive(Clone, Debug)]
 pub struct Decoder<D> {
     splitter: Splitter<Malformed>,
+    has_sharing: bool,
     direction: PhantomData<fn() -> D>,
 }
 
 impl<D> Decoder<D> {
-    /// Creates an empty decoder.
+    /// Creates an empty decoder for [`Features::EXTENDED`].
     #[must_use]
     pub const fn new() -> Self {
-        Self { splitter: Splitter::new(), direction: PhantomData }
+        Self::with_features(Features::EXTENDED)
+    }
+
+    /// Creates an empty decoder that accepts the ops of the selected features.
+    #[must_use]
+    pub const fn with_features(selected: Features) -> Self {
+        let has_sharing = selected.contains(Features::SHARING);
+        Self { splitter: Splitter::new(), has_sharing, direction: PhantomData }
+    }
+
+    /// Returns whether the connection selected [`Features::SHARING`].
+    #[must_use]
+    pub const fn has_sharing(&self) -> bool {
+        self.has_sharing
     }
 
     /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
@@ -147,7 +165,8 @@ impl Decoder<FromClient> {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromClient>>, Malformed> {
-        Ok(self.splitter.next(input, |bytes| frame_len(bytes, b"ARKCWP"))?.map(Frame::new))
+        let added: &[u8] = if self.has_sharing { b"GOX" } else { b"" };
+        Ok(self.splitter.next(input, move |bytes| frame_len(bytes, b"ARKCWP", added))?.map(Frame::new))
     }
 }
 
@@ -161,14 +180,20 @@ impl Decoder<FromServer> {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromServer>>, Malformed> {
-        Ok(self.splitter.next(input, |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL"))?.map(Frame::new))
+        let added: &[u8] = if self.has_sharing { b"GDO" } else { b"" };
+        Ok(self
+            .splitter
+            .next(input, move |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL", added))?
+            .map(Frame::new))
     }
 }
 
 #[inline]
-fn frame_len(bytes: &[u8], ops: &[u8]) -> Result<Option<usize>, Malformed> {
+fn frame_len(bytes: &[u8], ops: &[u8], added: &[u8]) -> Result<Option<usize>, Malformed> {
     match *bytes {
-        [op, ..] if ops.iter().all(|&known| known != op) => Err(Malformed::UnknownOp { op }),
+        [op, ..] if ops.iter().all(|&known| known != op) && !added.contains(&op) => {
+            Err(Malformed::UnknownOp { op })
+        }
         [_, high, low, ..] => match u16::from_be_bytes([high, low]) {
             len if usize::from(len) > MAX_BODY_LEN => Err(Malformed::TooLong { len }),
             len => Ok(Some(usize::from(len).saturating_add(HEAD_LEN))),
@@ -181,6 +206,10 @@ fn frame_len(bytes: &[u8], ops: &[u8]) -> Result<Option<usize>, Malformed> {
 pub(super) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
+    pub(super) const fn new(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
     #[inline]
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (field, rest) = self.0.split_first_chunk().ok_or(Malformed::Length)?;
@@ -191,6 +220,16 @@ impl<'a> Fields<'a> {
     #[inline]
     pub(super) fn u8(&mut self) -> Result<u8, Malformed> {
         self.array().map(u8::from_be_bytes)
+    }
+
+    #[inline]
+    pub(super) fn u16(&mut self) -> Result<u16, Malformed> {
+        self.array().map(u16::from_be_bytes)
+    }
+
+    #[inline]
+    pub(super) fn u32(&mut self) -> Result<u32, Malformed> {
+        self.array().map(u32::from_be_bytes)
     }
 
     #[inline]
@@ -236,6 +275,13 @@ pub(super) fn encode<const N: usize>(out: &mut Vec<u8>, op: u8, fields: [&[u8]; 
     for field in fields {
         out.extend_from_slice(field);
     }
+}
+
+/// Appends a u8 length and `bytes`.
+#[inline]
+pub(super) fn push_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(bytes.len() as u8);
+    out.extend_from_slice(bytes);
 }
 
 /// Updates the length of the last frame, which begins at `start`, after more fields were appended.

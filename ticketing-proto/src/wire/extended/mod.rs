@@ -3,14 +3,18 @@
 //! A server marks its nonce with [`offer`]. A client reads the mark with [`offered`] and appends its choice
 //! to the response with [`encode_selection`]. After that, a [`Decoder`] splits each direction into frames,
 //! which [`Request`] and [`Reply`] parse.
+//!
+//! [`Features::SHARING`] adds the frames of `conformance/SHARING.md`.
 
 mod frame;
+mod holders;
 mod negotiation;
 mod reason;
 mod reply;
 mod request;
 
 pub use frame::{Decoder, Frame, MAX_BODY_LEN, Malformed};
+pub use holders::{EncodedBlocker, EncodedKeyState, MAX_LISTED_HOLDERS, encode_blocked, encode_holders};
 pub use negotiation::{Features, encode_selection, offer, offered, split_selection};
 pub use reason::Reason;
 pub use reply::{Cancelled, Reply};

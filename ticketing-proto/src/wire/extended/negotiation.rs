@@ -19,6 +19,8 @@ impl Features {
     /// Bits 0 and 1: a follower forwards the connection to the leader (`XP-1`). Bit 1 is not valid on its
     /// own.
     pub const FORWARDED: Self = Self(3);
+    /// Bits 0 and 2: limits, slots, blockers and queries (`SH-10`). Bit 2 is not valid on its own.
+    pub const SHARING: Self = Self(5);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.
     #[must_use]
@@ -36,6 +38,12 @@ impl Features {
     #[must_use]
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
+    }
+
+    /// Returns the features that are in either mask.
+    #[must_use]
+    pub const fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
     }
 
     #[expect(clippy::indexing_slicing, reason = "the index has 6 bits")]

@@ -36,10 +36,12 @@ pub enum Reason {
     Unknown,
     /// The server cannot write its state. The request had no effect.
     StorageFailed,
+    /// The limit is 0, or is above 1 for a key set (`SH-12`).
+    BadLimit,
 }
 
 impl Reason {
-    const KNOWN: [Self; 14] = [
+    const KNOWN: [Self; 15] = [
         Self::BadRequestId,
         Self::BadLease,
         Self::BadLabel,
@@ -54,6 +56,7 @@ impl Reason {
         Self::FrameTooLong,
         Self::BadRequest,
         Self::StorageFailed,
+        Self::BadLimit,
     ];
 
     /// Returns the reason as sent on the wire.
@@ -74,6 +77,7 @@ impl Reason {
             Self::FrameTooLong => "frame_too_long",
             Self::BadRequest => "bad_request",
             Self::StorageFailed => "storage_failed",
+            Self::BadLimit => "bad_limit",
             Self::Unknown => "unknown",
         }
     }

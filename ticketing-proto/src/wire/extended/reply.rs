@@ -1,6 +1,7 @@
 use alloc::vec::Vec;
 
 use super::frame::{Fields, Frame, Malformed, encode};
+use super::holders::{EncodedBlocker, EncodedKeyState};
 use super::reason::Reason;
 use crate::id::{Position, Token};
 use crate::wire::{FromServer, is_address};
@@ -115,9 +116,45 @@ pub enum Reply<'a> {
         /// The leader's `host:port`, or `None` if no leader is known.
         leader: Option<&'a str>,
     },
+    /// `G`: [`Acquired`](Self::Acquired) with a slot (`SH-12`). [`Reply::acquired`] chooses between the two.
+    AcquiredSlot {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The fencing token.
+        token: Token,
+        /// A lower bound on the milliseconds from the receipt of the acquire to the lease start (`XA-6`).
+        queued_ms: u32,
+        /// The hold's slot (`SH-4`).
+        slot: u16,
+    },
+    /// `D`: [`TimedOut`](Self::TimedOut) with its cause (`SH-13`). A server writes it with
+    /// [`encode_blocked`](super::encode_blocked).
+    Blocked {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The cause.
+        blocker: EncodedBlocker<'a>,
+    },
+    /// `O`: the reply to a query (`WA-1`). A server writes it with [`encode_holders`](super::encode_holders).
+    Holders {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The key's holders and queue.
+        state: EncodedKeyState<'a>,
+    },
 }
 
 impl<'a> Reply<'a> {
+    /// Returns the reply for a grant: `A` for slot 0, and `G` for any other (`SH-12`).
+    #[must_use]
+    #[inline]
+    pub const fn acquired(id: u64, token: Token, queued_ms: u32, slot: u16) -> Self {
+        match slot {
+            0 => Self::Acquired { id, token, queued_ms },
+            _ => Self::AcquiredSlot { id, token, queued_ms, slot },
+        }
+    }
+
     /// Parses a frame.
     ///
     /// # Errors
@@ -132,10 +169,18 @@ impl<'a> Reply<'a> {
             b'A' => Self::Acquired {
                 id: fields.id()?,
                 token: Token::new(fields.u64()?).ok_or(Malformed::ZeroToken)?,
-                queued_ms: u32::from_be_bytes(fields.array()?),
+                queued_ms: fields.u32()?,
             },
+            b'G' => Self::AcquiredSlot {
+                id: fields.id()?,
+                token: Token::new(fields.u64()?).ok_or(Malformed::ZeroToken)?,
+                queued_ms: fields.u32()?,
+                slot: fields.u16()?,
+            },
+            b'D' => Self::Blocked { id: fields.id()?, blocker: EncodedBlocker::parse(fields.rest())? },
+            b'O' => Self::Holders { id: fields.id()?, state: EncodedKeyState::parse(fields.rest())? },
             b'Q' => Self::Queued { id: fields.id()?, position: Position::from_bytes(fields.array()?) },
-            b'S' => Self::Stale { id: fields.id()?, stamp: u32::from_be_bytes(fields.array()?) },
+            b'S' => Self::Stale { id: fields.id()?, stamp: fields.u32()? },
             b'M' => Self::Moved { id: fields.id()?, leader: address(&mut fields)? },
             b'C' => Self::Cancelled {
                 id: fields.id()?,
@@ -167,6 +212,9 @@ impl<'a> Reply<'a> {
         match *self {
             Self::LeaderChanged { .. } | Self::Error { id: 0, .. } => None,
             Self::Acquired { id, .. }
+            | Self::AcquiredSlot { id, .. }
+            | Self::Blocked { id, .. }
+            | Self::Holders { id, .. }
             | Self::Queued { id, .. }
             | Self::Stale { id, .. }
             | Self::Cancelled { id, .. }
@@ -195,6 +243,12 @@ impl<'a> Reply<'a> {
                     [&id.to_be_bytes(), &token.value().to_be_bytes(), &queued_ms.to_be_bytes()],
                 );
             }
+            Self::AcquiredSlot { id, token, queued_ms, slot } => {
+                let token = token.value().to_be_bytes();
+                encode(out, b'G', [&id.to_be_bytes(), &token, &queued_ms.to_be_bytes(), &slot.to_be_bytes()]);
+            }
+            Self::Blocked { id, blocker } => with_id(out, b'D', id, blocker.0),
+            Self::Holders { id, state } => with_id(out, b'O', id, state.0),
             Self::Queued { id, position } => with_id(out, b'Q', id, &position.to_bytes()),
             Self::Stale { id, stamp } => with_id(out, b'S', id, &stamp.to_be_bytes()),
             Self::Cancelled { id, effect } => with_id(out, b'C', id, &[effect as u8]),

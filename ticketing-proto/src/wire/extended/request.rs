@@ -1,11 +1,12 @@
 use alloc::vec::Vec;
 
-use super::frame::{Fields, Frame, Malformed, encode, set_len};
+use super::frame::{Fields, Frame, Malformed, encode, push_prefixed, set_len};
 use super::reason::Reason;
 use crate::id::{Position, RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
 use crate::limits::Lease;
+use crate::sharing::{Limit, Version};
 use crate::wire::FromClient;
 
 /// A request from a client (`XF-1`).
@@ -59,6 +60,31 @@ pub enum Request<'a> {
         /// The nonzero frame ID, echoed in the reply.
         id: u64,
     },
+    /// `G`: an acquire with a limit (`SH-12`).
+    AcquireLimited {
+        /// The fields that it shares with `A`.
+        acquire: Acquire<'a>,
+        /// The limit. It is 1 for a key set.
+        limit: Limit,
+    },
+    /// `O`: asks for the holders of a key, optionally after they have changed (`WA-1`, `WA-2`).
+    Query {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The maximum time to wait for a change, in seconds.
+        wait: u16,
+        /// The key.
+        key: KeyRef<'a>,
+        /// The version that the client knows. Without one, the query does not wait.
+        version: Option<Version>,
+    },
+    /// `X`: removes a waiting query (`WA-6`).
+    Stop {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The frame ID of the query on this connection.
+        query: u64,
+    },
 }
 
 /// One copy of a resumable acquire (`XA-2`). The fields are those of the frame, whose format is fixed.
@@ -108,7 +134,16 @@ impl<'a> Request<'a> {
         let mut fields = frame.fields();
         let id = fields.id()?;
         let request = match frame.op() {
-            b'A' => acquire(id, &mut fields)?.map(Self::Acquire),
+            op @ (b'A' | b'G') => {
+                let limit = if op == b'G' { Some(fields.u16()?) } else { None };
+                acquire(id, &mut fields)?.and_then(|acquire| match limit.map(Limit::new) {
+                    None => Ok(Self::Acquire(acquire)),
+                    Some(Some(limit)) if limit.is_exclusive() || acquire.keys.as_slice().len() == 1 => {
+                        Ok(Self::AcquireLimited { acquire, limit })
+                    }
+                    Some(_) => Err(Reason::BadLimit),
+                })
+            }
             b'R' => {
                 let token = fields.u64()?;
                 key(&mut fields)?.map(|key| Self::Release { id, token, key })
@@ -125,6 +160,13 @@ impl<'a> Request<'a> {
                 request.map(|request| Self::Withdraw { id, request, acquire, token })
             }
             b'P' => Ok(Self::Ping { id }),
+            b'O' => {
+                let (wait, key) = (fields.u16()?, key(&mut fields)?);
+                let version =
+                    if fields.is_empty() { None } else { Some(Version::from_bytes(fields.array()?)) };
+                key.map(|key| Self::Query { id, wait, key, version })
+            }
+            b'X' => Ok(Self::Stop { id, query: fields.u64()? }),
             op => return Err(Malformed::UnknownOp { op }),
         };
         fields.finish()?;
@@ -136,6 +178,9 @@ impl<'a> Request<'a> {
     pub const fn id(&self) -> u64 {
         match *self {
             Self::Acquire(Acquire { id, .. })
+            | Self::AcquireLimited { acquire: Acquire { id, .. }, .. }
+            | Self::Query { id, .. }
+            | Self::Stop { id, .. }
             | Self::Release { id, .. }
             | Self::Renew { id, .. }
             | Self::Cancel { id, .. }
@@ -164,6 +209,13 @@ impl<'a> Request<'a> {
                 encode(out, b'W', [&id, &request.expose(), &acquire.to_be_bytes(), &token]);
             }
             Self::Ping { .. } => encode(out, b'P', [&id]),
+            Self::AcquireLimited { ref acquire, limit } => acquire.encode_with_limit(limit, out),
+            Self::Query { wait, key, version, .. } => {
+                let (key, version) = (key.as_bytes(), version.map(Version::to_bytes));
+                let version = version.as_slice().as_flattened();
+                encode(out, b'O', [&id, &wait.to_be_bytes(), &[key.len() as u8], key, version]);
+            }
+            Self::Stop { query, .. } => encode(out, b'X', [&id, &query.to_be_bytes()]),
         }
     }
 }
@@ -171,12 +223,22 @@ impl<'a> Request<'a> {
 impl Acquire<'_> {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_as(b'A', [], out);
+    }
+
+    /// Appends the frame of [`Request::AcquireLimited`].
+    pub fn encode_with_limit(&self, limit: Limit, out: &mut Vec<u8>) {
+        self.encode_as(b'G', limit.get().to_be_bytes(), out);
+    }
+
+    fn encode_as<const N: usize>(&self, op: u8, limit: [u8; N], out: &mut Vec<u8>) {
         let (start, label, keys) = (out.len(), self.label.as_bytes(), self.keys.as_slice());
         encode(
             out,
-            b'A',
+            op,
             [
                 &self.id.to_be_bytes(),
+                &limit,
                 &self.stamp.to_be_bytes(),
                 &self.request.expose(),
                 &self.attempt.to_be_bytes(),
@@ -187,8 +249,7 @@ impl Acquire<'_> {
             ],
         );
         for key in keys {
-            out.push(key.as_bytes().len() as u8);
-            out.extend_from_slice(key.as_bytes());
+            push_prefixed(out, key.as_bytes());
         }
         if let Some(position) = self.position {
             out.extend_from_slice(&position.to_bytes());
@@ -199,10 +260,7 @@ impl Acquire<'_> {
 
 #[inline]
 fn acquire<'a>(id: u64, fields: &mut Fields<'a>) -> Parsed<Acquire<'a>> {
-    let stamp = u32::from_be_bytes(fields.array()?);
-    let request = request_id(fields)?;
-    let attempt = u16::from_be_bytes(fields.array()?);
-    let wait = u16::from_be_bytes(fields.array()?);
+    let (stamp, request, attempt, wait) = (fields.u32()?, request_id(fields)?, fields.u16()?, fields.u16()?);
     let (lease, label, keys) = (lease(fields)?, fields.prefixed()?, keys(fields)?);
     let position = if fields.is_empty() { None } else { Some(Position::from_bytes(fields.array()?)) };
     Ok(request.and_then(|request| {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use arbitrary::Unstructured;
 use ticketing_proto::id::{ConnectionId, Position, Token};
 use ticketing_proto::lock::TokenRange;
 use ticketing_proto::server::{Role, Server, ServerConfig, ServerEvent};
+use ticketing_proto::sharing::{Blocker, KeyState};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_proto::wire::extended::{Decoder, Malformed, Reason, Reply, Request};
+use ticketing_proto::wire::extended::{self, Decoder, Features, Malformed, Reason, Reply, Request};
 use ticketing_proto::wire::{FromClient, FromServer};
 
 use super::messages;
@@ -16,9 +18,11 @@ use super::messages;
 /// Checks that fragmentation changes nothing, and that valid frames encode to the input.
 pub(crate) fn extended_frames(data: &[u8]) {
     let Some((&piece, stream)) = data.split_first() else { return };
+    let features = if piece % 4 == 3 { Features::EXTENDED } else { Features::SHARING };
     let raw = |op, body: &[u8]| [&[op][..], &(body.len() as u16).to_be_bytes(), body].concat();
     let decode = |is_client: bool, piece| {
-        let (mut requests, mut replies) = (Decoder::<FromClient>::new(), Decoder::<FromServer>::new());
+        let mut requests = Decoder::<FromClient>::with_features(features);
+        let mut replies = Decoder::<FromServer>::with_features(features);
         let mut encoded = Vec::new();
         let result: Result<(), Malformed> = stream.chunks(piece).try_for_each(|mut input| {
             while is_client && let Some(frame) = requests.next(&mut input)? {
@@ -45,6 +49,24 @@ pub(crate) fn extended_frames(data: &[u8]) {
     for is_client in [true, false] {
         assert_eq!(decode(is_client, usize::from(piece) + 1), decode(is_client, usize::MAX));
     }
+    if let Ok((blocker, state)) = Unstructured::new(data).arbitrary() {
+        holders_round_trip(&blocker, state);
+    }
+}
+
+/// Checks that a blocker decodes to itself, and a key's state to itself with its oldest holders.
+fn holders_round_trip(blocker: &Blocker, mut state: KeyState) {
+    let mut bytes = Vec::new();
+    extended::encode_blocked(1, blocker, &mut bytes);
+    extended::encode_holders(2, &state, &mut bytes);
+    let (mut decoder, mut input) = (Decoder::<FromServer>::with_features(Features::SHARING), &bytes[..]);
+    let first = Reply::parse(decoder.next(&mut input).unwrap().unwrap());
+    assert!(matches!(first, Ok(Reply::Blocked { id: 1, blocker: sent }) if sent.decode() == *blocker));
+    let second = Reply::parse(decoder.next(&mut input).unwrap().unwrap());
+    let Ok(Reply::Holders { id: 2, state: sent }) = second else { panic!("{second:?}") };
+    let sent = sent.decode();
+    state.holders.truncate(sent.holders.len().max(2));
+    assert_eq!((sent, input), (state, &[][..]));
 }
 
 const KEYS: [&str; 3] = ["a", "b", "a,b"];
