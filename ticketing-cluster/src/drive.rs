@@ -1,4 +1,4 @@
-//! A node and the server in front of it.
+//! Connects a Raft node to its client-facing server.
 
 mod linger;
 mod window;
@@ -15,18 +15,20 @@ use tokio::time::Instant;
 
 use self::window::Window;
 use crate::frontend::Frontend;
-use crate::node::{Handover, Handovers, Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role};
+use crate::node::{
+    Leadership, MAX_ENTRY, MemberStatus, Node, Proposal, Role, TransferRequest, TransferRequests,
+};
 use crate::order::MembersError;
 
-/// So many entries a leader has committed at most before it hands over.
-const LAST_ENTRIES: u32 = 8;
+/// The maximum number of entries that a leader proposes after it has begun a leadership transfer.
+const MAX_DRAIN_ENTRIES: u32 = 8;
 
-/// So many bytes of commands are proposed at once. A node carries them out in one go, in which it says nothing to others:
-/// when very many leases end together that would take too long.
+/// The maximum size of one proposal in bytes. A node applies a proposal without yielding, so a larger one, as
+/// when many leases expire together, would delay its messages to peers.
 const PART_LEN: usize = 64 << 10;
 const _: () = assert!(PART_LEN <= MAX_ENTRY);
 
-/// What becomes of a part of an entry, and whether it is the entry's last one.
+/// Resolves to the outcome of one part of an entry, and whether that part is the last.
 type Part = Pin<Box<dyn Future<Output = (Proposal, bool)> + Send>>;
 
 /// Keeps the server's role in sync with the Raft node.
@@ -68,10 +70,10 @@ async fn follow_role(
     leaves: impl Future<Output = ()>,
 ) -> Result<(), String> {
     let mut leaves = std::pin::pin!(leaves);
-    // Where nobody else drives, a leader hands over also if it is to leave at once.
-    let mut handovers = tokio::select! {
+    // The bias makes a leader transfer leadership even if `leaves` has already resolved.
+    let mut transfer_requests = tokio::select! {
         biased;
-        handovers = node.handovers() => handovers,
+        transfer_requests = node.transfer_requests() => transfer_requests,
         () = &mut leaves => return Ok(()),
     };
     let mut role = node.role();
@@ -79,12 +81,13 @@ async fn follow_role(
         let now = role.borrow_and_update().clone();
         match now {
             Role::Leading { leadership } => {
-                // With a million holds that takes its time, in which nobody may wait who keeps the lead.
-                let heir = server.clone();
-                let inheritance = node.study(move |holds, ages| {
-                    // One moment for all of them, before the server looks at its clock: no lease may end early (`CL-8`).
+                // Copying a million holds is slow, and must not block the tasks that maintain leadership.
+                let frontend = server.clone();
+                let inheritance = node.inspect_blocking(move |holds, ages| {
+                    // Measure all ages at one instant, before the server reads its clock, so that no lease
+                    // ends early (`CL-8`).
                     let seen = Instant::now();
-                    heir.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
+                    frontend.inherit(holds, |token| ages.age(token, seen)).with_epoch(leadership.0)
                 });
                 let inheritance = inheritance.await;
                 if *role.borrow() != now {
@@ -93,15 +96,15 @@ async fn follow_role(
                 enable_features(node, server);
                 let old = server.lead(inheritance);
                 drop(node.environment().blocking.spawn(Box::new(move || drop(old))));
-                let mut driven = Driven { node, server, leadership, is_over: false };
-                let end = lead(node, server, leadership, &mut handovers, leaves.as_mut()).await;
+                let mut driven = EpochGuard { node, server, leadership, is_over: false };
+                let end = lead(node, server, leadership, &mut transfer_requests, leaves.as_mut()).await;
                 driven.is_over = true;
-                // Until the node says what it is now.
+                // Reject clients until the node reports its next role.
                 server.follow(server::Role::NoLeader);
                 match end {
-                    End::Left => return Ok(()),
-                    End::Kept => continue,
-                    End::Lost => {}
+                    EpochEnd::Shutdown => return Ok(()),
+                    EpochEnd::TransferRefused => continue,
+                    EpochEnd::Lost => {}
                 }
             }
             Role::Following { leader } => server.follow(server::Role::Moved { leader: leader.into() }),
@@ -121,44 +124,44 @@ async fn follow_role(
     }
 }
 
-/// A leadership that is driven. Who stops in the middle leaves entries behind of which the holds know nothing yet: nobody may go on
-/// in it.
-struct Driven<'a, F: Frontend> {
+/// Ends the leader epoch if [`drive`] is cancelled. The epoch cannot continue, because entries may be in
+/// flight that the applied holds do not reflect yet.
+struct EpochGuard<'a, F: Frontend> {
     node: &'a Node,
     server: &'a F,
     leadership: Leadership,
     is_over: bool,
 }
 
-impl<F: Frontend> Drop for Driven<'_, F> {
+impl<F: Frontend> Drop for EpochGuard<'_, F> {
     fn drop(&mut self) {
-        // What has panicked serves nobody any more.
+        // After a panic, the server is no longer usable.
         if !self.is_over && !std::thread::panicking() {
             self.server.follow(server::Role::NoLeader);
-            self.node.give_up(self.leadership);
+            self.node.abort_epoch(self.leadership);
         }
     }
 }
 
-/// How a leadership ended.
-enum End {
-    /// It was lost, or handed over as an operator wanted.
+/// The reason why a leader epoch ended.
+enum EpochEnd {
+    /// Leadership was lost, or transferred at an operator's request.
     Lost,
-    /// An operator wanted it handed over, and it was not.
-    Kept,
-    /// The node is about to end, and whoever is there has taken over.
-    Left,
+    /// An operator requested a transfer, but it was refused.
+    TransferRefused,
+    /// The node is shutting down.
+    Shutdown,
 }
 
-/// Proposes what the server does, and lets its answers go, until the leadership is over.
+/// Proposes the server's entries and releases its replies on commit, until the leader epoch ends.
 async fn lead(
     node: &Node,
     server: &impl Frontend,
     leadership: Leadership,
-    handovers: &mut Handovers,
+    transfer_requests: &mut TransferRequests,
     mut leaves: Pin<&mut impl Future<Output = ()>>,
-) -> End {
-    let mut leaving: Option<Leaving> = None;
+) -> EpochEnd {
+    let mut transfer: Option<PendingTransfer> = None;
     let mut role = node.role();
     let mut parts = VecDeque::<Part>::new();
     let mut window = Window::default();
@@ -167,19 +170,19 @@ async fn lead(
         if window.is_lingering() {
             window.update(server.withheld_replies());
         }
-        while window.is_open() && leaving.as_ref().is_none_or(|leaving| leaving.entries_left > 0) {
+        while window.is_open() && transfer.as_ref().is_none_or(|transfer| transfer.entries_left > 0) {
             let Some(entry) = server.take_entry() else {
                 is_drained = true;
                 break;
             };
             window.proposed();
-            if let Some(leaving) = &mut leaving {
-                leaving.entries_left -= 1;
+            if let Some(transfer) = &mut transfer {
+                transfer.entries_left -= 1;
             }
             let mut rest = &entry[..];
             loop {
-                let (part, behind) = rest.split_at(part_len(rest));
-                rest = behind;
+                let (part, tail) = rest.split_at(part_len(rest));
+                rest = tail;
                 let proposal = node.propose(leadership, part.to_vec());
                 let is_last = rest.is_empty();
                 parts.push_back(Box::pin(async move { (proposal.await, is_last) }));
@@ -189,62 +192,62 @@ async fn lead(
             }
         }
         if window.is_empty()
-            && let Some(leaving) = leaving.take()
+            && let Some(transfer) = transfer.take()
         {
-            return leaving.hand_over(node).await;
+            return transfer.hand_over(node).await;
         }
         tokio::select! {
             biased;
-            () = &mut leaves, if leaving.is_none() => {
+            () = &mut leaves, if transfer.is_none() => {
                 let successor = node.status().successor().cloned();
                 window.narrow();
-                leaving = Some(Leaving::begin(server, successor, None));
+                transfer = Some(PendingTransfer::begin(server, successor, None));
             }
-            Handover { to, done } = handovers.next(), if leaving.is_none() => {
+            TransferRequest { to, done } = transfer_requests.next(), if transfer.is_none() => {
                 window.narrow();
-                leaving = Some(Leaving::begin(server, Some(to), Some(done)));
+                transfer = Some(PendingTransfer::begin(server, Some(to), Some(done)));
             }
-            Some((proposal, is_last)) = first_of(&mut parts) => match proposal {
+            Some((proposal, is_last)) = next_outcome(&mut parts) => match proposal {
                 Proposal::Committed if is_last => {
                     window.committed(server.withheld_replies());
                     server.handle_committed();
                 }
                 Proposal::Committed => {}
-                // None behind it has an effect that anybody could rely on.
-                Proposal::NotProposed { .. } | Proposal::Unknown => return lost(leaving),
+                // Later entries build on this one, so none of them can be relied on.
+                Proposal::NotProposed { .. } | Proposal::Unknown => return lost(transfer),
             },
             changed = role.changed() => {
                 let is_leading = *role.borrow_and_update() == Role::Leading { leadership };
                 if changed.is_err() || !is_leading {
-                    return lost(leaving);
+                    return lost(transfer);
                 }
             }
             () = server.wait_for_entry(), if is_drained || window.is_lingering() => {}
-            () = window.opened(), if !is_drained && leaving.is_none() => {}
+            () = window.opened(), if !is_drained && transfer.is_none() => {}
         }
     }
 }
 
-/// What has become of the first part, which is then taken away. Only that one is waited for: the time for each begins when the one
-/// before it is committed.
-async fn first_of(parts: &mut VecDeque<Part>) -> Option<(Proposal, bool)> {
+/// Waits for the oldest part's outcome and removes the part. Only the oldest is polled, so each part's
+/// timeout starts when its predecessor commits.
+async fn next_outcome(parts: &mut VecDeque<Part>) -> Option<(Proposal, bool)> {
     let outcome = parts.front_mut()?.await;
     parts.pop_front();
     Some(outcome)
 }
 
-/// The lead is about to be handed over.
-struct Leaving {
-    /// To whom, if there is anybody.
+/// A leadership transfer that waits for the entries in flight.
+struct PendingTransfer {
+    /// The next leader, if there is another voter.
     successor: Option<MemberStatus>,
-    /// Nothing more is executed. But what is committed for a client that has gone is taken back, which only this node can
-    /// see to, and leases end, which others can: so there may be some more entries, and not for ever.
+    /// The number of entries that may still be proposed. The server executes no new requests, but it still
+    /// expires leases and revokes undelivered grants, which only this node can do.
     entries_left: u32,
-    /// Who wanted it. `None`: the node is about to end.
+    /// Receives the result of an operator's transfer. `None` if the node is shutting down.
     done: Option<oneshot::Sender<Result<(), MembersError>>>,
 }
 
-impl Leaving {
+impl PendingTransfer {
     fn begin(
         server: &impl Frontend,
         successor: Option<MemberStatus>,
@@ -253,37 +256,37 @@ impl Leaving {
         server.hand_over(successor.as_ref().map_or(server::Role::NotActive, |next| server::Role::Moved {
             leader: next.member.client_address.as_str().into(),
         }));
-        Self { successor, entries_left: LAST_ENTRIES, done }
+        Self { successor, entries_left: MAX_DRAIN_ENTRIES, done }
     }
 
-    async fn hand_over(self, node: &Node) -> End {
+    async fn hand_over(self, node: &Node) -> EpochEnd {
         let Self { successor, done, .. } = self;
-        let handed_over = match &successor {
+        let result = match &successor {
             Some(successor) => node.transfer(successor.id).await,
             None => Ok(()),
         };
-        if let Err(error) = &handed_over {
+        if let Err(error) = &result {
             tracing::warn!(%error, "leadership transfer failed; the other nodes will elect a leader");
         }
-        let end = match (&done, &handed_over) {
-            (None, _) => End::Left,
-            (Some(_), Err(MembersError::Refused(_))) => End::Kept,
-            (Some(_), _) => End::Lost,
+        let end = match (&done, &result) {
+            (None, _) => EpochEnd::Shutdown,
+            (Some(_), Err(MembersError::Refused(_))) => EpochEnd::TransferRefused,
+            (Some(_), _) => EpochEnd::Lost,
         };
         if let Some(done) = done {
-            // Who wanted it may have gone.
-            drop(done.send(handed_over));
+            // The requester may have stopped waiting.
+            drop(done.send(result));
         }
         end
     }
 }
 
-/// The lead is lost before it could be handed over.
-fn lost(leaving: Option<Leaving>) -> End {
-    if leaving.is_some_and(|leaving| leaving.done.is_none()) { End::Left } else { End::Lost }
+/// Returns the outcome of an epoch that ended before any transfer.
+fn lost(transfer: Option<PendingTransfer>) -> EpochEnd {
+    if transfer.is_some_and(|transfer| transfer.done.is_none()) { EpochEnd::Shutdown } else { EpochEnd::Lost }
 }
 
-/// How much of an entry goes into one proposal: whole commands, as many as fit.
+/// Returns the length of the longest run of whole commands that fits into one proposal.
 fn part_len(entry: &[u8]) -> usize {
     if entry.len() <= PART_LEN {
         return entry.len();
@@ -305,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_entry_is_cut_between_commands() {
+    fn a_long_entry_is_split_between_commands() {
         let mut entry = Vec::new();
         let key = KeyRef::new(&[b'k'; 100]).unwrap();
         let lease = LeaseSecs::new(9).unwrap();

@@ -1,4 +1,5 @@
-//! What loud and deaf connections do to the others, on one thread. It is a program of its own, as it is loud.
+//! Fairness of a single-threaded server when some connections flood it or stop reading. This is a separate
+//! test binary because it saturates the CPU.
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
@@ -13,28 +14,28 @@ use ticketing_testkit::peer::{PATIENCE, Peer, acquire, release};
 use ticketing_testkit::server::Running;
 
 on_each_adapter! {
-    loud_connections_starve_nobody,
-    deaf_connections_delay_nobody,
+    flooding_connections_do_not_starve_others,
+    non_reading_connections_do_not_delay_others,
     saturated_connections_do_not_stall,
 }
 
-/// A connection that writes the same bytes again and again, and reads what is said.
-struct Loud {
+/// A connection that repeatedly writes the same bytes and discards the replies.
+struct Flood {
     is_over: Arc<AtomicBool>,
-    /// How often it has written them.
+    /// The number of completed writes.
     written: Arc<AtomicUsize>,
     threads: [JoinHandle<()>; 2],
 }
 
-impl Loud {
+impl Flood {
     fn start(server: &Running, bytes: Vec<u8>) -> Self {
         let mut client = server.peer();
         client.sentinel("in");
         let (mut reader, mut writer) = (client.stream.try_clone().unwrap(), client.stream);
         let (is_over, written) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (told, count) = (Arc::clone(&is_over), Arc::clone(&written));
+        let (should_stop, count) = (Arc::clone(&is_over), Arc::clone(&written));
         let write = move || {
-            while !told.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 writer.write_all(&bytes).unwrap();
                 count.fetch_add(1, Ordering::Relaxed);
             }
@@ -54,13 +55,13 @@ impl Loud {
 }
 
 /// R03, L18, EX-2
-fn loud_connections_starve_nobody(adapter: Adapter) {
+fn flooding_connections_do_not_starve_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let frames = (1..=2000).flat_map(|owner| acquire(0, 1, owner, "hot")).collect();
-    let loud = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Loud::start(&server, bytes));
-    let written = || loud.each_ref().map(|one| one.written.load(Ordering::Relaxed));
+    let floods = [vec![b'\n'; 64 * 1024], frames].map(|bytes| Flood::start(&server, bytes));
+    let written = || floods.each_ref().map(|one| one.written.load(Ordering::Relaxed));
 
-    // Whoever were starved would never be answered.
+    // A starved connection would never get its reply.
     let (mut holder, mut waiter, mut quiet) = (server.peer(), server.peer(), server.peer());
     let before = written();
     for round in 1..=2 {
@@ -77,17 +78,17 @@ fn loud_connections_starve_nobody(adapter: Adapter) {
         assert!(start.elapsed() < PATIENCE, "{before:?} {:?}", written());
         thread::sleep(Duration::from_millis(10));
     }
-    loud.into_iter().for_each(Loud::end);
+    floods.into_iter().for_each(Flood::end);
 }
 
 /// R01
-fn deaf_connections_delay_nobody(adapter: Adapter) {
+fn non_reading_connections_do_not_delay_others(adapter: Adapter) {
     let server = Running::start(adapter);
     let mut holder = server.peer();
     holder.take(0, 250, 1, "hot");
     let frames = acquire(0, 1, 1, "hot").repeat(10_000);
-    let deaf: Vec<Peer> = (0..50).map(|_| server.peer()).collect();
-    for client in &deaf {
+    let stalled: Vec<Peer> = (0..50).map(|_| server.peer()).collect();
+    for client in &stalled {
         client.stream.set_nonblocking(true).unwrap();
         while (&client.stream).write_all(&frames).is_ok() {}
     }
@@ -97,12 +98,12 @@ fn deaf_connections_delay_nobody(adapter: Adapter) {
     }
 }
 
-/// N17: both directions are full, on many connections, and each goes on.
+/// N17: many connections keep making progress while both directions are full.
 fn saturated_connections_do_not_stall(adapter: Adapter) {
     const CONNECTIONS: usize = 50;
     const ENOUGH: usize = 200_000;
     let server = Running::start(adapter);
-    // As many of them as have read enough. All go on until all have.
+    // The number of connections that have read `ENOUGH`. All continue until every one has.
     let satisfied = AtomicUsize::new(0);
     let clients: Vec<Peer> = (0..CONNECTIONS).map(|_| server.peer()).collect();
     thread::scope(|scope| {
@@ -112,7 +113,7 @@ fn saturated_connections_do_not_stall(adapter: Adapter) {
             let (mut reader, mut writer) = (client.stream.try_clone().unwrap(), client.stream);
             scope.spawn(move || {
                 let frames = release(1, "saturated").repeat(100);
-                // It fails when its reader is done.
+                // The write fails once the reader shuts the socket down.
                 while writer.write_all(&frames).is_ok() {}
             });
             scope.spawn(move || {

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that is changed while it runs (`CL-16`).
+//! Membership changes and their safety checks (`CL-16`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,28 +10,29 @@ use openraft::{ChangeMembers, ServerState};
 use ticketing_host::input::check_address;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::steward::Steward;
-use super::{MemberStatus, Role};
-use crate::engine::Types;
+use super::context::NodeContext;
+use super::role::Role;
+use super::status::MemberStatus;
 use crate::order::MembersError;
-use crate::peer::{Answer, Request};
+use crate::peer::{Request, Response};
+use crate::raft_types::TypeConfig;
 use crate::record::Member;
 
 /// The maximum lag, in entries, at which a node can be promoted or receive leadership. A lagging voter can
 /// delay commits.
 pub const MAX_LAG: u64 = 1000;
 
-/// For how long a node is waited for that is to join.
+/// The timeout for the response of a node that is being added.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For how long a change of the members may take: it is one entry or two.
+/// The timeout for a membership change, which commits one or two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two tries to complete a change.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The interval between retries.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Steward {
-    /// Adds a node that has just been started and has no state.
+impl NodeContext {
+    /// Adds a running node without state as a learner.
     pub(super) async fn add(&self, id: u64, peer: &str) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some() {
@@ -44,20 +45,20 @@ impl Steward {
         if !matches!(*self.role.borrow(), Role::Leading { .. }) {
             return Err(MembersError::NotLeading { leader: None });
         }
-        self.outside.acquaintance.require_level(self.state.level());
-        let asked = self.outside.ask(peer, Request::Join, JOIN_TIMEOUT).await;
+        self.connector.handshake.require_level(self.state.level());
+        let asked = self.connector.call(peer, Request::Join, JOIN_TIMEOUT).await;
         let member = match asked.map_err(|error| refused(&error))? {
-            (found, Answer::Willing(member)) if found.id == id => member,
-            (found, Answer::Willing(_)) => {
+            (found, Response::Ready(member)) if found.id == id => member,
+            (found, Response::Ready(_)) => {
                 return Err(refused(&format_args!("found node {} at that address instead", found.id)));
             }
-            (_, Answer::Member) => {
+            (_, Response::Member) => {
                 return Err(refused(
                     &"the node already belongs to a cluster; if that cluster never finished bootstrapping, \
                      restart the node with an empty state directory",
                 ));
             }
-            (_, Answer::Refused(why)) => return Err(refused(&why)),
+            (_, Response::Refused(why)) => return Err(refused(&why)),
             _ => return Err(refused(&"unexpected response")),
         };
         if member.peer_address != peer {
@@ -66,10 +67,10 @@ impl Steward {
                 "the node's cluster file gives its peer address as {own}; use that address"
             )));
         }
-        settled(self.raft.add_learner(id, member, false)).await
+        wait_for_change(self.raft.add_learner(id, member, false)).await
     }
 
-    /// Gives a vote to a node that was added and has caught up.
+    /// Promotes a learner that has caught up.
     pub(super) async fn promote(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.member(id).is_some_and(|member| member.is_voter) {
@@ -79,7 +80,7 @@ impl Steward {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await
     }
 
-    /// Removes a node. Its id is not used again.
+    /// Removes a node. Its id must not be reused.
     pub(super) async fn remove(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let Some(MemberStatus { is_voter, .. }) = self.member(id) else { return Err(unknown(id)) };
@@ -91,8 +92,8 @@ impl Steward {
             .await
     }
 
-    /// Gives the vote of one node to another one that was added and has caught up, and removes the former. At no time
-    /// are there fewer voters.
+    /// Promotes the learner `new` and removes the voter `old` in one change, so the number of voters never
+    /// drops.
     pub(super) async fn replace(&self, old: u64, new: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let refused = |why: String| Err(MembersError::Refused(why));
@@ -107,17 +108,17 @@ impl Steward {
         self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    /// Hands leadership over to another voter, and waits until this node follows. What is proposed meanwhile is refused,
-    /// so what is under way is best finished before. If it is to lead itself, that is so already.
+    /// Transfers leadership to a voter and waits until this node follows it. Raft rejects proposals
+    /// meanwhile, so drain them first. A transfer to this node succeeds immediately.
     pub(super) async fn transfer(&self, to: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if to == self.status().id {
-            // The engine would end this lead, and wait for ever for the next one where there is no other node.
+            // openraft would step down, and in a single-node cluster never elect a leader again.
             return Ok(());
         }
         let member = self.member(to).filter(|member| member.is_voter);
         let leader = member.ok_or_else(|| unknown(to))?.member.client_address;
-        let stopped = |error: openraft::errors::Fatal<Types>| MembersError::Unknown(error.to_string());
+        let stopped = |error: openraft::errors::Fatal<TypeConfig>| MembersError::Unknown(error.to_string());
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         let mut role = self.role.clone();
         let follows = role.wait_for(|role| matches!(role, Role::Following { leader: now } if *now == leader));
@@ -127,27 +128,29 @@ impl Steward {
         }
     }
 
-    /// Completes changes of the voters, as long as the node runs. The second step of one is up to who took the first, and
-    /// that one may have lost the lead, or may wait no longer. Until then a majority of the earlier voters is needed, too.
+    /// Completes interrupted changes of voters until Raft stops.
+    ///
+    /// openraft leaves the second step of joint consensus to the caller of the first, which may have timed
+    /// out or lost leadership. Until that step, commits also need a quorum of the old voters.
     pub(super) async fn complete_changes(&self) {
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {
-            while self.is_half_changed() {
-                // Who is at it completes it.
-                let turn = self.turn.lock().await;
-                if self.is_half_changed()
+            while self.is_joint_leader() {
+                // If the change is still running, let it complete by itself.
+                let guard = self.membership_lock.lock().await;
+                if self.is_joint_leader()
                     && let Err(error) = self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
                 {
                     tracing::debug!(%error, "membership change is still incomplete");
                 }
-                drop(turn);
-                sleep(PAUSE).await;
+                drop(guard);
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
-    /// Whether this node leads, and both earlier and later voters count.
-    fn is_half_changed(&self) -> bool {
+    /// Returns whether this node is the leader and the membership is a joint configuration.
+    fn is_joint_leader(&self) -> bool {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
         let voters = server.membership_config.membership().get_joint_config();
@@ -172,17 +175,18 @@ impl Steward {
         }
     }
 
-    /// Refuses a node that does not answer or lacks much: entries would wait for it if it votes, and clients if it leads.
-    pub(super) async fn check_able(&self, id: u64) -> Result<(), MembersError> {
+    /// Fails if a node is unresponsive or lags too far. It would delay commits as a voter, and clients as the
+    /// leader.
+    pub(super) async fn check_healthy(&self, id: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         let until = Instant::now() + self.query_timeout();
         let address = self.member(id).ok_or_else(|| unknown(id))?.member.peer_address;
-        let answer = self.ask_how_it_is(id, &address).await;
-        answer.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
+        let response = self.query_report(id, &address).await;
+        response.map_err(|why| MembersError::Refused(format!("node {id} does not answer: {why}")))?;
         loop {
             match self.check_lag(id) {
-                // Who has just begun to lead does not know yet what the others have.
-                Err(MembersError::Refused(_)) if Instant::now() < until => sleep(PAUSE).await,
+                // A new leader does not know its followers' progress yet.
+                Err(MembersError::Refused(_)) if Instant::now() < until => sleep(RETRY_INTERVAL).await,
                 outcome => return outcome,
             }
         }
@@ -202,25 +206,26 @@ impl Steward {
         }
     }
 
-    /// Refuses voters of whom not more than half could confirm entries now, and a new one that could not (`CL-16`).
+    /// Fails unless a majority of `voters`, and the `new` voter if any, could acknowledge entries right now
+    /// (`CL-16`).
     async fn check_voters(&self, voters: &BTreeSet<u64>, new: Option<u64>) -> Result<(), MembersError> {
         if voters.is_empty() {
             let why = "cannot remove the last voter; add and promote another node first";
             return Err(MembersError::Refused(why.to_owned()));
         }
-        let me = self.outside.acquaintance.me.id;
+        let me = self.connector.handshake.me.id;
         let others = voters.iter().filter(|&&id| id != me);
-        let checked = join_all(others.map(async |&id| (id, self.check_able(id).await))).await;
+        let checked = join_all(others.map(async |&id| (id, self.check_healthy(id).await))).await;
         self.check_leading()?;
-        let unable = checked.into_iter().filter_map(|(id, outcome)| Some((id, outcome.err()?)));
-        let mut unable: BTreeMap<u64, MembersError> = unable.collect();
-        if let Some(why) = new.and_then(|new| unable.remove(&new)) {
+        let unhealthy = checked.into_iter().filter_map(|(id, outcome)| Some((id, outcome.err()?)));
+        let mut unhealthy: BTreeMap<u64, MembersError> = unhealthy.collect();
+        if let Some(why) = new.and_then(|new| unhealthy.remove(&new)) {
             return Err(why);
         }
-        if 2 * unable.len() < voters.len() {
+        if 2 * unhealthy.len() < voters.len() {
             return Ok(());
         }
-        let why: Vec<String> = unable.values().map(ToString::to_string).collect();
+        let why: Vec<String> = unhealthy.values().map(ToString::to_string).collect();
         Err(MembersError::Refused(format!(
             "the change would leave {} without a responsive, up-to-date quorum: {}",
             if voters.len() == 1 { "1 voter".to_owned() } else { format!("{} voters", voters.len()) },
@@ -232,8 +237,8 @@ impl Steward {
         self.check_leading()?;
         let last = || *self.raft.server_metrics().borrow_watched().membership_config.log_id();
         let before = last();
-        match settled(self.raft.change_membership(change, false)).await {
-            // It was refused the second step of two.
+        match wait_for_change(self.raft.change_membership(change, false)).await {
+            // The first step of joint consensus was appended, and only the second was rejected.
             Err(MembersError::NotLeading { .. }) if last() != before => Err(MembersError::Unknown(
                 "this node lost leadership during the change; the next leader will complete it".to_owned(),
             )),
@@ -246,9 +251,9 @@ fn unknown(id: u64) -> MembersError {
     MembersError::Refused(format!("no such member: {id}; see `ticketing cluster status`"))
 }
 
-/// Waits for a change, but not for ever: without a majority it does not come.
-async fn settled<T>(
-    change: impl Future<Output = Result<T, RaftError<Types, ClientWriteError<Types>>>>,
+/// Waits for a membership change, with a timeout because it never completes without a quorum.
+async fn wait_for_change<T>(
+    change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
 ) -> Result<(), MembersError> {
     let Ok(outcome) = timeout(CHANGE_TIMEOUT, change).await else {
         return Err(MembersError::Unknown(

@@ -1,4 +1,4 @@
-//! The way of a batch into the log, and what can be said about it afterwards.
+//! Submits batches to Raft in order, and reports their outcomes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,9 +14,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::engine::Types;
+use crate::raft_types::TypeConfig;
 use crate::record::Change;
-use crate::state::Machine;
+use crate::state::StateMachine;
 
 /// The maximum size of an entry in bytes. An entry of this size fits into one peer message.
 pub const MAX_ENTRY: usize = 4 << 20;
@@ -40,41 +40,41 @@ pub enum Proposal {
     Unknown,
 }
 
-/// Takes proposals in the order of the calls and numbers them, so that none has an effect without those before it.
+/// Numbers proposals in call order, so that none takes effect unless all earlier ones do.
 pub(super) struct Proposals {
-    /// `None` unless this node leads.
-    current: Mutex<Option<Current>>,
-    raft: Raft<Types, Machine>,
+    /// The current epoch, or `None` if this node is not the leader.
+    current: Mutex<Option<Epoch>>,
+    raft: Raft<TypeConfig, StateMachine>,
     /// Writes that Raft could not take immediately, and their number.
     queue: mpsc::UnboundedSender<Submission>,
     queued: Arc<AtomicU64>,
     limit: Duration,
-    /// Told when a leadership has ended by a proposal that was not committed.
-    pub(super) given_up: Notify,
-    /// How many have no outcome yet.
-    under_way: AtomicU64,
+    /// Notified when an epoch ends because a proposal did not commit.
+    pub(super) aborted: Notify,
+    /// The number of proposals in flight.
+    in_flight: AtomicU64,
     /// Set whenever a batch commits in time.
     pub(super) has_served: AtomicBool,
 }
 
-/// One more, for as long as it lives: who waits for an outcome may give up.
-struct Counted(Arc<Proposals>);
+/// Counts a proposal as in flight until dropped, which also covers a cancelled future.
+struct InFlightGuard(Arc<Proposals>);
 
-impl Counted {
+impl InFlightGuard {
     fn new(proposals: &Arc<Proposals>) -> Self {
-        proposals.under_way.fetch_add(1, Ordering::Relaxed);
+        proposals.in_flight.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(proposals))
     }
 }
 
-impl Drop for Counted {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Current {
+struct Epoch {
     leadership: Leadership,
     term: u64,
     /// The number of the next batch.
@@ -84,7 +84,7 @@ struct Current {
 type Submission = BoxFuture<'static, ()>;
 
 impl Proposals {
-    pub(super) fn new(raft: Raft<Types, Machine>, limit: Duration) -> Arc<Self> {
+    pub(super) fn new(raft: Raft<TypeConfig, StateMachine>, limit: Duration) -> Arc<Self> {
         let (queue, submitted) = mpsc::unbounded_channel();
         let queued = Arc::default();
         tokio::spawn(drain(submitted, Arc::clone(&queued)));
@@ -94,17 +94,17 @@ impl Proposals {
             queue,
             queued,
             limit,
-            given_up: Notify::new(),
-            under_way: AtomicU64::new(0),
+            aborted: Notify::new(),
+            in_flight: AtomicU64::new(0),
             has_served: AtomicBool::new(false),
         })
     }
 
-    /// Begins a leadership: a first entry that makes void whatever was proposed before. `None`: this node does not lead
-    /// in that term, or no majority has answered in time.
+    /// Starts a leader epoch by committing an entry that invalidates all earlier proposals still in flight.
+    /// Returns `None` if this node is not the leader in `term`, or the entry does not commit in time.
     pub(super) async fn lead(&self, term: u64, lead: Change) -> Option<Leadership> {
         let leadership = Leadership(self.commit(term, lead).await?);
-        *self.current() = Some(Current { leadership, term, next: 0 });
+        *self.current() = Some(Epoch { leadership, term, next: 0 });
         Some(leadership)
     }
 
@@ -114,17 +114,17 @@ impl Proposals {
         Some(written.log_id.index)
     }
 
-    /// How many proposals have no outcome yet.
-    pub(super) fn under_way(&self) -> u64 {
-        self.under_way.load(Ordering::Relaxed)
+    /// Returns the number of proposals in flight.
+    pub(super) fn in_flight(&self) -> u64 {
+        self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Ends the leadership: from here on nothing is proposed in it.
+    /// Ends the current epoch. Later proposals in it are rejected.
     pub(super) fn end(&self) {
         *self.current() = None;
     }
 
-    /// Proposes a batch. Its place in the order is that of the call.
+    /// Proposes a batch. The order is fixed by this call, not by the first poll of the future.
     pub(super) fn propose(
         self: Arc<Self>,
         leadership: Leadership,
@@ -145,11 +145,11 @@ impl Proposals {
                 _ => None,
             }
         };
-        let counted = outcome.is_some().then(|| Counted::new(&self));
+        let guard = outcome.is_some().then(|| InFlightGuard::new(&self));
         async move {
             let Some(outcome) = outcome else { return Proposal::NotProposed { leader: None } };
             let outcome = timeout(self.limit, outcome).await;
-            drop(counted);
+            drop(guard);
             let proposal = match outcome {
                 Ok(Ok(Ok(written))) if written.data => {
                     self.has_served.store(true, Ordering::Relaxed);
@@ -159,25 +159,27 @@ impl Proposals {
                 Ok(Ok(Err(ClientWriteError::ForwardToLeader(to)))) => {
                     Proposal::NotProposed { leader: to.leader_node.map(|leader| leader.client_address) }
                 }
-                // It was appended and discarded, or the engine has stopped, or it takes too long: another node may have it.
+                // The entry was truncated, Raft has stopped, or the wait timed out. Another node may still
+                // have the entry.
                 Ok(Ok(Err(_)) | Err(_)) | Err(_) => Proposal::Unknown,
             };
-            self.give_up(leadership);
+            self.abort_epoch(leadership);
             proposal
         }
     }
 
-    /// Whoever leads has carried out what was proposed, and what it has carried out since stands on that.
-    pub(super) fn give_up(&self, leadership: Leadership) {
+    /// Ends the epoch after a failed proposal. The server has already executed that proposal and built on it,
+    /// so its state is no longer valid.
+    pub(super) fn abort_epoch(&self, leadership: Leadership) {
         let mut current = self.current();
         if current.is_some_and(|current| current.leadership == leadership) {
             *current = None;
-            self.given_up.notify_one();
+            self.aborted.notify_one();
         }
     }
 
-    fn submit(&self, change: Change, term: u64) -> oneshot::Receiver<ClientWriteResult<Types>> {
-        let (outcome, told) = ProgressResponder::complete_only();
+    fn submit(&self, change: Change, term: u64) -> oneshot::Receiver<ClientWriteResult<TypeConfig>> {
+        let (outcome, receiver) = ProgressResponder::complete_only();
         let raft = self.raft.clone();
         let mut write: Submission = Box::pin(async move {
             // Raft appends the entry in that term or not at all.
@@ -185,7 +187,8 @@ impl Proposals {
                 tracing::debug!(%error, "Raft has stopped accepting proposals");
             }
         });
-        // Bypass the queue's task, unless that would overtake an earlier write or the caller is outside a runtime.
+        // Bypass the queue's task, unless that would overtake an earlier write or the caller is outside a
+        // runtime.
         if self.queued.load(Ordering::Acquire) > 0
             || (Handle::try_current().ok()).and_then(|_| (&mut write).now_or_never()).is_none()
         {
@@ -193,15 +196,15 @@ impl Proposals {
             // If the queue is closed, dropping the write fails its outcome.
             drop(self.queue.send(write));
         }
-        told
+        receiver
     }
 
-    fn current(&self) -> MutexGuard<'_, Option<Current>> {
-        self.current.lock().expect("nothing panics that has it")
+    fn current(&self) -> MutexGuard<'_, Option<Epoch>> {
+        self.current.lock().expect("not poisoned")
     }
 }
 
-/// Hands proposals to the engine, one after the other.
+/// Submits queued writes to Raft in order.
 async fn drain(mut submitted: mpsc::UnboundedReceiver<Submission>, queued: Arc<AtomicU64>) {
     while let Some(write) = submitted.recv().await {
         write.await;

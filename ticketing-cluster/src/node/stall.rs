@@ -1,9 +1,9 @@
 //! Replaces a leader whose heartbeats arrive but whose entries do not.
 //!
-//! Heartbeats use their own long-lived connections, so they can keep a leader in place that is unable to open a
-//! connection or to send a large message. Such a leader resigns by falling silent for a few election timeouts. If no
-//! other node can win, the term does not change and replication continues afterwards, so a needless resignation costs
-//! little.
+//! Heartbeats use their own long-lived connections, so they can keep a leader in place that is unable to open
+//! a connection or to send a large message. Such a leader resigns by falling silent for a few election
+//! timeouts. If no other node can win, the term does not change and replication continues afterwards, so a
+//! needless resignation costs little.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
-use super::Role;
-use super::leadership::BEAT;
-use super::steward::Steward;
+use super::context::NodeContext;
+use super::leadership::IDLE_ENTRY_INTERVAL;
+use super::role::Role;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -27,11 +27,11 @@ struct Stall {
     since_commit: Duration,
 }
 
-impl Steward {
+impl NodeContext {
     /// Resigns whenever this node is the leader and cannot commit. Runs until it is dropped.
     pub(super) async fn resign_when_stalled(&self) {
-        // An idle leader appends an entry after one `BEAT`, or up to a quarter of that later.
-        let limit = self.limit.saturating_add(2 * BEAT);
+        // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
+        let limit = self.proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         let (mut stall, mut last_applied) = (Stall::default(), None);
         let mut epoch = (None, Instant::now());
         loop {
@@ -50,12 +50,13 @@ impl Steward {
             if leadership.is_none() || leadership != epoch.0 {
                 epoch = (leadership, Instant::now());
             }
-            // The small entry that starts an epoch proves nothing if the batches after it time out and end the epoch.
-            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.limit;
+            // The small entry that starts an epoch proves nothing if the batches after it time out and end
+            // the epoch.
+            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.proposal_timeout;
             if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
-                self.outside.resignation.clear();
+                self.connector.resignation.clear();
                 stall = Stall::default();
-            } else if self.has_majority() && !self.waits_for_snapshot() {
+            } else if self.has_quorum() && !self.waits_for_snapshot() {
                 stall.duration += CHECK_INTERVAL;
                 stall.since_commit =
                     if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
@@ -66,7 +67,7 @@ impl Steward {
                      leader. Check name resolution, the firewall and the MTU on this node, and the other nodes' disks",
                     stall.duration.as_secs()
                 );
-                self.outside.resignation.begin(term, self.timing.resignation());
+                self.connector.resignation.begin(term, self.timing.resignation());
                 stall = Stall::default();
             }
         }
@@ -81,8 +82,8 @@ impl Steward {
         is_replaceable.then_some(server.vote.leader_id.term)
     }
 
-    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader would start
-    /// those transfers again.
+    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader
+    /// would start those transfers again.
     fn waits_for_snapshot(&self) -> bool {
         let (status, links) = (self.status(), self.links());
         let is_receiving = |id| links.get(&id).is_some_and(|link| link.is_receiving_snapshot());

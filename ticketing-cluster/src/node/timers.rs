@@ -1,8 +1,9 @@
 //! The heartbeat and election timers.
 //!
-//! openraft uses its heartbeat interval as the timeout of a heartbeat, and its minimum election timeout as the timeout of
-//! a vote. Values short enough for a prompt failover leave no time for a long round trip or an fsync. The node therefore
-//! configures openraft with long timeouts, and triggers heartbeats and elections itself. Safety depends on none of them.
+//! openraft uses its heartbeat interval as the timeout of a heartbeat, and its minimum election timeout as
+//! the timeout of a vote. Values short enough for a prompt failover leave no time for a long round trip or an
+//! fsync. The node therefore configures openraft with long timeouts, and triggers heartbeats and elections
+//! itself. Safety depends on none of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +12,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, Raft, ServerState};
 use tokio::time::{Instant, timeout};
 
-use crate::engine::Types;
 use crate::environment::Environment;
 use crate::log::Log;
-use crate::peer::Outside;
-use crate::state::Machine;
+use crate::peer::PeerConnector;
+use crate::raft_types::TypeConfig;
+use crate::state::StateMachine;
 
 /// An fsync that takes this long is reported in the status.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -43,7 +44,8 @@ impl Timing {
         self.0 / 8
     }
 
-    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat interval.
+    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
+    /// interval.
     pub(super) fn link_warning(self, peer: u64, round_trip: Duration) -> Option<String> {
         let limit = self.0 / 3;
         (round_trip > limit).then(|| {
@@ -78,9 +80,9 @@ impl Timing {
 
 /// Triggers heartbeats and elections until Raft stops.
 pub(super) async fn run(
-    raft: Raft<Types, Machine>,
+    raft: Raft<TypeConfig, StateMachine>,
     log: Log,
-    outside: Arc<Outside>,
+    connector: Arc<PeerConnector>,
     timing: Timing,
     environment: Environment,
 ) {
@@ -118,12 +120,14 @@ pub(super) async fn run(
             } else if vote.committed {
                 period + turn
             } else {
-                // An election is in progress, in which the candidate and the voters fsync one after the other.
+                // An election is in progress, in which the candidate and the voters fsync one after the
+                // other.
                 period + 2 * log.sync_latency().min(period) + 3 * turn
             };
-            // A node that could not replicate as the leader would often win again, because it has the longest log.
+            // A node that could not replicate as the leader would often win again, because it has the longest
+            // log.
             let deference =
-                if outside.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
+                if connector.resignation.is_recent() && !is_alone { 2 * period } else { Duration::ZERO };
             let retry =
                 attempted.map_or(Duration::ZERO, |at| (period / 2 + turn).saturating_sub(at.elapsed()));
             let remaining = (allowed + deference).saturating_sub(silence).max(retry);

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::mem;
-use std::net::Shutdown;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -12,76 +11,75 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
-use super::connect::{Connecting, Resolver, connect};
 use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
 use super::shared::Shared;
+use super::transport::{Connecting, Connector, Transport};
 use crate::clock;
 use crate::names::Turn;
-use crate::runtime::{Alarm, Runtime, Stream as _, yield_now};
-use crate::socket::{read_now, reset_at_close};
+use crate::runtime::{Alarm, Runtime, yield_now};
 
 const READ_BUFFER: usize = 4096;
 
 /// Carries bytes, events and the time between the sockets and the broker, until the client is closed.
 ///
 /// The time is the client's clock, whoever woke the task.
-pub(super) struct Driver<R: Runtime> {
+pub(super) struct Driver<R: Runtime, C: Connector> {
     shared: Arc<Shared>,
     addresses: Addresses,
-    resolver: Resolver,
-    peers: Vec<Peer<R>>,
+    connector: C,
+    peers: Vec<Peer<C::Transport>>,
     events: Vec<Event>,
     input: Box<[u8; READ_BUFFER]>,
     output: Vec<u8>,
     alarm: Alarm<R::Timer>,
     /// This task's, as it is registered.
     waker: Waker,
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// One connection of the broker's.
-struct Peer<R: Runtime> {
+struct Peer<T> {
     id: ConnectionId,
     address: usize,
-    state: State<R>,
+    state: State<T>,
     /// Once it is made.
     turn: Option<Turn>,
 }
 
-enum State<R: Runtime> {
-    Connecting(Connecting<R>),
-    Open(Open<R>),
+enum State<T> {
+    Connecting(Connecting<T>),
+    Open(Open<T>),
     /// The broker knows that it is over, and will say so.
-    Over,
+    Closed,
 }
 
-struct Open<R: Runtime> {
-    stream: R::Stream,
+struct Open<T> {
+    stream: T,
     outgoing: Outgoing,
 }
 
-impl<R: Runtime> Driver<R> {
+impl<R: Runtime, C: Connector> Driver<R, C> {
     /// # Panics
     /// Where the runtime has no timers.
-    pub(super) fn new(shared: Arc<Shared>, addresses: Vec<Box<str>>, resolver: Resolver) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, addresses: Vec<Box<str>>, connector: C) -> Self {
         Self {
             shared,
             addresses: Addresses::new(addresses),
-            resolver,
+            connector,
             peers: Vec::new(),
             events: Vec::new(),
             input: Box::new([0; READ_BUFFER]),
             output: Vec::new(),
             alarm: Alarm::new(),
             waker: Waker::noop().clone(),
-            is_over: false,
+            is_closed: false,
         }
     }
 
     pub(super) async fn run(mut self) {
         loop {
             let next_timeout = self.turn();
-            if self.is_over {
+            if self.is_closed {
                 return;
             }
             poll_fn(|cx| self.poll_work(cx, next_timeout)).await;
@@ -98,10 +96,10 @@ impl<R: Runtime> Driver<R> {
             self.shared.register_driver(cx.waker().clone());
         }
         let has_input = self.poll_input(cx);
-        let has_room = self.poll_room(cx);
-        let is_called = self.shared.take_call();
+        let is_writable = self.poll_writable(cx);
+        let is_notified = self.shared.take_call();
         let is_due = next_timeout.is_some_and(|at| self.alarm.poll(cx, clock::now, at).is_ready());
-        if has_input || has_room || is_called || is_due { Poll::Ready(()) } else { Poll::Pending }
+        if has_input || is_writable || is_notified || is_due { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Connects and reads; whether anything came.
@@ -111,30 +109,30 @@ impl<R: Runtime> Driver<R> {
             match &mut self.peers[at].state {
                 State::Connecting(connecting) => {
                     if let Poll::Ready(outcome) = connecting.as_mut().poll(cx) {
-                        self.connected(at, outcome);
+                        self.handle_connect_result(at, outcome);
                         has_input = true;
                     }
                 }
                 State::Open(_) => has_input |= self.read(cx, at),
-                State::Over => {}
+                State::Closed => {}
             }
         }
         has_input
     }
 
-    fn connected(&mut self, at: usize, outcome: io::Result<(R::Stream, Turn)>) {
+    fn handle_connect_result(&mut self, at: usize, outcome: io::Result<(C::Transport, Option<Turn>)>) {
         let Peer { id, address, .. } = self.peers[at];
         match outcome {
             Ok((stream, turn)) => {
-                if turn.greeting_deadline().is_none() {
+                if turn.as_ref().and_then(Turn::greeting_deadline).is_none() {
                     self.addresses.connected(address, &self.shared);
                 }
                 self.peers[at].state = State::Open(Open { stream, outgoing: Outgoing::default() });
-                self.peers[at].turn = Some(turn);
+                self.peers[at].turn = turn;
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_connected(now, id));
             }
             Err(error) => {
-                self.peers[at].state = State::Over;
+                self.peers[at].state = State::Closed;
                 self.addresses.failed(address, &error, &self.shared);
                 self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
             }
@@ -146,25 +144,24 @@ impl<R: Runtime> Driver<R> {
             let State::Open(open) = &mut self.peers[at].state else { return reads > 0 };
             let reading = open.stream.poll_read(cx, &mut self.input[..]);
             let Poll::Ready(outcome) = reading else { return reads > 0 };
-            self.has_read(at, &outcome);
+            self.handle_read(at, &outcome);
         }
         true
     }
 
     /// Reads what has come over each connection, of which the runtime may not have heard since a pause of this process.
-    fn read_once_more(&mut self) {
+    fn read_available(&mut self) {
         for at in 0..self.peers.len() {
             for _ in 0..READS_PER_TURN {
                 let State::Open(open) = &mut self.peers[at].state else { break };
-                let Some(outcome) = read_now(open.stream.socket(), &mut self.input[..]).transpose() else {
-                    break;
-                };
-                self.has_read(at, &outcome);
+                let cx = &mut Context::from_waker(&self.waker);
+                let Poll::Ready(outcome) = open.stream.read_now(cx, &mut self.input[..]) else { break };
+                self.handle_read(at, &outcome);
             }
         }
     }
 
-    fn has_read(&mut self, at: usize, outcome: &io::Result<usize>) {
+    fn handle_read(&mut self, at: usize, outcome: &io::Result<usize>) {
         let Peer { id, address, ref mut turn, .. } = self.peers[at];
         if turn.as_mut().is_some_and(Turn::received) {
             self.addresses.connected(address, &self.shared);
@@ -175,19 +172,19 @@ impl<R: Runtime> Driver<R> {
             Err(_) => broker.handle_disconnected(now, id),
         });
         if matches!(outcome, Ok(0) | Err(_)) {
-            self.peers[at].state = State::Over;
+            self.peers[at].state = State::Closed;
         }
     }
 
     /// Whether a connection that was full takes bytes again.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut has_room = false;
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut is_writable = false;
         for (_, open) in open(&mut self.peers).filter(|(_, open)| !open.outgoing.can_write()) {
             let is_ready = open.stream.poll_write_ready(cx).is_ready();
             open.outgoing.set_can_write(is_ready);
-            has_room |= is_ready;
+            is_writable |= is_ready;
         }
-        has_room
+        is_writable
     }
 
     fn greeting_deadline(&self) -> Option<Instant> {
@@ -201,10 +198,10 @@ impl<R: Runtime> Driver<R> {
         if now < deadline {
             return;
         }
-        self.read_once_more();
+        self.read_available();
         for at in 0..self.peers.len() {
             if let Some(error) = self.peers[at].turn.as_ref().and_then(|turn| turn.greeting_error(now)) {
-                self.connected(at, Err(error));
+                self.handle_connect_result(at, Err(error));
             }
         }
     }
@@ -214,51 +211,50 @@ impl<R: Runtime> Driver<R> {
         self.close_silent_connections();
         let mut due = self.shared.due();
         if due.is_some() {
-            self.read_once_more();
+            self.read_available();
         }
         let mut round = 0;
         loop {
             self.output.clear();
             let (has_offer, next_timeout) =
                 self.shared.exchange(&mut self.events, &mut self.peers, due.take(), round, &mut self.output);
-            self.carry_out_events();
+            self.handle_events();
             if !has_offer {
                 if round == WRITES_PER_TURN {
                     self.shared.call_again();
                 }
                 return next_timeout.into_iter().chain(self.greeting_deadline()).min();
             }
-            open(&mut self.peers).for_each(|(_, stream)| stream.write(&self.output));
+            let cx = &mut Context::from_waker(&self.waker);
+            open(&mut self.peers).for_each(|(_, stream)| stream.write(cx, &self.output));
             round += 1;
         }
     }
 
     /// What was given back just before is released, if that takes no waiting; a client that is closed asks for nothing. Then
     /// each connection is over, and the broker says how it is to end.
-    fn take_last_turn(&mut self) {
+    fn flush_and_close(&mut self) {
         self.shared.close();
-        self.read_once_more();
+        self.read_available();
         self.turn();
         for (id, _) in open(&mut self.peers) {
             self.shared.drive(&mut self.events, |broker, now| broker.handle_disconnected(now, id));
         }
-        self.carry_out_events();
+        self.handle_events();
     }
 
-    fn carry_out_events(&mut self) {
+    fn handle_events(&mut self) {
         let mut events = mem::take(&mut self.events);
         for event in events.drain(..) {
             match event {
                 Event::Connect { connection, address } => {
-                    let lookup = (self.resolver)(self.addresses.text(address));
-                    let connecting = connect::<R>(lookup, self.addresses.turns(address).clone());
-                    let state = State::Connecting(Box::pin(connecting));
+                    let (text, turns) = (self.addresses.text(address), self.addresses.turns(address));
+                    let state = State::Connecting(self.connector.connect(text, turns));
                     self.peers.push(Peer { id: connection, address, state, turn: None });
                 }
                 Event::ShutdownWrite { connection } => {
                     if let Some((_, open)) = open(&mut self.peers).find(|&(id, _)| id == connection) {
-                        // A connection that can't be shut down any more is over, and reading will show it.
-                        let _ = open.stream.socket().shutdown(Shutdown::Write);
+                        open.stream.shut_down(&mut Context::from_waker(&self.waker));
                     }
                 }
                 Event::Disconnect { connection, failure, was_useful, wants_reset } => {
@@ -267,19 +263,20 @@ impl<R: Runtime> Driver<R> {
                     if let State::Open(open) = &peer.state
                         && wants_reset
                     {
-                        // Where it can't be reset any more it is over.
-                        let _ = reset_at_close(open.stream.socket());
+                        open.stream.reset_at_close();
                     }
                     if let Some(turn) = peer.turn {
                         turn.disconnected(failure, was_useful);
                     } else if failure == Failure::HandshakeTimeout {
                         self.addresses.failed(peer.address, &failure, &self.shared);
                     }
-                    self.shared.log_disconnect(self.addresses.text(peer.address), failure);
+                    if C::LOGS_FAILURES {
+                        self.shared.log_disconnect(self.addresses.text(peer.address), failure);
+                    }
                 }
                 Event::SecretRefused => self.shared.reload_secret(),
                 Event::RenewalRefused { error, .. } => self.shared.log_refused_renewal(error),
-                Event::Closed => self.is_over = true,
+                Event::Closed => self.is_closed = true,
                 _ => {}
             }
         }
@@ -287,35 +284,35 @@ impl<R: Runtime> Driver<R> {
     }
 }
 
-impl<R: Runtime> Drop for Driver<R> {
+impl<R: Runtime, C: Connector> Drop for Driver<R, C> {
     /// Also when the runtime ends, or after a panic: nobody is to wait for this task then.
     fn drop(&mut self) {
-        if !self.is_over && self.shared.has_last_turn() {
-            self.take_last_turn();
+        if !self.is_closed && self.shared.has_last_turn() {
+            self.flush_and_close();
         }
         self.peers.clear();
         self.shared.abandon();
     }
 }
 
-impl<R: Runtime> Open<R> {
-    fn write(&mut self, output: &[u8]) {
+impl<T: Transport> Open<T> {
+    fn write(&mut self, cx: &mut Context<'_>, output: &[u8]) {
         if let Some(offered) = self.outgoing.offered(output) {
-            self.outgoing.wrote(self.stream.try_write(offered));
+            self.outgoing.wrote(self.stream.try_write(cx, offered));
         }
     }
 }
 
-impl<R: Runtime> Connections for Vec<Peer<R>> {
+impl<T> Connections for Vec<Peer<T>> {
     fn visit(&mut self, mut visit: impl FnMut(ConnectionId, &mut Outgoing)) {
         open(self).for_each(|(id, open)| visit(id, &mut open.outgoing));
     }
 }
 
 /// The connections that are made.
-fn open<R: Runtime>(peers: &mut [Peer<R>]) -> impl Iterator<Item = (ConnectionId, &mut Open<R>)> {
+fn open<T>(peers: &mut [Peer<T>]) -> impl Iterator<Item = (ConnectionId, &mut Open<T>)> {
     peers.iter_mut().filter_map(|peer| match &mut peer.state {
-        State::Connecting(_) | State::Over => None,
+        State::Connecting(_) | State::Closed => None,
         State::Open(open) => Some((peer.id, open)),
     })
 }

@@ -1,9 +1,9 @@
 //! Soak test: runs a server with hundreds of clients while injecting network faults.
 //!
-//! The clients are split evenly across the three adapters. They connect through a proxy that cuts, resets, stalls,
-//! throttles and half-closes connections. External registers track each key's holder to check mutual exclusion.
-//! After the faults stop, the test checks for leaked locks, waiters, file descriptors and memory. It prints
-//! statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
+//! The clients are split evenly across the three adapters. They connect through a proxy that cuts, resets,
+//! stalls, throttles and half-closes connections. External registers track each key's holder to check mutual
+//! exclusion. After the faults stop, the test checks for leaked locks, waiters, file descriptors and memory.
+//! It prints statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
 //!
 //! ```sh
 //! cargo run --release --package ticketing-testkit --example soak -- --server mio --seconds 600 --clients 200
@@ -38,15 +38,16 @@ use ticketing_testkit::server::Running;
 use ticketing_tokio::tls::{ClientTls, ServerTls, system_time};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
-use workload::{LONGEST_LEASE, OUTCOMES, PATIENCE, RARE_OUTCOMES, World};
+use workload::{LONGEST_LEASE, OUTCOMES, RARE_OUTCOMES, SLACK, World};
 
-/// Acquires of one client that are under way at once.
+/// The number of concurrent acquires per client.
 const WORKERS_PER_CLIENT: usize = 2;
-/// Workers for each key.
+/// The average number of workers per key.
 const WORKERS_PER_KEY: usize = 2;
-/// A shorter run has not warmed up in its first quarter, so that its memory tells nothing, and may miss what is rare.
+/// The minimum duration for the memory and rare-outcome checks. A shorter run does not warm up in its first
+/// quarter.
 const LONG_RUN_SECONDS: usize = 120;
-/// What the allocator may keep at most in the end, besides a tenth.
+/// The allowed memory growth, in addition to 10%.
 const MEMORY_TOLERANCE_KIB: u64 = 4096;
 
 #[derive(Parser)]
@@ -92,26 +93,26 @@ impl Options {
     }
 }
 
-/// Whether all is as it should be.
+/// Runs the soak test and returns whether it passed.
 async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> Result<bool, Box<dyn Error>> {
     let seed = options.seed.unwrap_or_else(|| fastrand::u64(..));
     let security = if options.tls { "TLS" } else { "plain" };
     println!("soak test: {}, {security}, {} clients, --seed {seed}", options.server.name(), options.clients);
-    let mut chance = Rng::with_seed(seed);
+    let mut rng = Rng::with_seed(seed);
     let workers = options.workers();
     let keys = workers.div_ceil(WORKERS_PER_KEY);
     let faults = Arc::new(Tally::default());
-    let proxy = Proxy::start(server, chance.fork(), Arc::clone(&faults)).await?;
+    let proxy = Proxy::start(server, rng.fork(), Arc::clone(&faults)).await?;
     let world = Arc::new(World::new(keys, Duration::from_secs(options.overstay)));
     let through_proxy = |number| connect(number, proxy.address(), tls);
 
-    let descriptors = rehearse(&world, through_proxy).await?;
+    let descriptors = warm_up(&world, through_proxy).await?;
     let clients = (0..options.clients).map(through_proxy).collect::<Result<Vec<_>, _>>()?;
     proxy.set_faults(true);
     let mut working = JoinSet::new();
     for number in 0..workers {
         let client = clients[number % clients.len()].clone();
-        working.spawn(workload::work(Arc::clone(&world), client, chance.fork()));
+        working.spawn(workload::work(Arc::clone(&world), client, rng.fork()));
     }
     let memory = watch(&world, &faults, options.seconds).await?;
 
@@ -120,18 +121,18 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     finish(&world, "the workload", working).await;
     println!("fault injection stopped; no requests in flight");
     let proofs = clients.iter().cloned().enumerate();
-    let proofs = proofs.map(|(number, client)| workload::prove_liveness(Arc::clone(&world), client, number));
+    let proofs = proofs.map(|(number, client)| workload::check_liveness(Arc::clone(&world), client, number));
     finish(&world, "the client liveness check", proofs.collect()).await;
-    // What nobody could release.
+    // Let the holds that could not be released expire.
     sleep(Duration::from_secs(LONGEST_LEASE)).await;
     let witness = connect(0, server, tls)?;
-    let proofs = (0..keys).map(|key| workload::prove_drained(Arc::clone(&world), witness.clone(), key));
+    let proofs = (0..keys).map(|key| workload::check_drained(Arc::clone(&world), witness.clone(), key));
     finish(&world, "the check for leaked locks", proofs.collect()).await;
     println!("{}", sum_of_stats(&clients));
     let closing = clients.iter().chain([&witness]).map(Client::close);
     finish(&world, "client shutdown", closing.collect()).await;
-    judge_descriptors(&world, descriptors).await?;
-    judge_memory(&world, &memory);
+    check_descriptors(&world, descriptors).await?;
+    check_memory(&world, &memory);
     let rare = if options.seconds < LONG_RUN_SECONDS { &[][..] } else { &RARE_OUTCOMES };
     for name in missing(&world, &faults).into_iter().chain(world.outcomes.missing(rare)) {
         world.violation(format_args!("expected outcome or fault never occurred: {name}"));
@@ -141,36 +142,37 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
 }
 
 async fn finish(world: &World, what: &str, tasks: JoinSet<()>) {
-    if timeout(3 * PATIENCE, tasks.join_all()).await.is_err() {
+    if timeout(3 * SLACK, tasks.join_all()).await.is_err() {
         world.violation(format_args!("{what} timed out"));
     }
 }
 
-/// So small that gates close now and then (`AD-1`), and queues are full (`AD-3`).
+/// Returns limits low enough that admission gates close (`AD-1`) and queues fill (`AD-3`) occasionally.
 fn limits(workers: usize) -> Limits {
     let workers = u32::try_from(workers).unwrap_or(u32::MAX);
     Limits { waiters: (workers / 4).max(1), waiters_per_key: (workers / 10).max(2), ..Limits::default() }
 }
 
 fn make_tls() -> (ServerTls, ClientTls) {
-    let authority = Authority::new("the authority of a soak");
+    let authority = Authority::new("soak test CA");
     (authority.identity(&["127.0.0.1"]).server(system_time()), authority.trust(system_time()))
 }
 
-/// A client of one adapter after the other.
+/// Creates client `number`, cycling through the adapters.
 fn connect(number: usize, address: SocketAddr, tls: Option<&ClientTls>) -> io::Result<Client> {
     let adapter = Adapter::ALL[number % Adapter::ALL.len()];
     Client::builder(adapter).address(address.to_string()).tls(tls.cloned()).build()
 }
 
-/// Has each kind of client come and go, so that what is made once is there. Gives the descriptors that are open then.
-async fn rehearse(
+/// Opens and closes a client of each adapter to create one-time resources. Returns the number of open file
+/// descriptors once it is stable.
+async fn warm_up(
     world: &Arc<World>,
     connect: impl Fn(usize) -> io::Result<Client>,
 ) -> Result<usize, Box<dyn Error>> {
     for number in 0..Adapter::ALL.len() {
         let client = connect(number)?;
-        workload::prove_liveness(Arc::clone(world), client.clone(), number).await;
+        workload::check_liveness(Arc::clone(world), client.clone(), number).await;
         client.close().await;
     }
     let (mut descriptors, mut since) = (process::descriptors()?, Instant::now());
@@ -184,13 +186,13 @@ async fn rehearse(
     Ok(descriptors)
 }
 
-/// What has to occur in each run, and has not yet.
+/// Returns the required outcomes and faults that have not occurred yet.
 fn missing(world: &World, faults: &Tally) -> Vec<&'static str> {
     [world.outcomes.missing(&OUTCOMES), faults.missing(&proxy::faults())].concat()
 }
 
-/// Prints what happens, each second, for so many, or until everything has occurred: a busy machine needs longer for that. Gives
-/// the resident memory, in KiB, of each.
+/// Prints statistics every second for `seconds`. On a slow machine it continues, up to `LONG_RUN_SECONDS`,
+/// until every required outcome has occurred. Returns each second's resident memory in KiB.
 async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>, Box<dyn Error>> {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -215,8 +217,8 @@ async fn watch(world: &World, faults: &Tally, seconds: usize) -> Result<Vec<u64>
     Ok(memory)
 }
 
-/// The most in the last quarter must not be above the most in the second one, but for what is tolerated.
-fn judge_memory(world: &World, resident: &[u64]) {
+/// Checks that peak memory in the last quarter of the run is within tolerance of the second quarter's.
+fn check_memory(world: &World, resident: &[u64]) {
     if resident.len() < LONG_RUN_SECONDS {
         return println!("memory check skipped: the run is shorter than {LONG_RUN_SECONDS} s");
     }
@@ -229,11 +231,11 @@ fn judge_memory(world: &World, resident: &[u64]) {
     }
 }
 
-/// All clients are closed: there must be as many as before them.
-async fn judge_descriptors(world: &World, before: usize) -> Result<(), Box<dyn Error>> {
+/// Checks that closing all clients returns the number of file descriptors to `before`.
+async fn check_descriptors(world: &World, before: usize) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let mut after = process::descriptors()?;
-    while after != before && start.elapsed() < PATIENCE {
+    while after != before && start.elapsed() < SLACK {
         sleep(Duration::from_millis(100)).await;
         after = process::descriptors()?;
     }

@@ -1,4 +1,4 @@
-//! What the clients do, and what is asked of the outcomes.
+//! The clients' workload, and the checks on its outcomes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use tokio::time::{sleep, timeout};
 use crate::register::{Access, Registers};
 use crate::tally::Tally;
 
-/// How much later than promised a call may end: the machine may be busy with other things.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// In seconds.
+/// The time by which a call may exceed its deadline, to allow for a busy machine.
+pub(crate) const SLACK: Duration = Duration::from_secs(60);
+/// The longest lease that a worker requests, in seconds.
 pub(crate) const LONGEST_LEASE: u64 = 6;
-/// One key of so many is hot: these are asked for as often as all others together.
+/// One key in this many is hot. Half of all acquires choose among the hot keys only.
 const COLD_KEYS_PER_HOT_KEY: usize = 16;
 const MIN_WORK_BUDGET: Duration = Duration::from_millis(100);
-/// What an acquire without a wait has (`CA-6`), and a release (`CR-1`).
+/// The deadline of a zero-wait acquire (`CA-6`) and of a release (`CR-1`).
 const TRANSPORT: Duration = Duration::from_secs(5);
 const THINK_MILLIS: std::ops::Range<u64> = 0..400;
 const WORK_MILLIS: std::ops::Range<u64> = 0..20;
 const CANCEL_MILLIS: std::ops::Range<u64> = 0..1000;
 
-/// What must have occurred, or the run shows little.
+/// The outcomes that every run must produce.
 pub(crate) const OUTCOMES: [&str; 7] =
     ["granted", "timed out", "busy", "indeterminate", "cancelled", "released", "dropped"];
-/// What must have occurred besides if the run was long.
+/// The additional outcomes that a long run must produce.
 pub(crate) const RARE_OUTCOMES: [&str; 4] = ["insufficient lease", "not held", "unconfirmed", "outlived"];
 
 pub(crate) struct World {
@@ -41,7 +41,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The registers judge tickets as if they were valid for `overstay` longer.
+    /// Creates the shared state. The registers treat tickets as valid for `overstay` beyond their expiry.
     pub(crate) fn new(keys: usize, overstay: Duration) -> Self {
         Self {
             registers: Registers::new(keys, overstay),
@@ -61,14 +61,14 @@ impl World {
         self.violations.load(Ordering::Relaxed)
     }
 
-    /// Has everybody finish what is under way.
+    /// Tells the workers to stop after their current operation.
     pub(crate) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    fn pick(&self, chance: &mut Rng) -> usize {
-        let keys = if chance.bool() { self.keys.div_ceil(COLD_KEYS_PER_HOT_KEY) } else { self.keys };
-        chance.usize(..keys)
+    fn pick(&self, rng: &mut Rng) -> usize {
+        let keys = if rng.bool() { self.keys.div_ceil(COLD_KEYS_PER_HOT_KEY) } else { self.keys };
+        rng.usize(..keys)
     }
 
     fn access(&self, access: Result<Access, impl fmt::Display>) -> bool {
@@ -86,29 +86,29 @@ pub(crate) fn key_name(key: usize) -> String {
     format!("soak-{key}")
 }
 
-/// Takes one lock after the other until the world ends.
-pub(crate) async fn work(world: Arc<World>, client: Client, mut chance: Rng) {
+/// Acquires and releases random keys until [`World::end`] is called.
+pub(crate) async fn work(world: Arc<World>, client: Client, mut rng: Rng) {
     while !world.is_over.load(Ordering::Relaxed) {
-        let key = world.pick(&mut chance);
-        if let Some(ticket) = acquire(&world, &client, key, &mut chance).await {
-            hold(&world, key, ticket, &mut chance).await;
+        let key = world.pick(&mut rng);
+        if let Some(ticket) = acquire(&world, &client, key, &mut rng).await {
+            hold(&world, key, ticket, &mut rng).await;
         }
-        sleep(Duration::from_millis(chance.u64(THINK_MILLIS))).await;
+        sleep(Duration::from_millis(rng.u64(THINK_MILLIS))).await;
     }
 }
 
-async fn acquire(world: &World, client: &Client, key: usize, chance: &mut Rng) -> Option<Ticket> {
-    let seconds = |of: &[u64], chance: &mut Rng| Duration::from_secs(of[chance.usize(..of.len())]);
-    let wait = seconds(&[0, 1, 2, 5], chance);
-    let grace = seconds(&[0, 2], chance);
+async fn acquire(world: &World, client: &Client, key: usize, rng: &mut Rng) -> Option<Ticket> {
+    let seconds = |of: &[u64], rng: &mut Rng| Duration::from_secs(of[rng.usize(..of.len())]);
+    let wait = seconds(&[0, 1, 2, 5], rng);
+    let grace = seconds(&[0, 2], rng);
     let options = AcquireOptions::new(MIN_WORK_BUDGET)
         .wait(wait)
-        .lease(seconds(&[1, 2, 3, LONGEST_LEASE], chance))
+        .lease(seconds(&[1, 2, 3, LONGEST_LEASE], rng))
         .response_grace(grace);
-    let is_cancelled = chance.u8(..10) == 0;
+    let is_cancelled = rng.u8(..10) == 0;
     let bound = match is_cancelled {
-        true => Duration::from_millis(chance.u64(CANCEL_MILLIS)),
-        false => wait.max(TRANSPORT) + grace + PATIENCE,
+        true => Duration::from_millis(rng.u64(CANCEL_MILLIS)),
+        false => wait.max(TRANSPORT) + grace + SLACK,
     };
     let outcome = match timeout(bound, client.acquire(&key_name(key), options)).await {
         Ok(Ok(ticket)) => {
@@ -140,16 +140,16 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
     }
 }
 
-/// Uses a ticket in one way or another. Whatever it is used for happens at the register, which judges.
-async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
+/// Uses a ticket at its register, then releases it, drops it or lets it expire first.
+async fn hold(world: &World, key: usize, ticket: Ticket, rng: &mut Rng) {
     let (token, valid_until) = (ticket.token(), ticket.valid_until());
     if !world.access(world.registers.enter(key, token, valid_until)) {
         world.outcomes.count("expired before use");
     }
-    let style = chance.u8(..40);
+    let style = rng.u8(..40);
     let is_outlived = style == 0;
     loop {
-        sleep(Duration::from_millis(chance.u64(WORK_MILLIS))).await;
+        sleep(Duration::from_millis(rng.u64(WORK_MILLIS))).await;
         let is_valid = world.access(world.registers.write(key, token, valid_until));
         if !is_outlived {
             break;
@@ -165,7 +165,7 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
         world.outcomes.count("dropped");
         return;
     }
-    let outcome = match timeout(TRANSPORT + PATIENCE, ticket.release()).await {
+    let outcome = match timeout(TRANSPORT + SLACK, ticket.release()).await {
         Ok(Ok(Released::Released)) => "released",
         Ok(Ok(Released::NotHeld)) => "not held",
         Ok(Ok(Released::Over)) => "probably released earlier",
@@ -182,18 +182,18 @@ async fn hold(world: &World, key: usize, ticket: Ticket, chance: &mut Rng) {
     world.outcomes.count(outcome);
 }
 
-/// Shows that a client is of use once there are no faults: it gets a lock that nobody else wants.
-pub(crate) async fn prove_liveness(world: Arc<World>, client: Client, number: usize) {
-    let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(PATIENCE).lease(2 * PATIENCE);
+/// Checks that a client can acquire an uncontended lock while faults are disabled.
+pub(crate) async fn check_liveness(world: Arc<World>, client: Client, number: usize) {
+    let options = AcquireOptions::new(MIN_WORK_BUDGET).wait(SLACK).lease(2 * SLACK);
     match client.acquire(&format!("alone-{number}"), options).await {
         Ok(ticket) => _ = ticket.release().await,
         Err(error) => world.violation(format_args!("client {number} failed an uncontended acquire: {error}")),
     }
 }
 
-/// Shows that a key has neither a hold nor a waiter once everybody has finished and all leases are over: it is
-/// granted at once, and after its release it is free again.
-pub(crate) async fn prove_drained(world: Arc<World>, client: Client, key: usize) {
+/// Checks that `key` has no leaked hold or waiter after the workload: two successive zero-wait acquires must
+/// succeed.
+pub(crate) async fn check_drained(world: Arc<World>, client: Client, key: usize) {
     for turn in ["before", "after"] {
         match client.acquire(&key_name(key), AcquireOptions::new(MIN_WORK_BUDGET)).await {
             Ok(ticket) => _ = ticket.release().await,

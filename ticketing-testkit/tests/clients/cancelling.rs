@@ -1,4 +1,4 @@
-//! Acquires whose callers go away.
+//! Cancelled acquires.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use super::scripted::{Scripted, soon};
 
 on_each_adapter! {
     async
-    a_cancelled_acquire_leaves_its_connection_to_the_next_one,
-    a_grant_that_nobody_comes_for_is_released,
+    a_cancelled_acquire_does_not_affect_the_next,
+    an_unclaimed_grant_is_released,
     cancelling_at_any_point_leaks_neither_sockets_nor_tasks,
-    nothing_is_granted_over_a_connection_that_was_given_up,
+    an_abandoned_connection_rejects_a_late_grant,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(60));
 
-/// Numbers that follow no pattern, the same in each run.
-struct Dice(u64);
+/// A deterministic pseudo-random number generator.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -31,22 +31,22 @@ impl Dice {
 }
 
 /// C01
-async fn a_cancelled_acquire_leaves_its_connection_to_the_next_one(adapter: Adapter) {
+async fn a_cancelled_acquire_does_not_affect_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
-    let client = server.client().build().expect("a good configuration");
-    let mut dice = Dice(1);
+    let client = server.client().build().expect("a valid configuration");
+    let mut rng = Rng(1);
     for round in 0..1000 {
         let before = server.ledger().acquires;
         let cancelled = tokio::spawn(client.acquire(&format!("cancelled-{round}"), OPTIONS));
         if round % 4 == 0 {
             soon(server.wait_for(|ledger| ledger.acquires > before)).await;
         }
-        for _ in 0..dice.below(12) {
+        for _ in 0..rng.below(12) {
             tokio::task::yield_now().await;
         }
         cancelled.abort();
         let key = format!("wanted-{round}");
-        let ticket = soon(client.acquire(&key, OPTIONS)).await.expect("it is granted");
+        let ticket = soon(client.acquire(&key, OPTIONS)).await.expect("a grant");
         assert_eq!(ticket.key(), key);
         let granted = server.ledger().live.get(&ticket.token().value()).cloned();
         assert_eq!(granted.as_ref(), Some(&key), "round {round}: the token is of another key");
@@ -55,19 +55,19 @@ async fn a_cancelled_acquire_leaves_its_connection_to_the_next_one(adapter: Adap
     soon(client.close()).await;
     let ledger = server.ledger();
     assert!(ledger.acquires > 1100, "hardly any cancelled acquire was sent: {}", ledger.acquires);
-    assert!(ledger.live.is_empty(), "ghosts are held: {:?}", ledger.live);
+    assert!(ledger.live.is_empty(), "cancelled acquires still hold locks: {:?}", ledger.live);
 }
 
-/// A future that was granted and is dropped instead of polled gives the lock back.
-async fn a_grant_that_nobody_comes_for_is_released(adapter: Adapter) {
+/// Dropping a future whose grant has arrived releases the lock.
+async fn an_unclaimed_grant_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let granted = client.acquire("k", OPTIONS);
     peer.grant_next("k", 7).await;
-    // Its grant has been read once the one behind it has come.
+    // Once the sentinel's grant arrives, the first grant has been read.
     let sentinel = client.acquire("sentinel", OPTIONS);
     peer.grant_next("sentinel", 8).await;
-    let _held = soon(sentinel).await.expect("it is granted");
+    let _held = soon(sentinel).await.expect("a grant");
     drop(granted);
     peer.confirm_next("k", 7).await;
 }
@@ -75,40 +75,41 @@ async fn a_grant_that_nobody_comes_for_is_released(adapter: Adapter) {
 /// C18
 async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapter) {
     const CLIENTS: usize = 20;
-    // Every challenge and some replies take a while: cancels fall before, between and behind them.
+    // Delay challenges and some replies, so that cancels fall before, between and after them.
     let pace = |number: u64| match number {
         0..1000 => Duration::from_millis(number % 4),
         _ => Duration::from_millis(u64::from((number / 1000).is_multiple_of(10))),
     };
     let server = Automatic::start_at(adapter, pace).await;
-    let mut dice = Dice(2);
+    let mut rng = Rng(2);
     let tasks = Handle::current().metrics().num_alive_tasks();
     for _ in 0..CLIENTS {
-        let client = server.client().max_in_flight(16).build().expect("a good configuration");
+        let client = server.client().max_in_flight(16).build().expect("a valid configuration");
         for number in 0..100 {
             let acquiring = client.acquire(&format!("k{number}"), OPTIONS);
             let cancelled = async {
-                for _ in 0..dice.below(40) {
+                for _ in 0..rng.below(40) {
                     tokio::task::yield_now().await;
                 }
-                // Some are cancelled once they may have been sent, and some not at all.
-                match dice.below(10) {
+                // Cancel some acquires after they may have been sent, and let others complete.
+                match rng.below(10) {
                     0 => tokio::time::sleep(Duration::from_millis(1)).await,
                     1..4 => std::future::pending().await,
                     _ => {}
                 }
             };
             tokio::select! {
-                outcome = acquiring => drop(outcome.expect("it is granted")),
+                outcome = acquiring => drop(outcome.expect("a grant")),
                 () = cancelled => {}
             }
-            // Two; one of the client before may come out of the backlog only now, and then ends.
+            // A client has two connections. One from the previous client may be accepted late, and then
+            // closes.
             soon(server.wait_for(|ledger| ledger.open <= 2)).await;
         }
         soon(client.close()).await;
         soon(server.wait_for(|ledger| ledger.open == 0)).await;
     }
-    // The client's task ends with it, and the server's with its connections.
+    // Both the client's task and the server's connection tasks must exit.
     soon(async {
         while Handle::current().metrics().num_alive_tasks() > tasks {
             tokio::task::yield_now().await;
@@ -120,19 +121,19 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
     assert!(ledger.live.is_empty(), "{:?}", ledger.live);
 }
 
-/// OP-7: a server that was frozen executes what it finds when it goes on. The write of a grant has to fail then, for that is
-/// taken back: nobody would release it.
-async fn nothing_is_granted_over_a_connection_that_was_given_up(adapter: Adapter) {
+/// OP-7: a frozen server executes its buffered requests when it resumes. Its write of the grant must fail so
+/// that it revokes the grant, which no client would release.
+async fn an_abandoned_connection_rejects_a_late_grant(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut frozen, mut other) = scripted.one(scripted.client()).await;
-    // Long enough for a busy machine to send it.
+    // The wait is long enough for a busy machine to send the request.
     let options = OPTIONS.wait(Duration::from_secs(5)).response_grace(Duration::ZERO);
     let overdue = client.acquire("k", options);
     let asked = frozen.next().await.expect("an acquire");
-    // Otherwise it would be made anew, too.
+    // Complete this handshake, or the client would replace this connection too.
     other.greet().await;
     assert_eq!(soon(overdue).await.expect_err("no answer"), AcquireError::Indeterminate);
-    // It is made when the overdue one is closed.
+    // The client reconnects once it has closed the overdue connection.
     let _next = scripted.accept().await;
-    frozen.try_grant(&asked, 7).await.expect_err("nobody is there");
+    frozen.try_grant(&asked, 7).await.expect_err("the peer is gone");
 }

@@ -1,4 +1,4 @@
-//! The clients, with calls that block.
+//! Blocking wrappers around each adapter's client.
 
 use std::net::SocketAddr;
 
@@ -19,7 +19,7 @@ impl Client {
     ) -> Self {
         let client = client::Client::builder(adapter).address(address.to_string());
         let client = client.secret(Secret::new(secret.as_bytes())).tls(tls);
-        Self(client.build().expect("a good configuration"))
+        Self(client.build().expect("a valid configuration"))
     }
 
     pub(crate) fn acquire(&self, key: &str, options: AcquireOptions) -> Result<Ticket, AcquireError> {
@@ -30,12 +30,12 @@ impl Client {
         self.0.last_failure()
     }
 
-    /// How many connections could carry requests until now.
+    /// Returns the number of connections that have become usable.
     pub(crate) fn sessions(&self) -> u64 {
         self.0.stats().sessions
     }
 
-    /// How many connections failed after they could carry requests.
+    /// Returns the number of connections that failed after becoming usable.
     pub(crate) fn failed_sessions(&self) -> u64 {
         self.0.stats().failed_sessions
     }

@@ -1,4 +1,4 @@
-//! Silence, other protocols, and the end, at ports with and without TLS.
+//! Silent peers, foreign protocols and shutdown, on ports with and without TLS.
 
 use std::io::{ErrorKind, Read, Write as _};
 use std::thread;
@@ -8,15 +8,15 @@ use ticketing_tokio::tls::TlsError;
 
 use super::clients::Client;
 use super::raw::{Raw, tcp};
-use super::refusals::tls_fault;
+use super::refusals::tls_error;
 use super::servers::ServerKind;
 use super::{OPTIONS, Pair, SECOND, Security, trust, with_each};
 
-/// How long a connection has for its handshake (`TR-7`).
+/// The handshake timeout (`TR-7`).
 const HANDSHAKE: Duration = Duration::from_secs(10);
 const ALERT: u8 = 21;
 
-/// All that comes until the end, which is an end of stream or a reset.
+/// Reads until EOF or a reset.
 fn rest(stream: &mut impl Read) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Err(error) = stream.read_to_end(&mut bytes) {
@@ -25,34 +25,34 @@ fn rest(stream: &mut impl Read) -> Vec<u8> {
     bytes
 }
 
-/// N04, N06: those that say nothing are in nobody's way, and are closed after 10 s. So is a client in plain text,
-/// which waits for the server to speak; its acquire ends at its own deadline.
+/// N04, N06: silent connections do not block others, and are closed after 10 s. A plaintext client is silent
+/// too, because it waits for the challenge, so its acquire times out.
 #[test]
 #[ignore = "waits for the 10 s handshake timeout"]
-fn the_silent_are_in_nobodys_way_and_have_10_seconds() {
+fn silent_connections_do_not_block_others_and_close_after_10_s() {
     with_each(Pair::with(|security| security == Security::Tls), |pair| {
         let (server, good) = pair.start();
         let began = Instant::now();
         let silent: Vec<_> = (0..20).map(|_| tcp(server.address())).collect();
-        let ticket = good.acquire("k", OPTIONS).expect("it is free");
+        let ticket = good.acquire("k", OPTIONS).expect("the key is free");
         let plain = Client::connect(pair.client, server.address(), "", None);
         let error = plain.acquire("k", OPTIONS.wait(SECOND)).err();
         assert!(error.as_ref().is_some_and(|error| error.unreached().is_some()), "{error:?}");
         for mut stream in silent {
-            assert_eq!(rest(&mut stream), b"", "no word in plain text");
+            assert_eq!(rest(&mut stream), b"", "the server sends no plaintext");
         }
-        // It began to count when it accepted them, which may have been a little later.
+        // The timeout starts at the accept, which is after `began`.
         assert!(began.elapsed() >= HANDSHAKE, "{:?}", began.elapsed());
         drop(ticket);
         server.logs("not authenticated within 10 s");
     });
 }
 
-/// N06: what is no TLS is answered with an alert and closed.
+/// N06: input that is not TLS gets an alert, and the connection is closed.
 #[test]
 fn other_protocols_are_closed_and_logged() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Tls.terms());
+        let server = kind.start(Security::Tls.settings());
         for words in ["GET / HTTP/1.1\r\nHost: locks.example\r\n\r\n", &format!("{}\n", "x".repeat(43))] {
             let mut stream = tcp(server.address());
             stream.write_all(words.as_bytes()).expect("it is open");
@@ -63,21 +63,21 @@ fn other_protocols_are_closed_and_logged() {
     });
 }
 
-/// N06: a client inside TLS sees that the server is not, and its acquire ends at its own deadline.
+/// N06
 #[test]
-fn a_client_inside_tls_sees_a_server_that_is_not() {
+fn a_tls_client_detects_a_plaintext_server() {
     with_each(Pair::with(|security| security == Security::Plain), |pair| {
-        let server = pair.server.start(pair.security.terms());
+        let server = pair.server.start(pair.security.settings());
         let client = Client::connect(pair.client, server.address(), "", Some(trust()));
-        assert_eq!(tls_fault(&client), TlsError::NotTls);
+        assert_eq!(tls_error(&client), TlsError::NotTls);
     });
 }
 
-/// N06: a ClientHello at the plain port ends as what it is there, a wrong first line.
+/// N06: a plaintext port treats a ClientHello as an invalid handshake line.
 #[test]
-fn tls_at_a_plain_port_is_told_so_in_plain_text() {
+fn a_client_hello_on_a_plaintext_port_gets_a_plaintext_error() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Plain.terms());
+        let server = kind.start(Security::Plain.settings());
         let mut stream = tcp(server.address());
         let hello = [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[7; 506]].concat();
         stream.write_all(&hello).expect("it is open");
@@ -89,19 +89,19 @@ fn tls_at_a_plain_port_is_told_so_in_plain_text() {
     });
 }
 
-/// N12: those inside the TLS handshake, and those behind it who are not authenticated, don't hold up the end;
-/// whoever waits is told, inside TLS.
+/// N12: connections that are in the TLS handshake or unauthenticated do not delay a shutdown. Authenticated
+/// peers are notified over TLS.
 #[test]
-fn a_shutdown_waits_for_nobody_inside_a_handshake() {
+fn shutdown_does_not_wait_for_handshakes() {
     with_each(ServerKind::all(), |kind| {
-        let server = kind.start(Security::Tls.terms());
+        let server = kind.start(Security::Tls.settings());
         let silent: Vec<_> = (0..10).map(|_| tcp(server.address())).collect();
         let mut half = tcp(server.address());
         half.write_all(b"\x16\x03\x01\x02\x00\x01").expect("it is open");
         let mut behind = Raw::connect(server.address(), Security::Tls);
         behind.read_exact(&mut [0; 51]).expect("the challenge");
         let mut peer = Raw::authenticated(server.address(), Security::Tls);
-        // A release of what is not held shows that it is authenticated.
+        // A reply to any request shows that the peer is authenticated.
         peer.write_all(b"R\0\0\0\0\0\0\0\x01k\n").expect("it is open");
         let mut reply = [0; 11];
         peer.read_exact(&mut reply).expect("a reply");
@@ -109,7 +109,11 @@ fn a_shutdown_waits_for_nobody_inside_a_handshake() {
         let hearing = thread::spawn(move || rest(&mut peer));
         let began = Instant::now();
         server.end();
-        assert!(began.elapsed() < HANDSHAKE, "{:?}, by when nobody is inside any more", began.elapsed());
+        assert!(
+            began.elapsed() < HANDSHAKE,
+            "the shutdown took {:?}, as long as the handshake timeout",
+            began.elapsed()
+        );
         assert_eq!(hearing.join().expect("it hears to the end"), b"Enot_active\n");
         drop((silent, half, behind));
     });

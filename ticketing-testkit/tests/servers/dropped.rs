@@ -1,4 +1,4 @@
-//! What becomes of a server on tokio whose future is dropped.
+//! Dropping the future of a tokio server.
 
 use std::net::TcpStream;
 
@@ -8,7 +8,7 @@ use ticketing_tokio::Server;
 use tokio::io::AsyncReadExt as _;
 
 #[test]
-fn a_server_that_is_dropped_leaves_nobody_behind() {
+fn a_dropped_server_closes_its_sockets() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let address = runtime.block_on(async {
         let server = Server::bind("127.0.0.1:0", config()).await.unwrap();
@@ -19,7 +19,7 @@ fn a_server_that_is_dropped_leaves_nobody_behind() {
         serving.abort();
         assert!(serving.await.unwrap_err().is_cancelled());
         let mut rest = Vec::new();
-        // The end of the stream, or a reset: the connection's task is no more.
+        // The connection's task is gone, so this ends with EOF or a reset.
         let _ = stream.read_to_end(&mut rest).await;
         address
     });

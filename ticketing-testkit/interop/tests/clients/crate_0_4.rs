@@ -13,16 +13,16 @@ use tokio::time::{sleep, timeout};
 use super::{AUTHORITY, IDENTITY, trusted};
 
 on_each_server! {
-    it_is_granted_locks_and_gives_them_back,
-    its_timeouts_leave_other_calls_alone,
-    it_is_told_that_a_queue_is_full,
-    what_it_has_no_use_for_is_free_again,
-    its_wrong_secret_is_refused,
-    it_lives_through_a_restart,
-    it_learns_that_an_answer_is_lost,
-    it_releases_over_another_connection,
-    it_locks_several_keys_together,
-    it_speaks_inside_tls,
+    acquires_and_releases,
+    a_timeout_does_not_affect_other_calls,
+    a_full_queue_is_reported,
+    unwanted_grants_are_released,
+    a_wrong_secret_is_refused,
+    survives_a_restart,
+    a_lost_reply_is_indeterminate,
+    releases_on_another_connection,
+    acquires_several_keys_atomically,
+    connects_over_tls,
 }
 
 const LEASE: Duration = Duration::from_secs(250);
@@ -40,7 +40,7 @@ async fn start(kind: Kind) -> (Server, TicketBroker) {
     (server, broker)
 }
 
-async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
+async fn acquires_and_releases(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let first = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
     let other = broker.acquire("other", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -56,8 +56,9 @@ async fn it_is_granted_locks_and_gives_them_back(kind: Kind) {
     assert_eq!(next.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-/// Where `T` comes at the end of the wait, the client closes the connection, with all that is under way on it.
-async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
+/// If `T` arrived only at the end of the wait, this client would close the connection and fail its other
+/// calls.
+async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
     for _ in 0..5 {
         let (_server, broker) = start(kind).await;
         let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -70,7 +71,7 @@ async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
             calls.spawn(async move { broker.acquire("k", wait, LEASE, BUDGET).await });
         }
         let hasty = hasty.join_all().await;
-        // On a machine that is late itself the client gives up before it has read the answer.
+        // On a busy machine, the client may give up before it reads the reply.
         if hasty.iter().any(|result| matches!(result, Err(TicketError::Indeterminate))) {
             continue;
         }
@@ -86,7 +87,7 @@ async fn its_timeouts_leave_other_calls_alone(kind: Kind) {
     panic!("it never reads an answer in time");
 }
 
-async fn it_is_told_that_a_queue_is_full(kind: Kind) {
+async fn a_full_queue_is_reported(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
     let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
@@ -101,20 +102,21 @@ async fn it_is_told_that_a_queue_is_full(kind: Kind) {
     waiting.join_next().await.unwrap().unwrap().unwrap().release().await.unwrap();
 }
 
-async fn what_it_has_no_use_for_is_free_again(kind: Kind) {
+async fn unwanted_grants_are_released(kind: Kind) {
     let server = Server::start(kind, Terms { waiters_per_key: Some(1), ..Terms::default() });
     let broker = connect(server.v3).await;
-    // Not all of the lease is left when the grant arrives.
+    // The work budget equals the lease, so the grant is unusable when it arrives.
     let late = broker.acquire("late", PATIENCE, LEASE, LEASE).await;
     assert!(matches!(late, Err(TicketError::InsufficientLease)), "{:?}", late.err());
     broker.acquire("late", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
-    // Nobody listens to the answer any more.
+    // Abandon a waiting acquire.
     let held = broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap();
     let given_up = broker.acquire("k", PATIENCE, LEASE, BUDGET);
     assert!(timeout(Duration::from_millis(300), given_up).await.is_err());
-    // The client ends the connection of what was given up, in its own time: before the server knows, a grant would
-    // be lost there. The one place in the queue is free again when another request has waited in it in vain.
+    // The client closes the abandoned acquire's connection asynchronously, and a grant sent before the server
+    // notices would be lost. Once another acquire times out in the only queue slot, the abandoned waiter is
+    // gone.
     loop {
         match broker.acquire("k", Duration::from_secs(1), LEASE, BUDGET).await {
             Err(TicketError::Timeout) => break,
@@ -126,7 +128,7 @@ async fn what_it_has_no_use_for_is_free_again(kind: Kind) {
     broker.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
-async fn its_wrong_secret_is_refused(kind: Kind) {
+async fn a_wrong_secret_is_refused(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let addresses = [server.v3.to_string()];
     let broker =
@@ -135,7 +137,7 @@ async fn its_wrong_secret_is_refused(kind: Kind) {
     assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
 }
 
-async fn it_lives_through_a_restart(kind: Kind) {
+async fn survives_a_restart(kind: Kind) {
     let ports = [Port::reserve(), Port::reserve()];
     let terms = Terms { at: Some(ports.each_ref().map(Port::address)), ..Terms::default() };
     for _ in 0..5 {
@@ -146,25 +148,25 @@ async fn it_lives_through_a_restart(kind: Kind) {
             let broker = broker.clone();
             async move { broker.acquire("k", Duration::from_secs(250), LEASE, BUDGET).await }
         });
-        // Time for it to come there.
+        // Give the acquire time to reach the server.
         sleep(Duration::from_millis(200)).await;
         tokio::task::spawn_blocking(|| server.stop()).await.unwrap();
         let _server = Server::start(kind, terms);
         match waiting.await.unwrap() {
-            // It was told that nothing had been done, and asked again.
+            // The server reported that the acquire was not executed, and the client retried.
             Ok(ticket) => {
                 assert_eq!(old.release().await.unwrap(), ReleaseOutcome::AlreadyGoneOrNotCurrent);
                 assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
                 return;
             }
-            // It was still on its way when the server ended.
+            // The acquire was still in transit when the server stopped.
             Err(error) => assert!(matches!(error, TicketError::Indeterminate), "{error:?}"),
         }
     }
     panic!("it is never told");
 }
 
-async fn it_learns_that_an_answer_is_lost(kind: Kind) {
+async fn a_lost_reply_is_indeterminate(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let [holder, broker] = [connect(server.v3).await, connect(proxy.address).await];
@@ -173,7 +175,7 @@ async fn it_learns_that_an_answer_is_lost(kind: Kind) {
         let broker = broker.clone();
         async move { broker.acquire("k", PATIENCE, LEASE, BUDGET).await.err() }
     });
-    // An acquire that was not sent yet is sent later.
+    // Repeat the cut, because an acquire that was still unsent moves to the next connection.
     let lost = loop {
         proxy.cut();
         if let Ok(lost) = timeout(Duration::from_millis(200), &mut waiting).await {
@@ -185,7 +187,7 @@ async fn it_learns_that_an_answer_is_lost(kind: Kind) {
     holder.acquire("k", PATIENCE, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
 
-async fn it_releases_over_another_connection(kind: Kind) {
+async fn releases_on_another_connection(kind: Kind) {
     let server = Server::start(kind, Terms::default());
     let proxy = Proxy::start(server.v3).await;
     let broker = connect(proxy.address).await;
@@ -194,7 +196,7 @@ async fn it_releases_over_another_connection(kind: Kind) {
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-async fn it_locks_several_keys_together(kind: Kind) {
+async fn acquires_several_keys_atomically(kind: Kind) {
     let (_server, broker) = start(kind).await;
     let first = broker.acquire_set(&["b", "a", "b"], PATIENCE, LEASE, BUDGET).await.unwrap();
     assert_eq!(first.keys().collect::<Vec<_>>(), ["a", "b"]);
@@ -215,7 +217,7 @@ async fn it_locks_several_keys_together(kind: Kind) {
     assert_eq!(second.release().await.unwrap(), ReleaseOutcome::Released);
 }
 
-async fn it_speaks_inside_tls(kind: Kind) {
+async fn connects_over_tls(kind: Kind) {
     let server = Server::start(kind, Terms { identity: Some(&IDENTITY), ..Terms::default() });
     let connect = |authority: &Authority| {
         let (_files, path) = trusted(authority);

@@ -1,0 +1,67 @@
+//! The state shared by a node's background tasks and handles.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use openraft::Raft;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::drift::Drifts;
+use super::proposals::Proposals;
+use super::role::Role;
+use super::timers::Timing;
+use crate::log::Log;
+use crate::order::Report;
+use crate::peer::{CONNECT_ROUND_TRIPS, PeerConnector, Request, Response, timeout_error};
+use crate::raft_types::TypeConfig;
+use crate::state::{StateMachine, StateView};
+
+/// The timeout for a node's status report, in addition to the network round trips.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct NodeContext {
+    pub(super) raft: Raft<TypeConfig, StateMachine>,
+    pub(super) state: StateView,
+    /// Whether the node started without a log.
+    pub(super) started_empty: bool,
+    pub(super) connector: Arc<PeerConnector>,
+    pub(super) proposals: Arc<Proposals>,
+    pub(super) role: watch::Receiver<Role>,
+    pub(super) proposal_timeout: Duration,
+    pub(super) log: Log,
+    pub(super) timing: Timing,
+    pub(super) drifts: Drifts,
+    /// The warning about a leader that this node cannot connect to.
+    pub(super) connect_failure: std::sync::Mutex<Option<String>>,
+    /// Cancelled once the role is final.
+    pub(super) stopped: CancellationToken,
+    pub(super) leaders_seen: Arc<AtomicU64>,
+    /// Serializes orders and changes of the feature level.
+    pub(super) membership_lock: tokio::sync::Mutex<()>,
+}
+
+impl NodeContext {
+    /// Returns the time allowed for connecting to a peer and receiving its report.
+    pub(super) fn query_timeout(&self) -> Duration {
+        REPORT_TIMEOUT + (CONNECT_ROUND_TRIPS + 1) * self.connector.longest_round_trip()
+    }
+
+    /// Returns the time allowed for a leadership transfer, during which votes are synced four times in a row.
+    pub(super) fn transfer_timeout(&self) -> Duration {
+        self.proposal_timeout.saturating_add(4 * self.log.sync_latency().min(self.timing.lease()))
+    }
+
+    /// Requests the status of node `id` on a new connection.
+    pub(super) async fn query_report(&self, id: u64, address: &str) -> Result<Report, String> {
+        let within = self.query_timeout();
+        match timeout(within, self.connector.call(address, Request::Report, within)).await {
+            Ok(Ok((found, Response::Report(report)))) if found.id == id => Ok(report),
+            Ok(Ok((found, _))) => Err(format!("found node {} at {address} instead", found.id)),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(timeout_error(address, within).to_string()),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Handles the reply to each copy of a resumable acquire, or its absence (`XA-2`).
+
+use core::time::Duration;
+
+use super::{Acquires, Context, Unwanted};
+use crate::client::acquire::{Acquire, Caller, Stage};
+use crate::client::copies::Ending;
+use crate::client::error::{AcquireError, ProtocolError};
+use crate::client::send_outcome::SendOutcome;
+use crate::client::sender::Item;
+use crate::client::terms::Grant;
+use crate::id::Token;
+use crate::time::Instant;
+use crate::wire::extended::{Reason, Reply};
+
+impl Acquires {
+    pub(in crate::client) fn handle_copy_reply(
+        &mut self,
+        link: usize,
+        number: u64,
+        reply: Reply<'_>,
+        cx: &mut Context<'_>,
+    ) -> Result<(), ProtocolError> {
+        let Some(acquire) = self.copies.get(&number).and_then(|owner| self.requests.get_mut(owner)) else {
+            return if number <= self.last_copy { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
+        };
+        let sent_at =
+            cx.links.sender(link).sent_at(Item::Copy(number)).ok_or(ProtocolError::UnknownAnswer)?;
+        if let Some(send_outcome) = SendOutcome::of(reply) {
+            self.handle_copy_outcome(number, send_outcome, cx);
+            return Ok(());
+        }
+        acquire.pauses = 0;
+        if matches!(reply, Reply::Queued { .. } | Reply::Acquired { .. }) {
+            acquire.confirm(cx.now, sent_at);
+        }
+        match reply {
+            Reply::Queued { position, .. } => {
+                let Some(copies) = &mut acquire.copies else { return Ok(()) };
+                copies.sent.iter_mut().for_each(|copy| copy.is_queued |= copy.number == number);
+                if acquire.stage == Stage::CopySent(number) || copies.position.is_none() {
+                    copies.position = Some(position);
+                }
+            }
+            Reply::Acquired { token, queued_ms, .. } => {
+                self.handle_grant(number, token, sent_at, Duration::from_millis(queued_ms.into()), cx);
+            }
+            Reply::Stale { .. } => match self.take_copy(number, cx.links) {
+                Some((owner, acquire, _)) if acquire.stage == Stage::CopySent(number) => {
+                    self.send_copy(owner, link, cx.links);
+                }
+                Some((owner, ..)) => self.settle(owner, cx),
+                None => {}
+            },
+            Reply::Superseded { .. } if !acquire.is_shared() => {
+                self.handle_copy_outcome(number, SendOutcome::Unknown, cx);
+            }
+            _ => self.handle_refusal(number, refusal(reply).ok_or(ProtocolError::UnknownAnswer)?, cx),
+        }
+        Ok(())
+    }
+
+    pub(in crate::client) fn handle_copy_outcome(
+        &mut self,
+        number: u64,
+        send_outcome: SendOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(&owner) = self.copies.get(&number) {
+            self.update(owner, |acquire| acquire.check_leader(cx.now, cx.links));
+        }
+        let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
+        let Some(copies) = &mut acquire.copies else { return };
+        copies.is_in_doubt |= send_outcome.may_be_executed();
+        if send_outcome == SendOutcome::Unsent {
+            copies.unsend(copy);
+        }
+        if acquire.stage != Stage::CopySent(number) {
+            return self.settle(owner, cx);
+        }
+        let stage = if send_outcome.needs_backoff() { acquire.back_off(cx.now) } else { Stage::Pending };
+        self.enter(owner, stage);
+    }
+
+    fn handle_refusal(&mut self, number: u64, error: AcquireError, cx: &mut Context<'_>) {
+        let Some((owner, acquire, _)) = self.take_copy(number, cx.links) else { return };
+        acquire.copies.iter_mut().for_each(|copies| copies.is_in_doubt |= !error.is_certain());
+        if acquire.stage != Stage::CopySent(number) {
+            return self.settle(owner, cx);
+        }
+        let ending = match error {
+            AcquireError::Finished if !acquire.is_shared() => Ending::Restart,
+            // These results hold for every copy of a shared ID, including those that were lost (XA-4).
+            AcquireError::Finished
+            | AcquireError::Superseded
+            | AcquireError::Timeout { .. }
+            | AcquireError::Busy
+            | AcquireError::StorageFailed
+                if acquire.is_shared() =>
+            {
+                self.report(owner, Caller::Failed(error.clone()));
+                Ending::Fail(error)
+            }
+            _ => Ending::Fail(error),
+        };
+        self.give_up(owner, ending, cx);
+    }
+
+    fn handle_grant(
+        &mut self,
+        number: u64,
+        token: Token,
+        sent_at: Instant,
+        queued: Duration,
+        cx: &mut Context<'_>,
+    ) {
+        let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
+        let from = cx.links.connection(copy.link);
+        let validity = acquire.validity(cx.now, sent_at, queued);
+        let (is_shared, is_late) = (acquire.is_shared(), acquire.is_late(cx.now));
+        let Acquire { copies: Some(copies), terms, stage, .. } = acquire else { return };
+        // The server only remembers the end of a hold that a later copy has seen (XA-4). If the first copy's
+        // grant became the ticket, a delayed copy could take the lock again after the release.
+        let may_be_repeated = copy.attempt == 0 && !copies.hold_nothing();
+        copies.is_in_doubt = true;
+        let key = terms.key.clone();
+        if !stage.is_active() {
+            let is_the_ticket = stage.is_granted() && copies.token == Some(token);
+            if is_the_ticket {
+                // Another copy found the ticket's own hold (XA-5).
+            } else if matches!(stage, Stage::Lingering { .. }) && copies.token.is_none() {
+                copies.token = Some(token);
+            } else if is_shared {
+                cx.calls.withdraw_grant(cx.now, copies.request, token);
+            } else if stage.is_granted() {
+                self.unwanted.push_back(Unwanted { key, token, from });
+            } else if copies.token.replace(token).is_none() {
+                self.unwanted_count += 1;
+            }
+            return self.settle(owner, cx);
+        }
+        (copies.token, copies.is_granted_from_queue) = (Some(token), copy.is_queued);
+        if is_late {
+            self.unwanted_count += 1;
+            return self.give_up(owner, Ending::Timeout, cx);
+        }
+        let Some((valid_until, from)) = validity.filter(|_| !may_be_repeated).zip(from) else {
+            // The next copy finds the hold, which renews it.
+            return self.send_copy(owner, copy.link, cx.links);
+        };
+        self.drop_unsent(owner, cx.links);
+        self.withdraw_copies(owner, cx);
+        self.grant(owner, Grant { key, token, valid_until }, from);
+    }
+}
+
+/// Returns the error for a final reply that grants nothing, or `None` if the reply cannot answer an acquire.
+const fn refusal(reply: Reply<'_>) -> Option<AcquireError> {
+    Some(match reply {
+        Reply::TimedOut { .. } => AcquireError::Timeout { unreached: None },
+        Reply::Busy { .. } => AcquireError::Busy,
+        Reply::Finished { .. } => AcquireError::Finished,
+        Reply::Superseded { .. } => AcquireError::Superseded,
+        Reply::Error { reason: Reason::Forbidden, .. } => AcquireError::Forbidden,
+        Reply::Error { reason: Reason::RequestMismatch, .. } => AcquireError::RequestMismatch,
+        Reply::Error { reason: Reason::StorageFailed, .. } => AcquireError::StorageFailed,
+        Reply::Error { .. } => AcquireError::Refused,
+        _ => return None,
+    })
+}
