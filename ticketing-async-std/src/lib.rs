@@ -37,7 +37,9 @@ pub mod tls {
 }
 
 use runtime::AsyncIo;
-pub use ticketing_host::client::{Acquiring, Call, Client, ClientClosed, LossWatch, Releasing, Ticket};
+pub use ticketing_host::client::{
+    Acquiring, Call, Client, ClientClosed, KeyWatch, LossWatch, Releasing, Ticket,
+};
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;
 pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fresh_tokens};
@@ -45,15 +47,17 @@ pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fr
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
-    LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
+    InvalidLimit, LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
 };
 pub use ticketing_proto::histogram::Histogram;
 pub use ticketing_proto::id::{Owner, RequestId, Token};
-pub use ticketing_proto::key::InvalidKey;
+pub use ticketing_proto::key::{InvalidKey, Key};
+pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
+pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
 

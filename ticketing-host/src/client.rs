@@ -14,6 +14,7 @@ mod connect;
 mod driver;
 mod failures;
 mod handle;
+mod key_watch;
 mod leases;
 mod loss;
 #[cfg(all(test, loom))]
@@ -35,6 +36,7 @@ use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 pub use call::Call;
 pub use compat::*;
 pub use handle::{Client, ClientBuilder};
+pub use key_watch::KeyWatch;
 pub use loss::LossWatch;
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;

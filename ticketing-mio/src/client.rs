@@ -3,6 +3,7 @@
 mod block;
 mod connect;
 mod embedded;
+mod key_watch;
 mod lookup;
 mod ticket;
 
@@ -19,10 +20,12 @@ use mio::{Events, Poll, Registry, Token, Waker};
 use ticketing_host::client::internal::SecretLoader;
 use ticketing_host::client::{self as host, ClientClosed, internal};
 use ticketing_proto::client::{
-    AcquireError, AcquireOptions, BrokerConfig, Cancelled, ConfigError, Failure, LockOptions, Stats,
+    AcquireError, AcquireOptions, BrokerConfig, CallError, Cancelled, ConfigError, Failure, LockOptions,
+    Stats,
 };
 use ticketing_proto::id::{self, Owner, RequestId};
 use ticketing_proto::key::InvalidKey;
+use ticketing_proto::sharing::{KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
@@ -31,6 +34,7 @@ use block::block_on;
 use lookup::Resolver;
 
 pub use embedded::EmbeddedClient;
+pub use key_watch::KeyWatch;
 pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 
@@ -131,6 +135,27 @@ impl Client {
     /// Starts measuring the round-trip time to a server. Requires the extended protocol.
     pub fn begin_ping(&self) -> Call<Duration> {
         Call(self.0.ping())
+    }
+
+    /// Returns the holders of `key` and its number of waiters (`WA-1`). The result is at least as recent as this
+    /// call.
+    ///
+    /// # Errors
+    /// Fails with `Unsupported` if the server lacks the sharing feature (`SH-10`), and with `Unconfirmed` after 5 s
+    /// without a leader.
+    pub fn holders(&self, key: &str) -> Result<KeyState, CallError> {
+        block_on(self.0.holders(key))
+    }
+
+    /// Starts [`holders`](Self::holders) without blocking. With a `known` version, the call waits up to `wait` for
+    /// another one, and returns the `known` version if the wait ends first (`WA-2`).
+    pub fn begin_query(&self, key: &str, known: Option<Version>, wait: Duration) -> Call<KeyState> {
+        Call(self.0.query(key, known, wait))
+    }
+
+    /// Watches the holders of `key`: yields their current state, and then each time they have changed (`WA-2`).
+    pub fn watch(&self, key: &str) -> KeyWatch {
+        KeyWatch(self.0.watch(key))
     }
 
     /// Returns whether a ready connection uses the extended protocol.

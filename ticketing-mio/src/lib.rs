@@ -37,20 +37,22 @@ mod server;
 #[cfg(feature = "tls")]
 pub mod tls;
 
-pub use client::{Acquiring, Call, Client, ClientBuilder, EmbeddedClient, Releasing, Ticket, now};
+pub use client::{Acquiring, Call, Client, ClientBuilder, EmbeddedClient, KeyWatch, Releasing, Ticket, now};
 pub use compat::*;
 pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
 pub use ticketing_host::client::ClientClosed;
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
-    LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
+    InvalidLimit, LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,
 };
 pub use ticketing_proto::histogram::Histogram;
 pub use ticketing_proto::id::{Owner, RequestId, Token};
-pub use ticketing_proto::key::InvalidKey;
+pub use ticketing_proto::key::{InvalidKey, Key};
+pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
 pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
+pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;

@@ -191,6 +191,40 @@ impl Blocker {
     }
 }
 
+/// Describes the cause in one line, with the key and the label quoted and escaped.
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "key {:?} ", self.key)?;
+        match &self.holder {
+            Some(holder) => {
+                match self.holder_count {
+                    0 | 1 => f.write_str("is held by ")?,
+                    count => write!(f, "has {count} holders, including ")?,
+                }
+                match holder.label.as_str() {
+                    "" => f.write_str("a client without a label")?,
+                    label => write!(f, "{label:?}")?,
+                }
+                let secs = holder.age.as_secs();
+                match secs {
+                    0..60 => write!(f, " for {secs}.{} s", holder.age.subsec_millis() / 100)?,
+                    60..3600 => write!(f, " for {} min {} s", secs / 60, secs % 60)?,
+                    _ => write!(f, " for {} h {} min", secs / 3600, secs / 60 % 60)?,
+                }
+            }
+            None if self.reserved => {
+                f.write_str("is free, but reserved for a key set that waits for other keys")?;
+            }
+            None => f.write_str("has no holder, but the server is not granting it yet")?,
+        }
+        match self.waiting {
+            0 => f.write_str(", with no other waiter"),
+            1 => f.write_str(", with 1 other waiter"),
+            count => write!(f, ", with {count} other waiters"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::string::ToString;

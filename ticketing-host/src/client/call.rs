@@ -10,7 +10,8 @@ use ticketing_proto::time::Instant;
 
 use super::shared::{Claim, Handle, Wait};
 
-/// A pending renewal, cancel or ping. It starts without being polled and completes within 5 s.
+/// A pending renewal, cancel, ping or query. It starts without being polled, and completes within 5 s plus the
+/// wait of a query.
 #[must_use = "check the result to know whether the server confirmed the call"]
 pub struct Call<T> {
     handle: Arc<Handle>,

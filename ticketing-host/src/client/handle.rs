@@ -14,6 +14,7 @@ use ticketing_proto::client::{
 };
 use ticketing_proto::id::{Owner, RequestId, Token};
 use ticketing_proto::key::{InvalidKey, KeyRef};
+use ticketing_proto::sharing::{KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
@@ -22,6 +23,7 @@ use super::addresses::split_addresses;
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
+use super::key_watch::KeyWatch;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
 use super::ticket::{Acquiring, Releasing};
@@ -130,6 +132,27 @@ impl Client {
     /// Starts measuring the round-trip time to a server. Requires the extended protocol.
     pub fn ping(&self) -> Call<Duration> {
         Call::begin(&self.handle, Broker::claim_ping, Broker::ping)
+    }
+
+    /// Returns the holders of `key` and its number of waiters (`WA-1`). The result is at least as recent as this
+    /// call.
+    ///
+    /// # Errors
+    /// Fails with `Unsupported` if the server lacks the sharing feature (`SH-10`), and with `Unconfirmed` after 5 s
+    /// without a leader.
+    pub fn holders(&self, key: &str) -> Call<KeyState> {
+        self.query(key, None, Duration::ZERO)
+    }
+
+    /// Like [`holders`](Self::holders), but waits up to `wait` for a version other than `known` (`WA-2`). The
+    /// result has the `known` version if the wait ends first.
+    pub fn query(&self, key: &str, known: Option<Version>, wait: Duration) -> Call<KeyState> {
+        Call::begin(&self.handle, Broker::claim_query, |broker, now| broker.query(now, key, known, wait))
+    }
+
+    /// Watches the holders of `key`: yields their current state, and then each time they have changed (`WA-2`).
+    pub fn watch(&self, key: &str) -> KeyWatch {
+        KeyWatch::new(Arc::clone(&self.handle), key)
     }
 
     /// Returns whether a ready connection uses the extended protocol.

@@ -86,7 +86,9 @@ impl Wait {
         match event {
             Event::AcquireEnded(id) => Some(Self::Acquire(id)),
             Event::ReleaseEnded(id) => Some(Self::Release(id)),
-            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => Some(Self::Call(id)),
+            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) | Event::QueryEnded(id) => {
+                Some(Self::Call(id))
+            }
             _ => None,
         }
     }
@@ -233,13 +235,15 @@ impl Shared {
         cx: &Context<'_>,
         id: AcquireId,
         set: &KeySet,
-    ) -> Poll<Result<Grant, AcquireError>> {
+    ) -> Poll<Result<(Grant, u16), AcquireError>> {
         self.poll(cx, Wait::Acquire(id), |state, now| {
             let timeout = state.broker.poll_timeout();
-            let outcome = state.broker.claim(now, id);
-            if let Some(Ok(grant)) = &outcome {
-                state.leases.insert(id, grant, set.clone());
-            }
+            let outcome = state.broker.claim(now, id).map(|outcome| {
+                let grant = outcome?;
+                state.leases.insert(id, &grant, set.clone());
+                let slot = state.broker.slot(&grant.key, grant.token).expect("the ticket was just issued");
+                Ok((grant, slot))
+            });
             // A refused grant must be released, and a ticket may have set an earlier timer.
             let has_earlier_timer =
                 state.broker.poll_timeout().is_some_and(|next| timeout.is_none_or(|before| next < before));
@@ -357,7 +361,7 @@ impl Shared {
                 Wait::Call(id) => state.broker.forget_call(now, id),
                 Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
             }
-            (state.wakers.remove(&wait), matches!(wait, Wait::Acquire(_)))
+            (state.wakers.remove(&wait), matches!(wait, Wait::Acquire(_) | Wait::Call(_)))
         });
     }
 

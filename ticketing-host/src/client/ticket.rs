@@ -32,6 +32,7 @@ pub struct Ticket {
     handle: Arc<Handle>,
     id: TicketId,
     grant: Grant,
+    slot: u16,
     set: KeySet,
     is_released: bool,
 }
@@ -49,6 +50,15 @@ impl Ticket {
     #[must_use]
     pub const fn token(&self) -> Token {
         self.grant.token
+    }
+
+    /// Returns the lowest number from 0 that no other holder of the key had at the grant (`SH-4`).
+    ///
+    /// The slot is below the acquire's limit, so it is 0 for an exclusive lock. It never changes. A resource behind
+    /// a semaphore should keep the highest token per slot (`SH-8`).
+    #[must_use]
+    pub const fn slot(&self) -> u16 {
+        self.slot
     }
 
     /// Returns the expiry of the original grant (`CD-3`), on the clock of [`now`](clock::now).
@@ -232,7 +242,7 @@ impl Future for Acquiring {
         let outcome = match std::mem::replace(&mut self.state, State::Done) {
             State::Refused(error) => Err(error),
             State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
-                Poll::Ready(outcome) => outcome.map(|grant| ((grant.token, id), grant)),
+                Poll::Ready(outcome) => outcome.map(|(grant, slot)| ((grant.token, id), grant, slot)),
                 Poll::Pending => {
                     self.state = State::Waiting(id);
                     return Poll::Pending;
@@ -241,7 +251,8 @@ impl Future for Acquiring {
             State::Done => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
-        Poll::Ready(outcome.map(|(id, grant)| Ticket {
+        Poll::Ready(outcome.map(|(id, grant, slot)| Ticket {
+            slot,
             handle,
             id,
             grant,

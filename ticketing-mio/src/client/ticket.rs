@@ -39,6 +39,15 @@ impl Ticket {
         self.0.token()
     }
 
+    /// Returns the lowest number from 0 that no other holder of the key had at the grant (`SH-4`).
+    ///
+    /// The slot is below the acquire's limit, so it is 0 for an exclusive lock. It never changes. A resource behind
+    /// a semaphore should keep the highest token per slot (`SH-8`).
+    #[must_use]
+    pub const fn slot(&self) -> u16 {
+        self.0.slot()
+    }
+
     /// Returns the expiry of the original grant (`CD-3`), on the clock of [`now`](crate::now).
     ///
     /// This value never changes. [`expires_at`](Self::expires_at) also reflects renewal and loss.
@@ -236,7 +245,7 @@ impl Future for Releasing {
     }
 }
 
-/// A pending renewal, cancel or ping, which completes within 5 s.
+/// A pending renewal, cancel, ping or query, which completes within 5 s plus the wait of a query.
 ///
 /// It can also be awaited on any executor.
 #[derive(Debug)]
@@ -271,7 +280,7 @@ impl<T> Future for Call<T> {
 }
 
 /// Polls `future` once without registering a waker.
-fn claim<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
+pub(super) fn claim<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
     match Pin::new(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => Some(outcome),
         Poll::Pending => None,

@@ -248,7 +248,7 @@ impl Acquire {
             }
             None => Keys::one(key.as_key_ref()),
         };
-        Some(extended::Request::Acquire(extended::Acquire {
+        let acquire = extended::Acquire {
             id: FrameId::Copy(number).encode(),
             stamp,
             request: copies.request,
@@ -258,7 +258,11 @@ impl Acquire {
             label: extras.as_ref().map(|extras| extras.label.clone()).unwrap_or_default(),
             keys,
             position: copies.position,
-        }))
+        };
+        Some(match self.terms.sharing_limit() {
+            Some(limit) => extended::Request::AcquireLimited { acquire, limit },
+            None => extended::Request::Acquire(acquire),
+        })
     }
 
     /// Returns the end of a copy's grant, or `None` if the hold should be renewed first (`XA-6`).

@@ -241,7 +241,13 @@ impl Acquires {
         let (grant, from) = match mem::replace(&mut acquire.caller, Caller::Gone) {
             Caller::Waiting | Caller::Gone => return None,
             Caller::Granted { grant, from } => (grant, from),
-            Caller::Failed(error) => {
+            Caller::Failed(mut error) => {
+                if let AcquireError::Timeout { unreached: None } = error
+                    && let Some(blocker) = acquire.copies.as_mut().and_then(|copies| copies.blocker.take())
+                {
+                    let own = blocker.holder.as_ref().and_then(|it| cx.tickets.find(&blocker.key, it.token));
+                    error = AcquireError::Blocked { is_own: own.is_some(), blocker };
+                }
                 if acquire.stage == Stage::Done {
                     self.requests.remove(&owner);
                 }
@@ -254,7 +260,7 @@ impl Acquires {
             self.reject(owner, grant, from, cx);
             return Some(Err(AcquireError::InsufficientLease { needed, left, granted }));
         }
-        let request = acquire.copies.as_ref().map(|copies| copies.request);
+        let request = acquire.copies.as_ref().map(|copies| (copies.request, copies.slot));
         let grant = cx.tickets.issue(cx.now, owner, grant, from, request, &acquire.terms);
         if acquire.copies.as_ref().is_some_and(|copies| !copies.sent.is_empty()) {
             self.enter(owner, Stage::Claimed { until: cx.now + BACKGROUND_TIMEOUT });

@@ -15,6 +15,7 @@ use crate::time::Instant;
 use crate::wire::auth::Secret;
 
 mod extended;
+mod sharing;
 
 /// A sans-IO client that manages all connections and pending requests.
 ///

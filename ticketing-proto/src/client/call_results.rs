@@ -1,4 +1,4 @@
-//! Keeps the results of renewals, cancels and pings until the application claims them.
+//! Keeps the results of renewals, cancels, pings and queries until the application claims them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -40,7 +40,7 @@ impl CallResults {
         extract: fn(Answer) -> Option<T>,
     ) -> Option<Result<T, CallError>> {
         let Claim::Ended(outcome) = self.claims.get(&id)? else { return None };
-        let result = outcome.map(extract).transpose()?;
+        let result = outcome.clone().map(extract).transpose()?;
         self.forget(id);
         Some(result)
     }

@@ -1,7 +1,9 @@
-//! Sends and retries the idempotent requests: renew, cancel, withdraw and ping.
+//! Sends and retries the idempotent requests: renew, cancel, withdraw, ping and query.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use super::error::{CallError, ProtocolError};
@@ -9,6 +11,7 @@ use super::event::{CallId, TicketId};
 use super::frame_id::FrameId;
 use super::link::retry_delay;
 use super::links::{Links, Route};
+use super::query::Query;
 use super::send_outcome::SendOutcome;
 use super::sender::Item;
 use super::terms::less_drift;
@@ -16,6 +19,7 @@ use super::timers::Timers;
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
+use crate::sharing::KeyState;
 use crate::time::Instant;
 use crate::wire::extended::{Cancelled, Reason, Reply, Request};
 
@@ -29,6 +33,8 @@ pub(super) const MAX_BACKGROUND: usize = 1 << 17;
 pub(super) const RECHECK: Duration = Duration::from_millis(250);
 /// How long a call waits for a reply before it is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often a query checks whether a connection with the sharing feature has become available.
+const RENEGOTIATION_POLL: Duration = Duration::from_millis(50);
 /// The remaining time below which an unanswered renewal shortens the ping of its connection.
 const URGENT_BELOW: Duration = Duration::from_secs(8);
 /// The maximum number of unanswered frames that are tracked per call.
@@ -53,6 +59,10 @@ pub(super) enum Op {
         token: Token,
     },
     Ping,
+    /// Any attempt may answer a query, because each one arrives after the call began (`WA-3`).
+    Query(Query),
+    /// Removes the query with this frame number. Like `WithdrawCopy`, it is not retried.
+    Stop(u64),
 }
 
 /// The recipient of a call's result.
@@ -65,11 +75,12 @@ pub(super) enum Origin {
     Background,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Answer {
     ValidUntil(Instant),
     Cancelled(Cancelled),
     RoundTrip(Duration),
+    State(Box<KeyState>),
 }
 
 pub(super) type Outcome = Result<Answer, CallError>;
@@ -88,16 +99,21 @@ struct Call {
 }
 
 impl Call {
-    fn retry_after(&self) -> Duration {
+    fn retry_after(&self, now: Instant) -> Duration {
         match self.op {
             Op::Renew { lease, .. } => RETRY_AFTER.min(lease.duration() / 6),
-            Op::WithdrawCopy { .. } => CALL_TIMEOUT,
+            Op::WithdrawCopy { .. } | Op::Stop(_) => CALL_TIMEOUT,
+            Op::Query(ref query) if query.is_waiting(now) => self.deadline.saturating_since(now),
             _ => RETRY_AFTER,
         }
     }
 
     const fn is_retried(&self) -> bool {
-        !matches!(self.op, Op::WithdrawCopy { .. })
+        !matches!(self.op, Op::WithdrawCopy { .. } | Op::Stop(_))
+    }
+
+    const fn is_query(&self) -> bool {
+        matches!(self.op, Op::Query(_))
     }
 
     /// Returns whether the application waits for the call, and no server can have executed it.
@@ -115,6 +131,8 @@ pub(super) struct Calls {
     frames: BTreeMap<u64, (CallId, usize)>,
     /// Calls to send as soon as a connection is available.
     pending: BTreeSet<CallId>,
+    /// The number and the link of each query frame that was given up and may still wait at its server.
+    abandoned: Vec<(u64, usize)>,
     ended: VecDeque<(CallId, Origin, Outcome)>,
     last_number: u64,
     pub(super) timers: Timers<CallId>,
@@ -156,6 +174,27 @@ impl Calls {
         id
     }
 
+    pub(super) fn begin_query(&mut self, query: Query) -> CallId {
+        let deadline = query.wait_until + CALL_TIMEOUT;
+        self.begin(Op::Query(query), Origin::Application, deadline)
+    }
+
+    pub(super) fn is_query(&self, id: CallId) -> bool {
+        self.calls.get(&id).is_some_and(Call::is_query)
+    }
+
+    /// Gives up the frames of a query, and sends a new one after `pause`.
+    fn repeat_query(&mut self, now: Instant, id: CallId, pause: Duration, links: &mut Links) {
+        let Some(Call { op: Op::Query(query), deadline, attempts, pauses, .. }) = self.calls.get_mut(&id)
+        else {
+            return;
+        };
+        query.next_round(now);
+        (*deadline, *pauses) = (query.wait_until + CALL_TIMEOUT, 0);
+        mem::take(attempts).into_iter().for_each(|number| self.abandon_frame(number, true, links));
+        self.schedule(id, Some(now + pause));
+    }
+
     pub(super) fn withdraw_copy(
         &mut self,
         now: Instant,
@@ -189,8 +228,19 @@ impl Calls {
         let Some(mut call) = self.calls.remove(&id) else { return };
         self.pending.remove(&id);
         self.timers.set(&mut call.timer, id, None);
-        call.attempts.iter().for_each(|&number| self.forget_frame(number, links));
+        call.attempts.iter().for_each(|&number| self.abandon_frame(number, call.is_query(), links));
         self.ended.push_back((id, call.origin, outcome));
+    }
+
+    /// Forgets an unanswered frame. A query that was sent is also stopped at its server (`WA-6`).
+    fn abandon_frame(&mut self, number: u64, is_query: bool, links: &mut Links) {
+        if is_query
+            && let Some(&(_, link)) = self.frames.get(&number)
+            && links.sender(link).sent_at(Item::Call(number)).is_some()
+        {
+            self.abandoned.push((number, link));
+        }
+        self.forget_frame(number, links);
     }
 
     fn forget_frame(&mut self, number: u64, links: &mut Links) {
@@ -213,7 +263,9 @@ impl Calls {
 
     /// Ends the calls that free no lock.
     pub(super) fn close(&mut self, links: &mut Links) {
-        self.fail_where(CallError::Closed, links, |call| matches!(call.op, Op::Renew { .. } | Op::Ping));
+        self.fail_where(CallError::Closed, links, |call| {
+            matches!(call.op, Op::Renew { .. } | Op::Ping | Op::Query(_))
+        });
     }
 
     pub(super) fn stop(&mut self, links: &mut Links) {
@@ -222,6 +274,9 @@ impl Calls {
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
         let Some(call) = self.calls.get(&id).filter(|call| now < call.deadline) else {
+            if matches!(self.calls.get(&id), Some(Call { op: Op::Query(query), .. }) if query.is_endless) {
+                return self.repeat_query(now, id, Duration::ZERO, links);
+            }
             let is_refused = self.calls.get(&id).is_some_and(Call::can_fail_early) && links.is_locked_out();
             return self.end(
                 id,
@@ -255,11 +310,26 @@ impl Calls {
     }
 
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
+        while let Some((query, link)) = self.abandoned.pop() {
+            if links.is_extended_ready(link) && links.has_sharing(link) {
+                let id = self.begin(Op::Stop(query), Origin::Background, now + CALL_TIMEOUT);
+                self.send(now, id, link, links);
+            }
+        }
         while let Some((&id, call)) = self.pending.first().and_then(|id| self.calls.get_key_value(id)) {
             // After a redirect, return to the leader even if it has not answered an earlier attempt.
             let silent = self.last_link(call).filter(|_| call.pauses == 0);
-            match links.route_extended(now, silent) {
+            let route = if call.is_query() {
+                links.route_sharing(now, silent)
+            } else {
+                links.route_extended(now, silent)
+            };
+            match route {
                 Route::Link(link) => self.send(now, id, link, links),
+                // Renewals must not wait behind a query while a connection is renegotiated.
+                Route::Wait if call.is_query() && links.is_any_extended() => {
+                    self.schedule(id, Some(now + RENEGOTIATION_POLL));
+                }
                 Route::Wait => return,
                 Route::Unsupported if call.can_fail_early() => {
                     self.end(id, Err(CallError::Unsupported), links);
@@ -274,10 +344,11 @@ impl Calls {
         let Some(call) = self.calls.get_mut(&id) else { return };
         // Keep the oldest attempts: a slow server answers those first.
         let evicted = if call.attempts.len() == MAX_ATTEMPTS { call.attempts.pop() } else { None };
-        call.may_be_done |= evicted.is_some();
+        let is_query = call.is_query();
+        call.may_be_done |= evicted.is_some() && !is_query;
         call.attempts.push(number);
-        let retry_at = now + call.retry_after();
-        evicted.into_iter().for_each(|number| self.forget_frame(number, links));
+        let retry_at = now + call.retry_after(now);
+        evicted.into_iter().for_each(|number| self.abandon_frame(number, is_query, links));
         self.frames.insert(number, (id, link));
         links.sender(link).enqueue(Item::Call(number));
         self.schedule(id, Some(retry_at));
@@ -300,6 +371,8 @@ impl Calls {
                 Request::Withdraw { id, request, acquire: id, token: Some(token) }
             }
             Op::Ping => Request::Ping { id },
+            Op::Query(ref query) => query.frame(now, id),
+            Op::Stop(query) => Request::Stop { id, query: FrameId::Call(query).encode() },
         };
         Some((request, call.origin))
     }
@@ -326,9 +399,10 @@ impl Calls {
                 Ok(Answer::ValidUntil(sent_at + less_drift(lease.duration())))
             }
             (Op::Renew { .. }, Reply::NotHeld { .. }) => Err(CallError::NotHeld),
-            (Op::Renew { .. }, Reply::Busy { .. }) => Err(CallError::Busy),
+            (Op::Renew { .. } | Op::Query(_), Reply::Busy { .. }) => Err(CallError::Busy),
+            (Op::Query(_), Reply::Holders { state, .. }) => Ok(Answer::State(Box::new(state.decode()))),
             (
-                Op::Cancel(_) | Op::WithdrawCopy { .. } | Op::WithdrawGrant { .. },
+                Op::Cancel(_) | Op::WithdrawCopy { .. } | Op::WithdrawGrant { .. } | Op::Stop(_),
                 Reply::Cancelled { effect, .. },
             ) => Ok(Answer::Cancelled(effect)),
             (Op::Ping, Reply::Pong { .. }) => Ok(Answer::RoundTrip(now.saturating_since(sent_at))),
@@ -337,7 +411,21 @@ impl Calls {
             (_, Reply::Error { .. }) => Err(CallError::Refused),
             _ => return Err(ProtocolError::UnknownAnswer),
         };
-        self.end(id, outcome, links);
+        let pause = match (&call.op, &outcome) {
+            (Op::Query(query), Ok(Answer::State(state))) if !query.is_answered_by(now, state) => {
+                Some(retry_delay(0))
+            }
+            (Op::Query(query), Err(CallError::Busy)) if query.is_endless => Some(RETRY_AFTER),
+            _ => None,
+        };
+        if call.is_query() {
+            // An answered frame needs no stop.
+            self.forget_frame(number, links);
+        }
+        match pause {
+            Some(pause) => self.repeat_query(now, id, pause, links),
+            None => self.end(id, outcome, links),
+        }
         Ok(())
     }
 
@@ -353,7 +441,7 @@ impl Calls {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let was_latest = call.attempts.last() == Some(&number);
         call.attempts.retain(|&attempt| attempt != number);
-        call.may_be_done |= send_outcome.may_be_executed();
+        call.may_be_done |= send_outcome.may_be_executed() && !call.is_query();
         if !call.is_retried() {
             self.end(id, Err(CallError::Unconfirmed), links);
         } else if was_latest {

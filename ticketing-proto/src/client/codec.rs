@@ -33,7 +33,7 @@ pub(super) enum Incoming<'a> {
     /// The challenge of the node that executes requests, with the response that must precede them.
     Greeting {
         response: Vec<u8>,
-        is_extended: bool,
+        selected: Features,
     },
     Reply(Reply<'a>),
     Extended(extended::Reply<'a>),
@@ -89,13 +89,13 @@ impl Reader {
                 return Ok(Some(Incoming::Forwarding { response }));
             }
             self.is_greeted = true;
-            let is_extended = selects(Features::EXTENDED);
-            if is_extended {
-                extended::encode_selection(Features::EXTENDED, &mut response);
-                self.extended = Some(extended::Decoder::new());
+            let selected = [Features::SHARING, Features::EXTENDED].into_iter().find(|&mask| selects(mask));
+            if let Some(selected) = selected {
+                extended::encode_selection(selected, &mut response);
+                self.extended = Some(extended::Decoder::with_features(selected));
             }
             response.push(b'\n');
-            return Ok(Some(Incoming::Greeting { response, is_extended }));
+            return Ok(Some(Incoming::Greeting { response, selected: selected.unwrap_or_default() }));
         }
         if let Some(frames) = &mut self.extended {
             return Ok(frames.next(input)?.map(extended::Reply::parse).transpose()?.map(Incoming::Extended));

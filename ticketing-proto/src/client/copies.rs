@@ -1,9 +1,11 @@
 //! The copies of one resumable acquire (`XA-2`).
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::error::AcquireError;
 use crate::id::{Position, RequestId, Token};
+use crate::sharing::Blocker;
 
 #[derive(Debug)]
 pub(super) struct Copies {
@@ -16,6 +18,10 @@ pub(super) struct Copies {
     pub(super) is_in_doubt: bool,
     /// The token of the latest grant. Once the acquire is granted, it is the ticket's token.
     pub(super) token: Option<Token>,
+    /// The slot of the latest grant.
+    pub(super) slot: u16,
+    /// The cause of the latest timeout, if the caller asked for it.
+    pub(super) blocker: Option<Box<Blocker>>,
     /// Whether the copy that received the latest grant had been waiting.
     pub(super) is_granted_from_queue: bool,
     /// Why the acquire is withdrawing or cancelling.
@@ -49,6 +55,8 @@ impl Copies {
             position,
             is_in_doubt: false,
             token: None,
+            slot: 0,
+            blocker: None,
             is_granted_from_queue: false,
             ending: Ending::Timeout,
         }

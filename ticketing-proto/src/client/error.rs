@@ -1,3 +1,4 @@
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
@@ -5,6 +6,7 @@ use core::time::Duration;
 use crate::id::Token;
 use crate::key::InvalidKey;
 use crate::limits::UnsupportedDuration;
+use crate::sharing::Blocker;
 use crate::tls::TlsError;
 use crate::wire::auth::BadChallenge;
 use crate::wire::{DecodeError, MalformedReply, Reason, extended};
@@ -32,7 +34,9 @@ pub enum AcquireError {
         granted: Option<Token>,
     },
     /// The deadline passed. The request was not granted and will not be.
-    #[error("timed out{}; nothing is held", TimeoutCause(unreached.as_ref()))]
+    ///
+    /// To learn who holds the lock, use [`LockOptions::explain_timeout`](super::LockOptions::explain_timeout).
+    #[error("timed out{}", TimeoutCause(unreached.as_ref()))]
     Timeout {
         /// The cause, if no server was available. In that case the lock may well be free.
         unreached: Option<Unreached>,
@@ -63,9 +67,11 @@ pub enum AcquireError {
     /// The client's `last_failure` gives the cause if it persists, such as a revoked secret.
     #[error("unknown whether the lock was acquired; it may stay held until its lease expires")]
     Indeterminate,
-    /// The acquire requires the extended protocol, which is not available (`XN-3`). Nothing is held.
+    /// The acquire requires the extended protocol or its sharing feature, which is not available (`XN-3`,
+    /// `SH-10`). Nothing is held.
     #[error(
-        "renewal, labels and key sets require the extended protocol; upgrade the server, and check that neither side forces the base protocol"
+        "renewal, labels and key sets require the extended protocol, and limits its sharing feature; \
+         upgrade the server, and check that neither side forces the base protocol"
     )]
     Unsupported,
     /// The client's credential does not cover every key (`XF-2`).
@@ -91,8 +97,8 @@ pub enum AcquireError {
         /// The `min_work_budget`.
         needed: Duration,
     },
-    /// The caller's request ID belongs to a waiter or hold with other keys (`XF-2`).
-    #[error("the request ID is in use with other keys; use a new request ID")]
+    /// The caller's request ID belongs to a waiter or hold with other keys or another limit (`XF-2`, `SH-9`).
+    #[error("the request ID is in use with other keys or another limit; use a new request ID")]
     RequestMismatch,
     /// The server rejected an extended request for another reason.
     #[error("the server refused the request; check the server's log")]
@@ -107,9 +113,34 @@ pub enum AcquireError {
     /// [`Busy`](Self::Busy) instead.
     #[error("the server cannot write its state, so nothing was granted; check the server's disk and log")]
     StorageFailed,
+    /// The limit is invalid. Nothing was sent.
+    #[error(transparent)]
+    InvalidLimit(#[from] InvalidLimit),
+    /// A [`Timeout`](Self::Timeout) with its cause (`SH-13`). Only an acquire with
+    /// [`explain_timeout`](super::LockOptions::explain_timeout) fails this way.
+    #[error("timed out: {blocker}{}", if *is_own { "; the holder is this client's own ticket" } else { "" })]
+    #[non_exhaustive]
+    Blocked {
+        /// The key that was not available, its holder and its queue.
+        blocker: Box<Blocker>,
+        /// Whether the blocking holder is a ticket of the client that waited.
+        is_own: bool,
+    },
 }
 
 impl AcquireError {
+    /// Returns whether the wait ended without a grant: [`Timeout`](Self::Timeout) or [`Blocked`](Self::Blocked).
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        matches!(self, Self::Timeout { .. } | Self::Blocked { .. })
+    }
+
+    /// Returns the cause of a [`Blocked`](Self::Blocked) error.
+    #[must_use]
+    pub fn blocker(&self) -> Option<&Blocker> {
+        if let Self::Blocked { blocker, .. } = self { Some(blocker) } else { None }
+    }
+
     /// Returns whether the lock is known not to be held, or is already being released
     /// ([`InsufficientLease`](Self::InsufficientLease)). This is `false` only for
     /// [`Indeterminate`](Self::Indeterminate) and [`Superseded`](Self::Superseded).
@@ -174,12 +205,31 @@ struct TimeoutCause<'a>(Option<&'a Unreached>);
 impl fmt::Display for TimeoutCause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}"),
-            Some(unreached) if unreached.is_unserved() => f.write_str(": no server is granting locks"),
-            Some(unreached) => write!(f, ": no server could be reached ({unreached})"),
-            None => Ok(()),
+            Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}")?,
+            Some(unreached) if unreached.is_unserved() => f.write_str(": no server is granting locks")?,
+            Some(unreached) => write!(f, ": no server could be reached ({unreached})")?,
+            None => return f.write_str(" waiting for the lock to become available"),
         }
+        f.write_str("; nothing is held")
     }
+}
+
+/// The reason the limit of an acquire is invalid (`SH-1`, `SH-6`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidLimit {
+    /// The limit is 0 or above 65,535.
+    #[error("the limit is {limit}; use 1 to 65535")]
+    OutOfRange {
+        /// The rejected value.
+        limit: u32,
+    },
+    /// Both `limit` and `shared` are set.
+    #[error("`limit` and `shared` are both set; use one of them")]
+    WithShared,
+    /// An acquire of several keys is shared or has a limit above 1.
+    #[error("several keys can only be locked exclusively; use one key, or remove `limit` and `shared`")]
+    KeySet,
 }
 
 /// The result of a confirmed release. In every case the token no longer holds the lock.
@@ -218,7 +268,7 @@ impl ReleaseError {
     }
 }
 
-/// The reason a renewal, cancel or ping failed.
+/// The reason a renewal, cancel, ping or query failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
@@ -230,11 +280,15 @@ pub enum CallError {
     Unconfirmed,
     /// The server has no fencing token for the renewal (`XR-1`). Older servers also report a failed write
     /// this way. A ticket keeps its previous validity.
-    #[error("the server cannot renew the lock now; retry before the lease expires")]
+    ///
+    /// For a query, the server has reached its limit on watchers (`WA-7`).
+    #[error("the server is busy; retry later, and before the lease expires if this was a renewal")]
     Busy,
-    /// The extended protocol is not available, or the ticket was granted without it (`XN-3`).
+    /// The extended protocol is not available, or the ticket was granted without it (`XN-3`). A query also
+    /// needs the sharing feature (`SH-10`).
     #[error(
-        "the request requires the extended protocol; upgrade the server, and check that neither side forces the base protocol"
+        "the request requires the extended protocol, and a query its sharing feature; \
+         upgrade the server, and check that neither side forces the base protocol"
     )]
     Unsupported,
     /// The client's credential does not cover every key involved (`XF-2`).
@@ -258,6 +312,9 @@ pub enum CallError {
         "the server cannot write its state, so the lease was not extended; check the server's disk and log"
     )]
     StorageFailed,
+    /// The key of a query is invalid (`CK-1`). Nothing was sent.
+    #[error("invalid key: {0}")]
+    InvalidKey(#[from] InvalidKey),
 }
 
 /// The reason a ticket is no longer valid (`XR-4`).
@@ -344,7 +401,7 @@ pub enum Failure {
     /// The node did not reply to a ping in time (`XF-4`).
     #[error("the node did not reply to a ping")]
     PingTimeout,
-    /// The client closed an idle connection to negotiate the extended protocol on a new one (`XN-3`).
+    /// The client closed a connection to negotiate more features on a new one (`XN-3`, `SH-10`).
     #[error("the connection was replaced to renegotiate the protocol")]
     Replaced,
     /// A connection to a shared address got no challenge promptly, so the client tries a new one (`CC-8`).

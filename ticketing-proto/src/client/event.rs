@@ -23,7 +23,7 @@ pub(super) type TicketId = (Token, Owner);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReleaseId(pub(super) u64);
 
-/// Identifies a renewal, cancel or ping until its result is claimed.
+/// Identifies a renewal, cancel, ping or query until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallId(pub(super) u64);
 
@@ -106,6 +106,8 @@ pub enum Event {
         /// The cause, such as a revoked secret or key prefix.
         error: CallError,
     },
+    /// A query completed. Take its result with [`Broker::claim_query`](super::Broker::claim_query).
+    QueryEnded(CallId),
 }
 
 /// Cumulative client counters.

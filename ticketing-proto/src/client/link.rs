@@ -52,6 +52,9 @@ pub(super) struct Link {
     pub(super) next_address: usize,
     /// Whether this session negotiated the extension.
     pub(super) is_extended: bool,
+    /// Whether this session negotiated sharing and watching.
+    pub(super) has_sharing: bool,
+    pub(super) renegotiation: Renegotiation,
     /// Whether this session selected forwarding.
     pub(super) is_forwarded: bool,
     /// When the current step of the handshake started.
@@ -70,6 +73,15 @@ pub(super) enum Role {
     Unknown,
     Serving,
     NotServing,
+}
+
+/// When to replace an extended session that lacks the sharing feature (`SH-10`).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Renegotiation {
+    Never,
+    WhenIdle,
+    /// Immediately. The session's requests are resent on another connection.
+    Now,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,6 +144,8 @@ impl Link {
             probe: Probe::default(),
             next_address: address,
             is_extended: false,
+            has_sharing: false,
+            renegotiation: Renegotiation::Never,
             is_forwarded: false,
             step_started_at: now,
             stamp: 0,
@@ -145,6 +159,14 @@ impl Link {
     pub(super) fn reset(&mut self, now: Instant) {
         let Self { timer, failures, failure, was_moved, .. } = *self;
         *self = Self { timer, failures, failure, was_moved, ..Self::new(self.next_address, now) };
+    }
+
+    pub(super) fn must_renegotiate(&self) -> bool {
+        match self.renegotiation {
+            Renegotiation::Never => false,
+            Renegotiation::WhenIdle => self.is_idle(),
+            Renegotiation::Now => self.is_ready(),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -25,6 +25,7 @@ use crate::wire::auth::Secret;
 mod balancer;
 mod routing;
 mod secret;
+mod sharing;
 
 pub(super) use routing::Route;
 pub(super) use secret::Reload;
@@ -66,6 +67,8 @@ pub(super) struct Links {
     pub(super) allows_extension: bool,
     was_extension_offered: bool,
     have_routes_changed: bool,
+    /// When a connection was last replaced to find out whether sharing is offered.
+    renegotiated_at: Option<Instant>,
 }
 
 /// The requests that were pending on a connection when it closed.
@@ -101,6 +104,7 @@ impl Links {
             allows_extension: false,
             was_extension_offered: false,
             have_routes_changed: false,
+            renegotiated_at: None,
         };
         (0..links.links.len()).for_each(|link| links.connect(now, link));
         links

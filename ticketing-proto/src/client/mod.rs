@@ -79,6 +79,12 @@
 //! [`Event::Renewed`] reports its new validity, and [`Event::Lost`] its loss. Renewal stops when the ticket
 //! is released, discarded, detached or lost, or the client starts closing.
 //!
+//! # Sharing and watching
+//!
+//! An acquire with a [limit](LockOptions::limit) above 1 and a [query](Broker::query) need the sharing feature
+//! (`SH-10`). Before they fail with `Unsupported`, the client replaces a connection that is older than 1 s, an idle
+//! one if possible. Queries are retried like renewals, because they have no effect.
+//!
 //! # Design
 //!
 //! There is no per-connection API, because the guarantees span connections: late grants are released
@@ -101,6 +107,7 @@ mod link;
 mod links;
 mod options;
 mod probe;
+mod query;
 mod releases;
 mod request_ids;
 mod send_outcome;
@@ -112,7 +119,9 @@ mod timers;
 
 pub use broker::Broker;
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
-pub use error::{AcquireError, CallError, Failure, Loss, ProtocolError, ReleaseError, Released, Unreached};
+pub use error::{
+    AcquireError, CallError, Failure, InvalidLimit, Loss, ProtocolError, ReleaseError, Released, Unreached,
+};
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
 pub use options::LockOptions;
 pub use releases::MAX_COMPENSATIONS;

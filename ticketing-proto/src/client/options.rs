@@ -5,12 +5,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::config::AcquireOptions;
-use super::error::AcquireError;
+use super::error::{AcquireError, InvalidLimit};
 use super::terms::{Extras, Terms};
 use crate::id::{Position, RequestId};
 use crate::key::{KeyRef, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
+use crate::sharing::Limit;
 
 /// [`AcquireOptions`] plus the options of the extended protocol.
 ///
@@ -42,6 +43,9 @@ pub struct LockOptions {
     request: Option<RequestId>,
     position: Option<Position>,
     leader_timeout: Option<Duration>,
+    limit: Option<u32>,
+    is_shared: bool,
+    explains_timeout: bool,
 }
 
 impl From<AcquireOptions> for LockOptions {
@@ -65,6 +69,9 @@ impl LockOptions {
             request: None,
             position: None,
             leader_timeout: None,
+            limit: None,
+            is_shared: false,
+            explains_timeout: false,
         }
     }
 
@@ -106,6 +113,28 @@ impl LockOptions {
     /// with [`Loss::MaxHold`](super::Loss::MaxHold). Requires the extension.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         Self { max_hold: Some(max_hold), ..self.renewable() }
+    }
+
+    /// Lets up to `limit` holders, 1 to 65,535, have the key at the same time, as in a semaphore (`SH-1`).
+    ///
+    /// The default is 1. If callers disagree, the lowest limit among the holders applies (`SH-3`). A limit above 1
+    /// requires a single key, and a server with the sharing feature (`SH-10`).
+    pub fn limit(self, limit: u32) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Takes the read side of a read-write lock, whose write side is an ordinary acquire. This is the highest
+    /// [`limit`](Self::limit), and cannot be combined with that option.
+    pub fn shared(self) -> Self {
+        Self { is_shared: true, ..self }
+    }
+
+    /// Fails with [`AcquireError::Blocked`], which names the key, its holder and the number of waiters, in place
+    /// of [`AcquireError::Timeout`] (`SH-13`). This costs no extra round trip.
+    ///
+    /// The error is still `Timeout` if no server reported a cause. [`AcquireError::is_timeout`] covers both.
+    pub fn explain_timeout(self) -> Self {
+        Self { explains_timeout: true, ..self }
     }
 
     /// Requires the extension, so that the caller can rely on manual renewal.
@@ -163,6 +192,18 @@ impl LockOptions {
         self.is_auto_renewed
     }
 
+    fn max_holders(&self, is_set: bool) -> Result<Limit, InvalidLimit> {
+        let limit = match (self.limit, self.is_shared) {
+            (Some(_), true) => return Err(InvalidLimit::WithShared),
+            (Some(limit), false) => {
+                u16::try_from(limit).ok().and_then(Limit::new).ok_or(InvalidLimit::OutOfRange { limit })?
+            }
+            (None, true) => Limit::SHARED,
+            (None, false) => Limit::EXCLUSIVE,
+        };
+        if is_set && !limit.is_exclusive() { Err(InvalidLimit::KeySet) } else { Ok(limit) }
+    }
+
     /// Validates the options for `keys`, which may be unsorted and contain duplicates.
     pub(super) fn terms(&self, keys: &[impl AsRef<str>], grace: Duration) -> Result<Terms, AcquireError> {
         let mut keys =
@@ -183,7 +224,10 @@ impl LockOptions {
         if let Some(max_hold) = self.max_hold.filter(|&max| max < terms.budget || max.is_zero()) {
             return Err(AcquireError::InvalidMaxHold { max_hold, needed: terms.budget });
         }
+        let max_holders = self.max_holders(!rest.is_empty())?;
         let extras = Extras {
+            max_holders,
+            explains_timeout: self.explains_timeout,
             more_keys: rest.iter().map(|key| key.to_key()).collect(),
             label: self.label.clone().map_err(|len| AcquireError::InvalidLabel { len })?,
             wait: Duration::from_secs(whole_secs_up(self.base.wait)),
@@ -192,7 +236,10 @@ impl LockOptions {
             request: self.request,
             position: self.position,
             leader_timeout: self.leader_timeout,
-            requires_extension: self.requires_extension || self.requires_label || !rest.is_empty(),
+            requires_extension: self.requires_extension
+                || self.requires_label
+                || !rest.is_empty()
+                || !max_holders.is_exclusive(),
         };
         terms.extras = Some(extras.into());
         Ok(terms)

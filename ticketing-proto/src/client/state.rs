@@ -19,6 +19,7 @@ use super::timers::earlier;
 use crate::id::{ConnectionId, Owner};
 use crate::time::Instant;
 use crate::tls::{End, TlsError};
+use crate::wire::extended::Features;
 use crate::wire::{Reason, Reply, Request};
 
 mod extended;
@@ -203,8 +204,8 @@ impl BrokerState {
         let Some(mut reader) = self.links.take_reader(link) else { return };
         loop {
             match reader.next(&self.links.secret, &mut data) {
-                Ok(Some(Incoming::Greeting { response, is_extended })) => {
-                    self.handle_greeting(now, link, &response, is_extended);
+                Ok(Some(Incoming::Greeting { response, selected })) => {
+                    self.handle_greeting(now, link, &response, selected);
                 }
                 Ok(Some(Incoming::Forwarding { response })) => self.links.forward(link, &response),
                 Ok(Some(Incoming::Extended(reply))) => self.handle_extended_reply(now, link, reply),
@@ -225,10 +226,10 @@ impl BrokerState {
         self.links.restore_reader(link, reader);
     }
 
-    fn handle_greeting(&mut self, now: Instant, link: usize, response: &[u8], is_extended: bool) {
+    fn handle_greeting(&mut self, now: Instant, link: usize, response: &[u8], selected: Features) {
         if self.links.respond(now, link, response) {
-            if is_extended {
-                self.links.set_extended(now, link);
+            if selected.contains(Features::EXTENDED) {
+                self.links.set_extended(now, link, selected.contains(Features::SHARING));
             }
             self.releases.retry_exhausted();
             self.wake_leader_waiters(link);
@@ -353,10 +354,10 @@ impl BrokerState {
                 (Item::Call(number), _) => cx.calls.handle_send_outcome(now, number, send_outcome, cx.links),
                 (Item::Release(token), SendOutcome::Unsent) => releases.unsent(link, token, cx.links),
                 (Item::Release(token), SendOutcome::Redirected) => {
-                    releases.redirected(now, link, token, cx.links)
+                    releases.redirected(now, link, token, cx.links);
                 }
                 (Item::Release(token), SendOutcome::Lost | SendOutcome::Unknown) => {
-                    releases.lost(link, token, cx.links)
+                    releases.lost(link, token, cx.links);
                 }
             }
         }

@@ -10,6 +10,7 @@ use crate::id::{Position, RequestId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::limits::{Lease, Wait, WorkBudget};
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// A granted lock.
@@ -49,6 +50,8 @@ pub(super) struct Extras {
     pub(super) position: Option<Position>,
     pub(super) leader_timeout: Option<Duration>,
     pub(super) requires_extension: bool,
+    pub(super) max_holders: Limit,
+    pub(super) explains_timeout: bool,
 }
 
 impl Terms {
@@ -72,6 +75,15 @@ impl Terms {
     /// Returns the request ID that a gateway's caller chose.
     pub(super) fn request(&self) -> Option<RequestId> {
         self.extras.as_ref()?.request
+    }
+
+    /// Returns the acquire's limit if it is above 1, which requires the sharing feature.
+    pub(super) fn sharing_limit(&self) -> Option<Limit> {
+        Some(self.extras.as_ref()?.max_holders).filter(|limit| !limit.is_exclusive())
+    }
+
+    pub(super) fn explains_timeout(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.explains_timeout)
     }
 
     pub(super) fn position(&self) -> Option<Position> {

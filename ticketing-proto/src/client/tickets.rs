@@ -28,6 +28,7 @@ const MIN_SWEEP: usize = 1024;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Renewal {
     pub(super) request: RequestId,
+    pub(super) slot: u16,
     lease: Lease,
     is_automatic: bool,
     /// The end of the maximum hold time.
@@ -144,7 +145,7 @@ impl Tickets {
         self.tickets.get(&id).is_some_and(|ticket| now < ticket.valid_until)
     }
 
-    /// Turns a grant into a ticket, which is renewable if it has a `request` ID. Returns the grant, with its
+    /// Turns a grant into a ticket, which is renewable if it has a `request` ID and a slot. Returns the grant, with its
     /// validity capped by the maximum hold time.
     pub(super) fn issue(
         &mut self,
@@ -152,7 +153,7 @@ impl Tickets {
         owner: Owner,
         grant: Grant,
         from: ConnectionId,
-        request: Option<RequestId>,
+        request: Option<(RequestId, u16)>,
         terms: &Terms,
     ) -> Grant {
         if self.tickets.len() >= self.sweep_at.max(MIN_SWEEP) {
@@ -168,7 +169,13 @@ impl Tickets {
             valid_until,
             from,
             watch: if request.is_some() { Watch::Watched } else { Watch::Unwatched },
-            renewal: request.map(|request| Renewal { request, lease: terms.lease, is_automatic, limit }),
+            renewal: request.map(|(request, slot)| Renewal {
+                request,
+                slot,
+                lease: terms.lease,
+                is_automatic,
+                limit,
+            }),
             calls: Vec::new(),
             is_renewing: false,
             refusal: None,

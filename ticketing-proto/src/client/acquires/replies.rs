@@ -1,5 +1,6 @@
 //! Handles the reply to each copy of a resumable acquire, or its absence (`XA-2`).
 
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::{Acquires, Context, Unwanted};
@@ -31,8 +32,17 @@ impl Acquires {
             return Ok(());
         }
         acquire.pauses = 0;
-        if matches!(reply, Reply::Queued { .. } | Reply::Acquired { .. }) {
-            acquire.confirm(cx.now, sent_at);
+        match (reply, &mut acquire.copies) {
+            (Reply::Queued { .. } | Reply::Acquired { .. } | Reply::AcquiredSlot { .. }, _) => {
+                acquire.confirm(cx.now, sent_at);
+            }
+            (Reply::Blocked { blocker, .. }, Some(copies)) if acquire.terms.explains_timeout() => {
+                copies.blocker = Some(Box::new(blocker.decode()));
+            }
+            (Reply::TimedOut { .. }, _) if acquire.terms.explains_timeout() => {
+                cx.links.note_unexplained(cx.now, link);
+            }
+            _ => {}
         }
         match reply {
             Reply::Queued { position, .. } => {
@@ -43,7 +53,10 @@ impl Acquires {
                 }
             }
             Reply::Acquired { token, queued_ms, .. } => {
-                self.handle_grant(number, token, sent_at, Duration::from_millis(queued_ms.into()), cx);
+                self.handle_grant(number, token, 0, sent_at, queued_ms, cx);
+            }
+            Reply::AcquiredSlot { token, queued_ms, slot, .. } => {
+                self.handle_grant(number, token, slot, sent_at, queued_ms, cx);
             }
             Reply::Stale { .. } => match self.take_copy(number, cx.links) {
                 Some((owner, acquire, _)) if acquire.stage == Stage::CopySent(number) => {
@@ -110,13 +123,14 @@ impl Acquires {
         &mut self,
         number: u64,
         token: Token,
+        slot: u16,
         sent_at: Instant,
-        queued: Duration,
+        queued_ms: u32,
         cx: &mut Context<'_>,
     ) {
         let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
         let from = cx.links.connection(copy.link);
-        let validity = acquire.validity(cx.now, sent_at, queued);
+        let validity = acquire.validity(cx.now, sent_at, Duration::from_millis(queued_ms.into()));
         let (is_shared, is_late) = (acquire.is_shared(), acquire.is_late(cx.now));
         let Acquire { copies: Some(copies), terms, stage, .. } = acquire else { return };
         // The server only remembers the end of a hold that a later copy has seen (XA-4). If the first copy's
@@ -140,6 +154,7 @@ impl Acquires {
             return self.settle(owner, cx);
         }
         (copies.token, copies.is_granted_from_queue) = (Some(token), copy.is_queued);
+        copies.slot = slot;
         if is_late {
             self.unwanted_count += 1;
             return self.give_up(owner, Ending::Timeout, cx);
@@ -157,7 +172,7 @@ impl Acquires {
 /// Returns the error for a final reply that grants nothing, or `None` if the reply cannot answer an acquire.
 const fn refusal(reply: Reply<'_>) -> Option<AcquireError> {
     Some(match reply {
-        Reply::TimedOut { .. } => AcquireError::Timeout { unreached: None },
+        Reply::TimedOut { .. } | Reply::Blocked { .. } => AcquireError::Timeout { unreached: None },
         Reply::Busy { .. } => AcquireError::Busy,
         Reply::Finished { .. } => AcquireError::Finished,
         Reply::Superseded { .. } => AcquireError::Superseded,

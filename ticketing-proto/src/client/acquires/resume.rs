@@ -80,7 +80,10 @@ impl Acquires {
     /// Sends a new copy on `link`, or on the next available connection if `link` cannot carry it.
     pub(super) fn send_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
         self.drop_unsent(owner, links);
-        if !links.carries_extended(link) {
+        let needs_sharing = |acquire: &Acquire| acquire.terms.sharing_limit().is_some();
+        if !links.carries_extended(link)
+            || !links.has_sharing(link) && self.requests.get(&owner).is_some_and(needs_sharing)
+        {
             return self.enter(owner, Stage::Pending);
         }
         let Some(Acquire { copies: Some(copies), terms, .. }) = self.requests.get_mut(&owner) else { return };
@@ -104,7 +107,11 @@ impl Acquires {
         while let Some((&owner, acquire)) =
             self.stages.pending_copies.first().and_then(|owner| self.requests.get_key_value(owner))
         {
-            match cx.links.route_extended(cx.now, None) {
+            let route = match acquire.terms.sharing_limit() {
+                Some(_) => cx.links.route_sharing(cx.now, None),
+                None => cx.links.route_extended(cx.now, None),
+            };
+            match route {
                 Route::Link(link) => self.send_copy(owner, link, cx.links),
                 Route::Wait => return,
                 // A base acquire would not find the hold that an earlier copy may have.
@@ -150,6 +157,10 @@ impl Acquires {
             // The server's own timeout may be up to 1 s away, and a cancel would write to the Raft log.
             WITHDRAW_TIMEOUT
         } else {
+            if copies.ending == Ending::Timeout && acquire.terms.explains_timeout() {
+                // Only the reply to a withdrawal names the blocker (SH-13).
+                self.withdraw_copies(owner, cx);
+            }
             return self.cancel_request(owner, cx);
         };
         self.withdraw_copies(owner, cx);

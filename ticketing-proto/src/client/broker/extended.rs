@@ -49,7 +49,8 @@ impl Broker {
     /// first key in that order. Other calls accept any of the keys.
     ///
     /// # Errors
-    /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `Unsupported`, `ClientCapacity` or any
+    /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `InvalidLimit`,
+    /// `Unsupported`, `ClientCapacity` or any
     /// error of [`acquire`](Self::acquire) without sending anything.
     pub fn acquire_with(
         &mut self,
@@ -211,13 +212,18 @@ impl Broker {
         })
     }
 
-    /// Discards the result of a renewal, cancel or ping, which continues in the background.
+    /// Discards the result of a renewal, cancel or ping, which continues in the background. A query is
+    /// stopped (`WA-6`).
     pub fn forget_call(&mut self, now: Instant, id: CallId) {
-        self.advance(now);
+        let now = self.advance(now);
         self.state.results.forget(id);
+        if self.state.calls.is_query(id) {
+            self.state.calls.end(id, Err(CallError::Closed), &mut self.state.links);
+            self.state.dispatch(now);
+        }
     }
 
-    fn call(
+    pub(super) fn call(
         &mut self,
         now: Instant,
         event: fn(CallId) -> Event,

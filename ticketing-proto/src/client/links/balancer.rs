@@ -34,8 +34,8 @@ impl Links {
     pub(super) fn wanted_features(&self) -> Features {
         match (self.allows_extension, self.has_shared_address()) {
             (false, _) => Features::NONE,
-            (true, false) => Features::EXTENDED,
-            (true, true) => Features::FORWARDED,
+            (true, false) => Features::SHARING,
+            (true, true) => Features::SHARING.union(Features::FORWARDED),
         }
     }
 

@@ -9,11 +9,11 @@ use crate::client::link::{Link, Phase, Role};
 use crate::time::Instant;
 
 /// How long a base handshake counts as evidence that the server lacks the extension (`XN-3`).
-const FRESH_FOR: Duration = Duration::from_secs(1);
+pub(super) const FRESH_FOR: Duration = Duration::from_secs(1);
 /// How long other handshakes may take after a node that may be a follower offered no extension.
-const WAIT_FOR_OFFERS: Duration = Duration::from_millis(500);
+pub(super) const WAIT_FOR_OFFERS: Duration = Duration::from_millis(500);
 /// How often a busy client of a base cluster renegotiates an idle connection, to detect an upgrade.
-const RENEGOTIATE_AFTER: Duration = Duration::from_secs(60);
+pub(super) const RENEGOTIATE_AFTER: Duration = Duration::from_secs(60);
 
 /// The routing decision for a request that needs the extension.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,8 @@ impl Links {
     }
 
     /// Records that `link` negotiated the extension. The base connections are then outdated.
-    pub(in crate::client) fn set_extended(&mut self, now: Instant, link: usize) {
+    pub(in crate::client) fn set_extended(&mut self, now: Instant, link: usize, has_sharing: bool) {
+        self.links[link].has_sharing = has_sharing;
         self.links[link].is_extended = true;
         self.links[link].probe.set_extended();
         self.have_routes_changed = true;
@@ -180,8 +181,11 @@ impl Links {
         !is_connecting && self.links.iter().filter(|link| link.is_ready()).all(is_occupied)
     }
 
-    /// Returns an idle connection to close and reopen, with the reason.
+    /// Returns a connection to close and reopen, with the reason.
     pub(in crate::client) fn next_to_replace(&mut self, now: Instant) -> Option<(usize, Failure)> {
+        if let Some(link) = self.links.iter().position(Link::must_renegotiate) {
+            return Some((link, Failure::Replaced));
+        }
         let is_in_use = || self.links.iter().any(|link| link.sender.has_acquires());
         let is_old = |link: &Link| link.base_age(now).is_some_and(|age| age >= RENEGOTIATE_AFTER);
         let is_due =

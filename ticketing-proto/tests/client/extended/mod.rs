@@ -7,6 +7,8 @@ mod renewal;
 mod resume;
 mod routing;
 mod secrets;
+mod sharing;
+mod watching;
 
 use std::mem;
 use std::time::Duration;
@@ -15,12 +17,14 @@ use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, BrokerConfig, Cancelled, Event, Grant, LockOptions, Loss,
 };
 use ticketing_proto::id::{ConnectionId, Position, RequestId};
+use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::FromClient;
-use ticketing_proto::wire::extended::{Decoder, Reply, Request};
+use ticketing_proto::wire::extended::{Decoder, Features, Reply, Request};
 
 use crate::rig::{Rig, secs, token};
 
 const OFFER: &[u8] = b"sha256 Tkt-Ext_AB0123456789abcdefghijklmnopqrstuvw\n";
+const SHARING_OFFER: &[u8] = b"sha256 Tkt-Ext_AF0123456789abcdefghijklmnopqrstuvw\n";
 const NODES: [&str; 3] = ["a:1", "b:1", "c:1"];
 const TIMEOUT: AcquireError = AcquireError::Timeout { unreached: None };
 
@@ -39,6 +43,8 @@ struct Frame {
     position: Option<Position>,
     token: u64,
     acquire: u64,
+    limit: u16,
+    version: Option<Version>,
 }
 
 impl From<Request<'_>> for Frame {
@@ -66,6 +72,13 @@ impl From<Request<'_>> for Frame {
                 ..new('W', id, Some(request))
             },
             Request::Ping { id } => new('P', id, None),
+            Request::AcquireLimited { acquire, limit } => {
+                Self { op: 'G', limit: limit.get(), ..Request::Acquire(acquire).into() }
+            }
+            Request::Query { id, wait, key, version } => {
+                Self { wait, version, keys: vec![key.as_str().into()], ..new('O', id, None) }
+            }
+            Request::Stop { id, query } => Self { acquire: query, ..new('X', id, None) },
             _ => panic!("unexpected request {request:?}"),
         }
     }
@@ -118,6 +131,23 @@ impl Rig {
         connection
     }
 
+    /// Like [`offer`](Self::offer), for a server with the sharing feature.
+    fn offer_sharing(&mut self, connection: ConnectionId) -> ConnectionId {
+        self.peer(connection).extended = Some(Vec::new());
+        self.broker.handle_connected(self.now, connection);
+        self.data(connection, SHARING_OFFER);
+        assert!(self.unread(connection).drain(..3).eq(*b"AF\n"));
+        connection
+    }
+
+    /// Like [`cluster`](Self::cluster), with the sharing feature.
+    fn sharing_cluster() -> (Self, [ConnectionId; 3]) {
+        let mut rig = Self::extended(&NODES);
+        let nodes = [0, 1, 2].map(|address| rig.offer_sharing(rig.newest(address)));
+        nodes.into_iter().for_each(|node| rig.announce(node, "a:1"));
+        (rig, nodes)
+    }
+
     fn unread(&mut self, connection: ConnectionId) -> &mut Vec<u8> {
         self.peer(connection).extended.as_mut().expect("an extended connection")
     }
@@ -136,7 +166,8 @@ impl Rig {
     fn frames(&mut self, connection: ConnectionId) -> Vec<Frame> {
         self.pump();
         let bytes = mem::take(self.unread(connection));
-        let (mut input, mut decoder, mut frames) = (&bytes[..], Decoder::<FromClient>::new(), Vec::new());
+        let (mut input, mut decoder, mut frames) =
+            (&bytes[..], Decoder::<FromClient>::with_features(Features::SHARING), Vec::new());
         while let Some(frame) = decoder.next(&mut input).expect("valid framing") {
             frames.push(Request::parse(frame).expect("well formed").expect("valid fields").into());
         }

@@ -1,0 +1,53 @@
+//! The state of one query for a key's holders (`WA-1`, `WA-2`).
+
+use core::time::Duration;
+
+use crate::key::Key;
+use crate::limits::whole_secs_up;
+use crate::sharing::{KeyState, Version};
+use crate::time::Instant;
+use crate::wire::extended::Request;
+
+/// The wait of each frame of an endless query. The end of a wait costs a cluster a commit, so it is long.
+const ROUND: Duration = Duration::from_secs(300);
+/// How long before the end of its wait a query accepts an unchanged reply. The server's clock may run faster.
+const CLOCK_SLACK: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(super) struct Query {
+    key: Key,
+    known: Option<Version>,
+    pub(super) wait_until: Instant,
+    /// Whether the query starts another round when its wait ends or no server answers.
+    pub(super) is_endless: bool,
+}
+
+impl Query {
+    /// Creates a query that waits for a version other than `known`, without a limit if `wait` is `None`.
+    pub(super) fn new(now: Instant, key: Key, known: Option<Version>, wait: Option<Duration>) -> Self {
+        let wait_until = if known.is_some() { now + wait.unwrap_or(ROUND) } else { now };
+        Self { key, known, wait_until, is_endless: wait.is_none() }
+    }
+
+    /// Starts a new wait, if the query is endless.
+    pub(super) fn next_round(&mut self, now: Instant) {
+        if self.is_endless {
+            self.wait_until = if self.known.is_some() { now + ROUND } else { now };
+        }
+    }
+
+    /// Returns whether a server may hold back its reply to a frame that is sent now.
+    pub(super) fn is_waiting(&self, now: Instant) -> bool {
+        now < self.wait_until
+    }
+
+    /// Returns whether `state` ends the query. A server may send an unchanged state early (`WA-2`).
+    pub(super) fn is_answered_by(&self, now: Instant, state: &KeyState) -> bool {
+        self.known != Some(state.version) || !self.is_endless && !self.is_waiting(now + CLOCK_SLACK)
+    }
+
+    pub(super) fn frame(&self, now: Instant, id: u64) -> Request<'_> {
+        let wait = u16::try_from(whole_secs_up(self.wait_until.saturating_since(now))).unwrap_or(u16::MAX);
+        Request::Query { id, wait, key: self.key.as_key_ref(), version: self.known }
+    }
+}
