@@ -76,6 +76,11 @@ fn extended_server() {
 
 proptest::proptest! {
     #[test]
+    fn broker_with_random_steps(data in proptest::collection::vec(0..=u8::MAX, 0..600)) {
+        targets::broker(&data);
+    }
+
+    #[test]
     fn extended_server_with_random_steps(data in proptest::collection::vec(0..=u8::MAX, 0..400)) {
         targets::extended_server(&data);
     }

@@ -143,7 +143,7 @@ impl Run {
                     peer.is_connected = true;
                     if self.allows_extension && u.ratio(7, 8)? {
                         if !peer.was_challenge {
-                            self.deliver(id, extended::OFFER);
+                            self.deliver(id, u.choose(&extended::OFFERS)?);
                         }
                     } else if u.ratio(7, 8)? {
                         self.deliver(id, CHALLENGE);
@@ -237,10 +237,9 @@ impl Run {
                     return self.broker.handle_disconnected(self.now, id);
                 }
                 peer.was_challenge = true;
-                let is_offered =
-                    parse_challenge(line).is_ok_and(|nonce| offered(nonce).contains(Features::EXTENDED));
-                if is_offered && self.allows_extension {
-                    peer.extended = Some(extended::Peer::default());
+                let features = parse_challenge(line).map(offered).unwrap_or_default();
+                if features.contains(Features::EXTENDED) && self.allows_extension {
+                    peer.extended = Some(extended::Peer::new(features));
                     peer.response_left += b" AB".len();
                     self.extended.was_used = true;
                 }
@@ -363,7 +362,7 @@ impl Run {
         self.broker.close(self.now);
         self.turn();
         self.pass(Duration::from_secs(30));
-        assert!(self.is_closed, "the close did not complete");
+        assert!(self.is_closed && self.extended.watches.is_empty(), "the close did not complete");
         assert_eq!(self.broker.outstanding(), 0);
         assert_eq!(self.broker.poll_timeout(), None);
     }
