@@ -7,8 +7,8 @@
 `AsyncClient` provides the same API for asyncio.
 """
 
-from ._asyncio import Acquiring, AsyncClient, AsyncLock, AsyncTicket
-from ._client import Client, Lock, Ticket
+from ._asyncio import Acquiring, AsyncClient, AsyncLock, AsyncTicket, AsyncWatch
+from ._client import Client, Lock, Ticket, Watch
 from ._results import (
     AcquireError,
     Auth,
@@ -22,6 +22,7 @@ from ._results import (
     InvalidKey,
     InvalidKeyCount,
     InvalidLabel,
+    InvalidLimit,
     LockLost,
     Loss,
     OwnersExhausted,
@@ -37,6 +38,7 @@ from ._results import (
     Unsupported,
     UnsupportedDuration,
 )
+from ._state import Blocker, Holder, KeyState
 
 __all__ = [
     "AcquireError",
@@ -44,18 +46,23 @@ __all__ = [
     "AsyncClient",
     "AsyncLock",
     "AsyncTicket",
+    "AsyncWatch",
     "Auth",
+    "Blocker",
     "Busy",
     "Client",
     "ClientCapacity",
     "Closed",
     "ConfigError",
     "Forbidden",
+    "Holder",
     "Indeterminate",
     "InsufficientLease",
     "InvalidKey",
     "InvalidKeyCount",
     "InvalidLabel",
+    "InvalidLimit",
+    "KeyState",
     "Lock",
     "LockLost",
     "Loss",
@@ -72,4 +79,5 @@ __all__ = [
     "UnreleasedTicketWarning",
     "Unsupported",
     "UnsupportedDuration",
+    "Watch",
 ]

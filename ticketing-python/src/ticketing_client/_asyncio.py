@@ -12,7 +12,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
-from ._base import BaseClient, BaseTicket, acquiring, claim
+from ._base import BaseClient, BaseTicket, acquiring, claim, querying
 from ._broker import Broker
 from ._client import Client, Ticket
 from ._driver import Driver, Question
@@ -20,8 +20,10 @@ from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire, Tell
 from ._results import Loss, Rejected, Released, TicketingError
 from ._runtime import now
+from ._state import KeyState
 from ._terms import Duration, Keys, Terms, seconds
 from ._uwsgi import is_uwsgi_master
+from ._watch import BaseWatch
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -83,6 +85,8 @@ class AsyncClient(BaseClient):
         auto_renew: bool = False,
         max_hold: Duration | None = None,
         renewable: bool = False,
+        limit: int | None = None,
+        shared: bool = False,
     ) -> Acquiring:
         check = functools.partial(
             Terms.check,
@@ -96,6 +100,8 @@ class AsyncClient(BaseClient):
             auto_renew,
             max_hold,
             renewable,
+            limit,
+            shared,
         )
         return Acquiring(self._acquire(check, _current_owner()))
 
@@ -114,12 +120,25 @@ class AsyncClient(BaseClient):
         auto_renew: bool = False,
         max_hold: Duration | None = None,
         renewable: bool = False,
+        limit: int | None = None,
+        shared: bool = False,
     ) -> AsyncLock:
         """Returns a reusable async context manager and decorator. Each use calls `acquire` with these arguments."""
         return AsyncLock(
             self,
             Terms.check(
-                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+                key,
+                min_work_budget,
+                wait,
+                lease,
+                response_grace,
+                unless_full,
+                label,
+                auto_renew,
+                max_hold,
+                renewable,
+                limit,
+                shared,
             ),
         )
 
@@ -134,6 +153,20 @@ class AsyncClient(BaseClient):
     def release(self, key: str, token: int) -> asyncio.Future[Released]:
         """Releases a lock by key and token, even if another client acquired it."""
         return _ask(self._engine.driver, self._release(key, token))
+
+    async def holders(self, key: str, *, timeout: Duration = 5) -> KeyState:
+        engine, query = self._engine, self._holders_query(key, timeout)
+        try:
+            return await _ask(engine.driver, querying(query))
+        finally:
+            engine.stop(query)
+
+    holders.__doc__ = Client.holders.__doc__
+
+    def watch(self, key: str) -> AsyncWatch:
+        return AsyncWatch(self, key)
+
+    watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
         """Releases the calling task's tickets, waits up to 5 s for other tasks to release theirs, and closes."""
@@ -231,6 +264,34 @@ class Acquiring(Coroutine[Any, Any, AsyncTicket]):
     ) -> None:
         if self._ticket:
             await self._ticket.__aexit__(kind, error, traceback)
+
+
+class AsyncWatch(BaseWatch):
+    """An async iterator over the states of a key, created by `AsyncClient.watch`.
+
+    Cancelling a wait for the next state loses nothing. As an async context manager, it closes on exit.
+    """
+
+    def __aiter__(self) -> AsyncWatch:
+        return self
+
+    async def __anext__(self) -> KeyState:
+        while not self._is_closed:
+            with self._querying() as (engine, query):
+                state: KeyState = await _ask(engine.driver, querying(query))
+                if self._advance(state):
+                    return state
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """Calls `close`, for use with `contextlib.aclosing`."""
+        self.close()
+
+    async def __aenter__(self) -> AsyncWatch:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
 
 
 class AsyncLock(BaseLock[AsyncTicket]):

@@ -18,7 +18,7 @@ from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
 from ._jobs import watch_owner
-from ._requests import Acquire, AcquireOutcome, ReleaseOutcome, Tell
+from ._requests import Acquire, AcquireOutcome, Query, QueryOutcome, ReleaseOutcome, Tell
 from ._results import (
     AcquireError,
     Closed,
@@ -33,7 +33,7 @@ from ._results import (
     Unsupported,
 )
 from ._runtime import log, now
-from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_token, whole_seconds, wrong_type
+from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_timeout, check_token, whole_seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 
 T = TypeVar("T")
@@ -69,6 +69,10 @@ class Engine:
     def cancel(self, acquire: Acquire) -> None:
         self.driver.order(lambda broker, at: broker.cancel(at, acquire))
 
+    def stop(self, query: Query) -> None:
+        if not query.is_over:
+            self.driver.order(lambda broker, _: broker.queries.stop(query))
+
 
 class BaseClient(Handle):
     """A client for a standalone server or a cluster. It is thread-safe, and reconnects in a forked child.
@@ -83,7 +87,7 @@ class BaseClient(Handle):
         tls_ca: A PEM file of CA certificates to trust instead of the system's. Enables TLS.
         tls_name: The name to verify in the server's certificate, instead of the address's host. Enables TLS.
         base_protocol: Use the base protocol even if the server offers the extension.
-        max_in_flight: The maximum number of concurrent acquires. Further acquires wait for a slot.
+        max_in_flight: The maximum number of concurrent acquires. Further acquires wait their turn.
         first_owner: The correlation id of the first acquire. Intended for conformance tests.
     """
 
@@ -162,6 +166,10 @@ class BaseClient(Handle):
         name, number = check_key(key), check_token(token)
         return lambda broker, at, tell: broker.release(at, name, number, tell)
 
+    @staticmethod
+    def _holders_query(key: str, timeout: Duration) -> Query:
+        return Query(check_key(key), now(), timeout=check_timeout(timeout))
+
     def _adopt(self, has_finished: Callable[[Any], bool], caller: object) -> None:
         """Makes the caller the owner of tickets whose thread or task has finished."""
         for hold in self._engine.broker.holds.snapshot():
@@ -199,6 +207,10 @@ def unwrap(outcome: T | TicketingError) -> T:
 
 def acquiring(acquire: Acquire) -> Question[AcquireOutcome]:
     return lambda broker, _, tell: broker.acquire(acquire, tell)
+
+
+def querying(query: Query) -> Question[QueryOutcome]:
+    return lambda broker, at, tell: broker.query(at, query, tell)
 
 
 def claim(acquire: Acquire, outcome: Hold) -> Hold:
@@ -249,8 +261,16 @@ class BaseTicket(Handle):
 
     @property
     def token(self) -> int:
-        """The fencing token. Pass it to the protected resource, which should then reject lower tokens."""
+        """The fencing token. Pass it to the protected resource, which should then reject lower tokens.
+
+        With a limit above 1, several tokens are valid together: the resource must compare them per `slot`.
+        """
         return self._hold.token
+
+    @property
+    def slot(self) -> int:
+        """The lowest number from 0 that no other holder of the key had at the grant. It is below the limit."""
+        return self._hold.slot
 
     def remaining(self) -> float:
         """Returns the remaining validity of the lock in seconds, or 0 if it was lost or released.
@@ -363,4 +383,5 @@ class BaseTicket(Handle):
             warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.key!r}, token {self.token}, {self.remaining():.3f} s left>"
+        slot = f", slot {self.slot}" if self._hold.terms.limit > 1 else ""
+        return f"<{type(self).__name__} {self.key!r}, token {self.token}{slot}, {self.remaining():.3f} s left>"

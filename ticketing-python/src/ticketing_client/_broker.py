@@ -14,13 +14,14 @@ from typing import Callable, NamedTuple
 from ._channel import Failure, Kind, State
 from ._config import Config
 from ._extension import Extension
-from ._frames import release_payload, take_frame
+from ._frames import BASE, SHARING, release_payload, take_frame
 from ._holds import Hold, Holds
 from ._links import Links
 from ._outages import Outages
+from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, AcquireOutcome, Link, Release, ReleaseOutcome, Renewal, Tell
+from ._requests import Acquire, AcquireOutcome, Link, Query, QueryOutcome, Release, ReleaseOutcome, Renewal, Tell
 from ._results import (
     AcquireError,
     Busy,
@@ -64,13 +65,16 @@ class Broker:
         self.warnings: deque[str] = deque()  # for the driver to log
         self.releases = Releases(self.links, self._timers, self.warnings)
         self.renewals = Renewals(self.links, self._timers, self.warnings)
+        self.queries = Queries(self.links, self._timers, self.warnings)
         self._outages = Outages(self.links, self.warnings)
         self._reread_at = -math.inf
-        self._resuming = Resuming(self.links, self._timers, self.releases, self._forget, self._deliver)
-        self._extension = Extension(self.links, self._resuming, self.renewals, self.releases)
         # Callers on the direct connection also update these two, with atomic operations.
         self.holds = Holds()
         self.direct: dict[Acquire, bool] = {}
+        self._resuming = Resuming(
+            self.links, self._timers, self.releases, self.queries, self.holds, self._forget, self._deliver
+        )
+        self._extension = Extension(self.links, self._resuming, self.renewals, self.releases, self.queries)
         self._next_owner = config.first_owner
         self._acquires: dict[int, Acquire] = {}  # by owner
         self._unsent: dict[int, Acquire] = {}  # those of them that want a link now
@@ -93,7 +97,7 @@ class Broker:
             acquire.fail(Indeterminate() if acquire.may_hold else Closed())
         elif self.direct.pop(acquire, False):
             self._admit(acquire)
-        elif refusal := self._refusal(acquire):
+        elif refusal := self._refusal(acquire.features) or self._capacity_refusal(acquire):
             acquire.fail(refusal)
         else:
             self._admit(acquire)
@@ -110,13 +114,23 @@ class Broker:
         if acquire.terms.grace:
             self._timers.wake(acquire.deadline + acquire.terms.grace, acquire)
 
-    def _refusal(self, acquire: Acquire) -> AcquireError | None:
+    def query(self, now: float, query: Query, tell: Tell[QueryOutcome]) -> None:
+        if self.links.are_refused:
+            self._reread_secret(now)
+        if refusal := Closed() if query.is_over else self._refusal(query.features):
+            query.is_over = True
+            tell(refusal)
+        else:
+            self.queries.start(query, tell)
+
+    def _refusal(self, features: int) -> AcquireError | None:
         if self._closing_until is not None:
             return Closed()
         if self.links.are_refused:
             return self.links.auth_error()
-        if acquire.terms.needs_extension and self.config.base_protocol:
-            return Unsupported()
+        return Unsupported(features == SHARING) if features != BASE and self.config.base_protocol else None
+
+    def _capacity_refusal(self, acquire: Acquire) -> AcquireError | None:
         in_flight = len(self._acquires) + len(self.direct) + len(self.releases.backlog)
         if acquire.terms.unless_full and in_flight >= self._max_in_flight:
             return ClientCapacity(self._max_in_flight)
@@ -163,6 +177,7 @@ class Broker:
             self._closers.append(tell)
         if self._closing_until is None:
             self._closing_until = now + CLOSE_TIMEOUT
+            self.queries.fail_all(Closed())
             for acquire in self.direct.copy():
                 if self.direct.pop(acquire, False):
                     self._admit(acquire)
@@ -216,7 +231,7 @@ class Broker:
                 self._handle_error(now, link, reason)
                 return
             if link.is_extended:
-                while frame := take_frame(link.input):
+                while frame := take_frame(link.input, link.features):
                     if frame.op == "E" and not frame.id:
                         self._handle_error(now, link, frame.payload.decode())
                         return
@@ -267,7 +282,7 @@ class Broker:
             self._reread_at = now + REREAD_INTERVAL
             if self.links.refused():
                 self._reread_secret(now)
-        self._outages.check(now, self._acquires.values(), not self.is_idle or bool(self.renewals))
+        self._outages.check(now, self._acquires.values(), self.queries.active, not self.is_idle or bool(self.renewals))
         while timed := self._timers.take_due(now):
             if isinstance(timed, Acquire):
                 self._look_at_acquire(now, timed)
@@ -275,6 +290,8 @@ class Broker:
                 self.releases.look_at(now, timed)
             elif isinstance(timed, Renewal):
                 self.renewals.handle_timeout(now, timed)
+            elif isinstance(timed, Query):
+                self.queries.handle_timeout(now, timed)
             elif isinstance(timed, Hold):
                 self.renewals.check(now, timed)
             elif isinstance(timed, Link):
@@ -334,7 +351,7 @@ class Broker:
         while self._unsent and (found := self._route_acquire(now)):
             acquire, link = found
             if link is None:
-                self._end(acquire, Unsupported())
+                self._end(acquire, Unsupported(acquire.features == SHARING))
             elif link.is_extended:
                 del self._unsent[acquire.owner]
                 self._resuming.adopt(acquire)
@@ -344,19 +361,19 @@ class Broker:
         return None
 
     def _route_acquire(self, now: float) -> tuple[Acquire, Link | None] | None:
-        """Returns the next acquire to send and its link, which is `None` if the servers lack the extension."""
+        """Returns the next acquire to send and its link, which is `None` if the servers lack a feature for it."""
         in_flight = len(self._resuming.active) + len(self.direct) + len(self.releases.backlog)
         if in_flight + sum(len(link.acquires) for link in self.links) >= self._max_in_flight:  # CC-5
             return None
         for acquire in self._unsent.values():
             if now >= acquire.deadline or self.links.awaits_leader(now, acquire):
                 continue
-            if not acquire.terms.needs_extension:
+            if acquire.features == BASE:
                 link = self.links.route()
                 return (acquire, link) if link else None
-            self.links.replace_base(now, acquire.started)
-            link = self.links.route_extended()
-            if link or self.links.lacks_extension():
+            self.links.replace_lacking(now, acquire.features, acquire.started)
+            link = self.links.route_extended(features=acquire.features)
+            if link or self.links.lacks(acquire.features):
                 return acquire, link
         return None
 
@@ -515,5 +532,6 @@ class Broker:
                 self._extension.retry(now, sent, failure.text, may_have_run=failure.kind is not Kind.AUTH)
 
     def _handle_refused(self, now: float) -> None:
+        self.queries.fail_all(self.links.auth_error())
         for acquire in [acquire for acquire in self._acquires.values() if acquire.link is None]:
             self._fail(now, acquire, self.links.auth_error())

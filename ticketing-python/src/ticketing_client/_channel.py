@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ._config import Config
-from ._frames import FORWARDED, FORWARDING_SELECTION, SELECTION, is_offered
+from ._frames import BASE, EXTENDED, FORWARDED, SELECTIONS, SHARING, select
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
 
@@ -119,6 +119,7 @@ class Channel:
         self.first_byte_until: float | None = None
         self.named_leader: str | None = None  # the last address in an L on this connection
         self.probe = Probe()
+        self.features = BASE  # the mask selected in the handshake
         self.is_extended = False
         self.is_forwarded = False
         self.step_started_at = 0.0  # of the handshake
@@ -131,15 +132,19 @@ class Channel:
             if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
                 return line[1:].decode()
             self.secret = config.secret.value
-            if self.wants_forwarding and not self.is_forwarded and is_offered(line, FORWARDED):
+            if self.wants_forwarding and not self.is_forwarded and select(line, FORWARDED):
                 self.is_forwarded = True
-                self.write(response(self.secret, line, FORWARDING_SELECTION))
+                self.write(response(self.secret, line, SELECTIONS[FORWARDED]))
                 continue
-            self.is_extended = not config.base_protocol and is_offered(line)
-            self.write(response(self.secret, line, SELECTION if self.is_extended else b""))
+            self.features = BASE if config.base_protocol else select(line, SHARING, EXTENDED)
+            self.is_extended = self.features != BASE
+            self.write(response(self.secret, line, SELECTIONS[self.features]))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
             break
         return None
+
+    def supports(self, features: int) -> bool:
+        return self.features & features == features
 
     def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
         return address in self.unreached and now < self.unreached[address] + UNREACHED

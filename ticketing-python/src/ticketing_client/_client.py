@@ -10,12 +10,14 @@ import weakref
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
-from ._base import BaseClient, BaseTicket, acquiring, claim, unwrap
+from ._base import BaseClient, BaseTicket, acquiring, claim, querying, unwrap
 from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire
-from ._results import Indeterminate, Loss, Rejected, Released, Unconfirmed
+from ._results import Closed, Indeterminate, Loss, Rejected, Released, Unconfirmed
 from ._runtime import Mailbox, active_gevent, now, thread_id
+from ._state import KeyState
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
+from ._watch import BaseWatch
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -45,6 +47,8 @@ class Client(BaseClient):
         auto_renew: bool = False,
         max_hold: Duration | None = None,
         renewable: bool = False,
+        limit: int | None = None,
+        shared: bool = False,
     ) -> Ticket:
         """Acquires a lock and returns its ticket. Durations are seconds or `timedelta`.
 
@@ -64,13 +68,27 @@ class Client(BaseClient):
             auto_renew: Renew the lease in the background until the ticket is released or lost.
             max_hold: The limit on the total hold time, including renewals.
             renewable: Raise `Unsupported` instead of acquiring a lock that `renew` could not extend.
+            limit: The maximum number of holders of the key while this one holds it, 1 to 65,535. The default is 1,
+                an exclusive lock. If holders have different limits, the lowest applies.
+            shared: Acquire the read side of a read-write lock. It is the same as the maximum `limit`.
 
         Raises:
             AcquireError: No ticket was obtained. The subclass gives the reason.
         """
         return self._acquire(
             Terms.check(
-                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+                key,
+                min_work_budget,
+                wait,
+                lease,
+                response_grace,
+                unless_full,
+                label,
+                auto_renew,
+                max_hold,
+                renewable,
+                limit,
+                shared,
             )
         )
 
@@ -87,12 +105,25 @@ class Client(BaseClient):
         auto_renew: bool = False,
         max_hold: Duration | None = None,
         renewable: bool = False,
+        limit: int | None = None,
+        shared: bool = False,
     ) -> Lock:
         """Returns a reusable context manager and decorator. Each use calls `acquire` with these arguments."""
         return Lock(
             self,
             Terms.check(
-                key, min_work_budget, wait, lease, response_grace, unless_full, label, auto_renew, max_hold, renewable
+                key,
+                min_work_budget,
+                wait,
+                lease,
+                response_grace,
+                unless_full,
+                label,
+                auto_renew,
+                max_hold,
+                renewable,
+                limit,
+                shared,
             ),
         )
 
@@ -111,6 +142,29 @@ class Client(BaseClient):
     def release(self, key: str, token: int) -> Released:
         """Releases a lock by key and token, even if another client acquired it."""
         return unwrap(self._engine.driver.wait(self._release(key, token), Released.UNCONFIRMED))
+
+    def holders(self, key: str, *, timeout: Duration = 5) -> KeyState:
+        """Returns the current holders of a key and the length of its queue, without acquiring it.
+
+        Raises:
+            Unavailable: No leader replied within `timeout`.
+            Unsupported: The servers do not support sharing and watching.
+            Forbidden: The credential does not cover the key.
+        """
+        engine, query = self._engine, self._holders_query(key, timeout)
+        try:
+            return unwrap(engine.driver.wait(querying(query), Closed()))
+        finally:
+            engine.stop(query)
+
+    def watch(self, key: str) -> Watch:
+        """Returns an iterator that yields the key's current state, and then a new state whenever its holders change.
+
+        It may skip intermediate states, but never goes back to an older one and always reaches the latest. It waits
+        through failovers and outages, and ends when it or the client is closed. Iteration raises `Unsupported`,
+        `Auth` or `Forbidden` if the servers refuse the watch.
+        """
+        return Watch(self, key)
 
     def close(self) -> None:
         """Releases the calling thread's tickets, waits up to 5 s for other threads to release theirs, and closes."""
@@ -193,6 +247,27 @@ class Ticket(BaseTicket):
                 self._judge(self.release(), error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)
+
+
+class Watch(BaseWatch):
+    """An iterator over the states of a key, created by `Client.watch`. As a context manager, it closes on exit."""
+
+    def __iter__(self) -> Watch:
+        return self
+
+    def __next__(self) -> KeyState:
+        while not self._is_closed:
+            with self._querying() as (engine, query):
+                state: KeyState = unwrap(engine.driver.wait(querying(query), Closed()))
+                if self._advance(state):
+                    return state
+        raise StopIteration
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
 
 class Lock(BaseLock[Ticket]):

@@ -60,7 +60,7 @@ class _Connection:
         try:
             while self.poll.poll(0):
                 self.receive()
-                while frame := take_frame(self.link.input):
+                while frame := take_frame(self.link.input, self.link.features):
                     if frame.op == "E":
                         return False
         except (OSError, ProtocolError) as error:
@@ -90,7 +90,7 @@ class _Connection:
         try:
             while self._wait(deadline - now()):
                 self.receive()
-                while frame := take_frame(link.input):
+                while frame := take_frame(link.input, link.features):
                     if frame.id == link.last_id or (frame.op, frame.payload) == ("E", b"auth_failed"):
                         if frame.op != "Q":
                             return frame
@@ -124,6 +124,9 @@ class Direct:
         connection = self._take() if broker.is_idle and self._driver.is_idle else None
         if connection is None:
             return None
+        if not connection.link.supports(acquire.features):
+            self._idle.append(connection)
+            return None
         sent_at = self._used_at = now()
         acquire.reset_request_id()
         acquire.may_hold = True
@@ -132,7 +135,7 @@ class Direct:
         if broker.is_closing:
             acquire.may_hold = False
             return None
-        frame = connection.exchange(b"A", acquire.next_copy(sent_at, connection.link.stamp), sent_at + TIMEOUT)
+        frame = connection.exchange(*acquire.next_copy(sent_at, connection.link.stamp), sent_at + TIMEOUT)
         if frame is None:
             return None
         if frame.op == "S":
@@ -144,14 +147,15 @@ class Direct:
         acquire.may_hold = frame.op not in "TBSME"
         if frame.op in "TB":
             broker.direct.pop(acquire, None)
-            raise Timeout() if frame.op == "T" else Busy()
+            raise Timeout(blocker=broker.holds.mark_own(frame.blocker)) if frame.op == "T" else Busy()
         if frame.op == "Q":
             acquire.position = frame.payload
         return None
 
     def _accept(self, acquire: Acquire, sent_at: float, frame: Frame) -> Hold | None:
         broker, at = self._broker, now()
-        hold = acquire.hold(at, sent_at, *GRANT.unpack(frame.payload))
+        token, queued_ms = GRANT.unpack(frame.payload)
+        hold = acquire.hold(at, sent_at, token, queued_ms, frame.slot)
         if at >= acquire.deadline or hold.remaining(at) <= acquire.terms.budget:
             return None
         acquire.grant = hold

@@ -158,7 +158,8 @@ class Driver:
         is_timed = any(
             (hold.terms.auto_renew or hold.watchers) and not hold.is_over for hold in broker.holds.snapshot()
         )
-        return bool(is_timed or broker.renewals or self._checks or broker.is_closing or not broker.is_idle)
+        has_requests = broker.renewals or broker.queries or not broker.is_idle
+        return bool(is_timed or has_requests or self._checks or broker.is_closing)
 
     def _run(self) -> None:
         timeout: float | None = 0

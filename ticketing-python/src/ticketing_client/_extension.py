@@ -2,38 +2,46 @@
 
 from __future__ import annotations
 
-from ._frames import Frame
+from ._frames import EXTENDED, Frame
 from ._links import Links
+from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, Link, Release, Renewal, Sent
+from ._requests import Acquire, Link, Query, Release, Renewal, Request, Sent
 from ._results import AcquireError, AcquireStorageFailed, Forbidden, Rejected, StorageFailed
 from ._resuming import Resuming
 from ._wire import ProtocolError
 
-_REPLIES = {b"A": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME"}
+_REPLIES = {b"A": "AQTBFUSIME", b"G": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME", b"O": "OTBIME"}
 
 
-def _error(request: Acquire | Release | Renewal, reason: str) -> AcquireError:
+def _error(request: Request, reason: str) -> AcquireError:
     if reason == "storage_failed":
         return AcquireStorageFailed()
     if reason != "forbidden":
         return Rejected(reason)
     if isinstance(request, Release):
         return Forbidden()  # the server also checks the hold's other keys, which a release does not name
+    if isinstance(request, Query):
+        return Forbidden((request.key.decode(),))
     terms = request.terms if isinstance(request, Acquire) else request.hold.terms
     return Forbidden(tuple(key.decode() for key in terms.keys))
 
 
 class Extension:
-    def __init__(self, links: Links, acquires: Resuming, renewals: Renewals, releases: Releases) -> None:
+    def __init__(
+        self, links: Links, acquires: Resuming, renewals: Renewals, releases: Releases, queries: Queries
+    ) -> None:
         self._links, self._acquires, self._renewals, self._releases = links, acquires, renewals, releases
+        self._queries = queries
 
     def transmit(self, now: float) -> None:
         self._renewals.transmit(now)
         self._acquires.transmit(now)
+        self._queries.transmit(now)
         if self._renewals.due or self._acquires.due:
-            self._links.replace_base(now)
+            self._links.replace_lacking(now, EXTENDED)
+        if self._renewals.due or self._acquires.due or self._queries.due:
             self._links.reconnect_soon(now)
 
     def handle_frame(self, now: float, link: Link, frame: Frame) -> None:
@@ -52,7 +60,7 @@ class Extension:
         if sent is None:
             if frame.id > link.last_id:
                 raise ProtocolError("reply matches no request")
-            return  # a pong, or a spare copy of a completed renewal or cancel
+            return  # a pong, a stopped query, or a spare copy of a completed renewal or cancel
         if frame.op not in _REPLIES[sent.op]:
             raise ProtocolError(f"{frame.op!r} is not a reply to {sent.op.decode()!r}")
         if frame.op != "Q":
@@ -74,7 +82,7 @@ class Extension:
         for link in self._links:
             if leader and link.is_extended and link is not source and leader not in (link.address, link.named_leader):
                 self._links.demote(link)
-                for sent in link.pending.values():
+                for sent in list(link.pending.values()):
                     self._move(sent)
 
     def retry(self, now: float, sent: Sent, reason: str, may_have_run: bool) -> None:
@@ -84,6 +92,8 @@ class Extension:
             self._acquires.retry(now, request, sent, reason, may_have_run)
         elif isinstance(request, Renewal):
             self._renewals.retry(now, request, sent)
+        elif isinstance(request, Query):
+            self._queries.retry(now, request, reason)
         else:
             request.may_be_done |= may_have_run
             self._releases.lost(request, sent.link, now + retry_pause(request.pauses))
@@ -95,6 +105,8 @@ class Extension:
             self._acquires.move(request, sent)
         elif isinstance(request, Release):
             self._releases.move(request)
+        elif isinstance(request, Query):
+            self._queries.move(request)
         elif sent is request.latest:
             self._renewals.due[request] = None
 
@@ -116,6 +128,8 @@ class Extension:
             self._acquires.reject(now, request, sent, error)
         elif isinstance(request, Renewal):
             self._renewals.reject(now, request, sent, error)
+        elif isinstance(request, Query):
+            self._queries.finish(request, error)
         elif isinstance(error, StorageFailed):
             self._releases.report(request, error)
             self.retry(now, sent, str(error), may_have_run=False)
@@ -128,5 +142,7 @@ class Extension:
             self._acquires.handle_reply(now, request, sent, frame)
         elif isinstance(request, Renewal):
             self._renewals.handle_reply(now, request, sent, frame)
+        elif isinstance(request, Query):
+            self._queries.handle_reply(now, request, frame)
         elif not request.is_over:
             self._releases.answered(sent.link, request.key, request.token, frame.op == "R")

@@ -1,4 +1,4 @@
-"""Encoding and decoding of the extended protocol. Ids such as XF-1 are clauses of conformance/EXTENSION.md."""
+"""Encoding and decoding of the extended protocol. Clause ids refer to EXTENSION.md and SHARING.md in conformance."""
 
 from __future__ import annotations
 
@@ -6,46 +6,64 @@ import base64
 import re
 import struct
 
-from ._wire import ProtocolError, is_address
+from ._state import Blocker, Holder, KeyState
+from ._wire import ProtocolError, is_address, is_key
 
 MAX_BODY = 2304
 MAX_ATTEMPT = 65535
-SELECTION = b" AB"  # XN-2
-FORWARDING_SELECTION = b" AD"  # XP-2
-EXTENDED, FORWARDED = 0b01, 0b11  # feature masks
+MAX_KEYS = 16  # XA-8
+MAX_LABEL = 128
+# Feature masks (XN-4, XP-2, SH-10), and the suffix of the handshake response that selects each.
+BASE, EXTENDED, FORWARDED, SHARING = 0b000, 0b001, 0b011, 0b101
+SELECTIONS = {BASE: b"", EXTENDED: b" AB", FORWARDED: b" AD", SHARING: b" AF"}
 
 _OFFER = re.compile(rb"sha256 Tkt-Ext_([A-Za-z0-9_-]{2})[A-Za-z0-9_-]{33}")
 _HEADER = struct.Struct(">cHQ")
 _ACQUIRE = struct.Struct(">I16sHHBB")
 GRANT = struct.Struct(">QI")
 """The payload of an `A` reply: the token and the time queued in milliseconds."""
+_BLOCKED = struct.Struct(">HIB")
+_STATE = struct.Struct(">16sHIB")
+_HOLDER = struct.Struct(">QHHQB")
 
-# The body length of each reply, or None if the body ends with text.
+# The body length of each reply, or None if it varies.
 _LENGTHS: dict[str, int | None] = {
     **dict.fromkeys("TBFURKNPI", 8),
     **dict.fromkeys("MEL"),
     **{"A": 20, "Q": 24, "S": 12, "C": 9},
 }
+_SHARING_LENGTHS = {**_LENGTHS, "G": 22, "D": None, "O": None}
 
 
 class Frame:
-    """A reply. `id` is 0 for `L` and for connection errors."""
+    """A reply. `id` is 0 for `L` and for connection errors.
 
-    __slots__ = ("id", "op", "payload")
+    `G` is decoded as an `A` with a slot (SH-12), and `D` as a `T` with a blocker (SH-13).
+    """
+
+    slot = 0
+    blocker: Blocker | None = None
+    state: KeyState | None = None  # of an `O` reply, which does not repeat the key
 
     def __init__(self, op: str, number: int, payload: bytes) -> None:
         self.op, self.id, self.payload = op, number, payload
 
 
-def is_offered(challenge: bytes, features: int = EXTENDED) -> bool:
-    """Returns whether the challenge offers all of `features` (XN-1, XN-4)."""
+def select(challenge: bytes, *preferences: int) -> int:
+    """Returns the first feature mask in `preferences` that the challenge offers, or `BASE` (XN-1, XN-4)."""
     match = _OFFER.fullmatch(challenge)
-    return bool(match and base64.urlsafe_b64decode(b"AA" + match[1])[2] & features == features)
+    offered = base64.urlsafe_b64decode(b"AA" + match[1])[2] if match else BASE
+    return next((features for features in preferences if offered & features == features), BASE)
 
 
 def encode(op: bytes, number: int, payload: bytes = b"") -> bytes:
     """Returns a request frame with the correlation id `number`."""
     return _HEADER.pack(op, 8 + len(payload), number) + payload
+
+
+def acquire_request(limit: int, payload: bytes) -> tuple[bytes, bytes]:
+    """Returns the op and payload that send an `acquire_payload` with a limit (SH-12)."""
+    return (b"A", payload) if limit == 1 else (b"G", limit.to_bytes(2, "big") + payload)
 
 
 def acquire_payload(
@@ -72,16 +90,20 @@ def renew_payload(request_id: bytes, token: int, lease: int, key: bytes) -> byte
     return struct.pack(">16sQBB", request_id, token, lease, len(key)) + key
 
 
-def take_frame(buffer: bytearray) -> Frame | None:
-    """Removes and returns the first reply in `buffer`, if it is complete."""
+def query_payload(wait: int, key: bytes, version: bytes) -> bytes:
+    return struct.pack(">HB", wait, len(key)) + key + version
+
+
+def take_frame(buffer: bytearray, features: int) -> Frame | None:
+    """Removes and returns the first reply in `buffer`, if it is complete. `features` is the connection's mask."""
     if not buffer:
         return None
-    op = chr(buffer[0])
-    if op not in _LENGTHS:
+    op, lengths = chr(buffer[0]), _SHARING_LENGTHS if features == SHARING else _LENGTHS
+    if op not in lengths:
         raise ProtocolError(f"unknown op {op!r}")
     if len(buffer) < 3:
         return None
-    end, expected = 3 + (buffer[1] << 8 | buffer[2]), _LENGTHS[op]
+    end, expected = 3 + (buffer[1] << 8 | buffer[2]), lengths[op]
     start = 3 if op == "L" else 11
     if not start <= end <= 3 + MAX_BODY or expected not in (None, end - 3):
         raise ProtocolError(f"invalid length {end - 3} in {op!r} reply")
@@ -89,13 +111,19 @@ def take_frame(buffer: bytearray) -> Frame | None:
         return None
     number, payload = 0 if op == "L" else _HEADER.unpack_from(buffer)[2], bytes(buffer[start:end])
     del buffer[:end]
-    if not (number or op in "EL") or (op in "ACEML" and not _is_valid(op, payload)):
+    if not (number or op in "EL") or (op in "AGCEML" and not _is_valid(op, payload)):
         raise ProtocolError(f"malformed {op!r} reply")
-    return Frame(op, number, payload)
+    frame = Frame(op, number, payload)
+    if op in "GDO":
+        try:
+            _decode_sharing(frame)
+        except (ValueError, IndexError, struct.error):
+            raise ProtocolError(f"malformed {op!r} reply") from None
+    return frame
 
 
 def _is_valid(op: str, payload: bytes) -> bool:
-    if op == "A":
+    if op in "AG":
         return any(payload[:8])
     if op == "C":
         return payload[0] <= 2
@@ -104,3 +132,54 @@ def _is_valid(op: str, payload: bytes) -> bool:
     if op == "M" or (op == "L" and payload):
         return is_address(payload)
     return True
+
+
+def _decode_sharing(frame: Frame) -> None:
+    """Decodes the fields of a `G`, `D` or `O` reply (SH-11)."""
+    payload = frame.payload
+    if frame.op == "G":
+        frame.op, frame.payload, frame.slot = "A", payload[:-2], int.from_bytes(payload[-2:], "big")
+    elif frame.op == "D":
+        key, at = _key(payload, 0)
+        holds, waiters, flags = _BLOCKED.unpack_from(payload, at)
+        holders = _holders(payload, at + _BLOCKED.size)
+        if len(holders) != min(holds, 1):
+            raise ValueError("wrong number of holders")
+        frame.op, frame.blocker = "T", Blocker(key, holds, waiters, holders[0] if holds else None, bool(flags & 1))
+    else:
+        version, holds, waiters, count = _STATE.unpack_from(payload)
+        needs, at = [], _STATE.size
+        for _ in range(count):
+            key, at = _key(payload, at)
+            needs.append(key)
+        holders = _holders(payload, at)
+        if len(holders) > holds or count >= MAX_KEYS:
+            raise ValueError("too many holders or keys")
+        frame.state = KeyState("", tuple(holders), holds, waiters, tuple(needs), version)
+
+
+def _field(payload: bytes, at: int) -> tuple[bytes, int]:
+    """Returns the length-prefixed field at `at`, and the offset after it."""
+    end = at + 1 + payload[at]
+    if end > len(payload):
+        raise ValueError("truncated field")
+    return payload[at + 1 : end], end
+
+
+def _key(payload: bytes, at: int) -> tuple[str, int]:
+    key, end = _field(payload, at)
+    if not is_key(key):
+        raise ValueError("invalid key")
+    return key.decode(), end
+
+
+def _holders(payload: bytes, at: int) -> list[Holder]:
+    """Returns the holders from `at` to the end of the payload."""
+    holders = []
+    while at < len(payload):
+        token, slot, limit, age_ms, flags = _HOLDER.unpack_from(payload, at)
+        label, at = _field(payload, at + _HOLDER.size)
+        if not (token and limit) or len(label) > MAX_LABEL:
+            raise ValueError("invalid holder")
+        holders.append(Holder(token, slot, limit, label.decode(), age_ms / 1000, bool(flags & 1)))
+    return holders

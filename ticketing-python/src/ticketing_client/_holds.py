@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
+import weakref
 from typing import Callable
 
 from ._channel import Channel
 from ._results import AcquireError, LockLost, Loss
+from ._state import Blocker
 from ._terms import Terms
 
 DRIFT = 0.001  # CD-3
@@ -19,11 +22,15 @@ class Hold:
     are never reset. Only the I/O thread uses `watchers`.
     """
 
-    def __init__(self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"") -> None:
-        self.terms, self.key, self.token = terms, terms.keys[0], token
+    siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
+
+    def __init__(
+        self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"", slot: int = 0
+    ) -> None:
+        self.terms, self.key, self.token, self.slot = terms, terms.keys[0], token, slot
         self.request_id = request_id  # empty for a base grant
-        self.limit = now + terms.max_hold
-        self.valid_until = min(valid_until, self.limit)
+        self.max_until = now + terms.max_hold
+        self.valid_until = min(valid_until, self.max_until)
         self.loss: Loss | None = None
         self.is_released = False
         self.is_entered = False  # a `with` block is running
@@ -45,7 +52,7 @@ class Hold:
         left = self.valid_until - now
         if left > 0:
             return left
-        self.loss = Loss.MAX_HOLD if self.valid_until >= self.limit else Loss.EXPIRED
+        self.loss = Loss.MAX_HOLD if self.valid_until >= self.max_until else Loss.EXPIRED
         return 0.0
 
     def lost_error(self, loss: Loss | None) -> LockLost:
@@ -67,6 +74,8 @@ class Holds:
 
     def __init__(self) -> None:
         self._holds: dict[tuple[bytes, int], Hold] = {}
+        # Weak values remove empty sets, which an explicit deletion could not do atomically.
+        self._shared: weakref.WeakValueDictionary[bytes, set[Hold]] = weakref.WeakValueDictionary()
 
     def __bool__(self) -> bool:
         return bool(self._holds)
@@ -74,13 +83,26 @@ class Holds:
     def add(self, hold: Hold) -> None:
         for key in hold.terms.keys:
             self._holds[key, hold.token] = hold
+        if hold.terms.limit > 1:
+            hold.siblings = self._shared.setdefault(hold.key, set())
+            hold.siblings.add(hold)
 
     def remove(self, hold: Hold) -> None:
         for key in hold.terms.keys:
             self._holds.pop((key, hold.token), None)
+        if hold.siblings:
+            hold.siblings.discard(hold)
 
     def find(self, key: bytes, token: int) -> Hold | None:
         return self._holds.get((key, token))
+
+    def mark_own(self, blocker: Blocker | None) -> Blocker | None:
+        """Sets `is_own` if this client holds the blocking key. The server names only one of the key's holders."""
+        if blocker and blocker.holder:
+            key = blocker.key.encode()
+            if self.find(key, blocker.holder.token) or (blocker.holder_count > 1 and self._shared.get(key)):
+                return dataclasses.replace(blocker, is_own=True)
+        return blocker
 
     def snapshot(self) -> list[Hold]:
         return list(dict.fromkeys(self._holds.copy().values()))

@@ -7,11 +7,13 @@ from collections.abc import Collection, Iterator
 
 from ._channel import NO_CHALLENGE, Failure, Kind, State
 from ._config import Config, secret_hint
-from ._requests import Acquire, Link
+from ._frames import EXTENDED, SHARING
+from ._requests import Acquire, Link, Query
 from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable, Unsupported
 from ._timers import Timers
 
-BASE_MAX_AGE = 1.0  # XN-3
+RENEGOTIATE_AGE = 1.0  # XN-3, SH-10
+DOWNGRADE_TIMEOUT = 10.0
 REDIAL_PAUSE = 0.1
 URGENT_PAUSE = 0.25  # well within the second in which waiters keep their order (XA-7)
 STALL_TIMEOUT = 0.5  # CC-8
@@ -88,18 +90,18 @@ class Links:
 
     def seek_leader(self, now: float, link: Link, reason: str) -> None:
         """Reconnects after a redirect if the same name, or a load balancer behind it, may reach the leader."""
-        self.replace_base(now, now)
+        self.replace_lacking(now, EXTENDED, now)
         is_shared = len(self._config.addresses) == 1 or len(link.resolved) > 1
         if self._leader in (None, link.address) and (link.was_moved or is_shared) and not link.is_retired:
             successor = link.successor(now + REDIAL_PAUSE)
             successor.failure = Failure(Kind.REDIRECTED, reason)
             self._replace(link, successor)
 
-    def replace_base(self, now: float, since: float | None = None) -> None:
-        """Replaces base connections that were 1 s old at `since`, or else as they reach that age (XN-3)."""
+    def replace_lacking(self, now: float, features: int, since: float | None = None) -> None:
+        """Replaces connections without `features` that were 1 s old at `since`, or else as they reach that age."""
         for link in self._ready():
-            stale_at = link.ready_at + BASE_MAX_AGE
-            if link.is_extended:
+            stale_at = link.ready_at + RENEGOTIATE_AGE
+            if link.supports(features):
                 continue
             if stale_at <= (now if since is None else since):
                 self._replace(link, link.sibling(now))
@@ -125,24 +127,38 @@ class Links:
                 link.until = at
                 self._timers.wake(at, link)
 
-    def lacks_extension(self) -> bool:
-        """Returns whether the leader, or else every reachable node, speaks only the base protocol."""
+    def any_lacks(self, features: int) -> bool:
+        return any(not link.supports(features) for link in self._ready())
+
+    def has_lost_sharing(self, now: float, request: Acquire | Query) -> bool:
+        """Renegotiates for a request that was supported before. Returns whether to fail it as unsupported.
+
+        A restarted node may offer a lower feature level until it has caught up, so only a lasting downgrade counts.
+        """
+        self.replace_lacking(now, SHARING)
+        if not self.lacks(SHARING):
+            return False
+        request.lacking_since = min(request.lacking_since, now)
+        return now >= request.lacking_since + DOWNGRADE_TIMEOUT
+
+    def lacks(self, features: int) -> bool:
+        """Returns whether the leader, or else every reachable node, does not offer `features`."""
         current = [link for link in self._links if not link.is_retired]
         current = [link for link in current if link.address == self._leader and link.state is State.READY] or current
         reachable = [link for link in current if link.failure is None]
-        return bool(reachable) and all(link.state is State.READY and not link.is_extended for link in reachable)
+        return bool(reachable) and all(link.state is State.READY and not link.supports(features) for link in reachable)
 
     def _ready(self) -> list[Link]:
         return [link for link in self._links if link.state is State.READY and not link.is_retired]
 
-    def route_extended(self, silent: Link | None = None) -> Link | None:
-        """Returns the link for an extended request, avoiding `silent` if there is another one."""
+    def route_extended(self, silent: Link | None = None, features: int = EXTENDED) -> Link | None:
+        """Returns the link for a request that needs `features`, avoiding `silent` if there is another one."""
         link = (self.route([silent]) if silent else None) or self.route()
-        if link is None or link.is_extended:
+        if link is None or link.supports(features):
             return link
         if link.address == self._leader and len(self._config.addresses) > 1:
             return None  # followers would only redirect; the caller has this connection replaced
-        return self.route([other for other in self._links if not other.is_extended])
+        return self.route([other for other in self._links if not other.supports(features)])
 
     def poll_output(self) -> tuple[Link, bytes] | None:
         for link in self._links:
@@ -247,7 +263,7 @@ class Links:
             return False
         return not self._ready() or any(link.address == self._hint for link in refused)
 
-    def why_unsent(self, acquire: Acquire) -> AcquireError:
+    def why_unsent(self, request: Acquire | Query) -> AcquireError:
         """How an acquire ends that no server has (CA-4)."""
         is_any_ready = any(link.state is State.READY for link in self._links)
         failures = [link.failure for link in self._links if link.failure and not is_any_ready]
@@ -256,12 +272,12 @@ class Links:
                 return self.auth_error()
             if failure.kind is Kind.PROTOCOL:
                 return Protocol(failure.text)
-        if acquire.sent_away:
-            if self.is_locked_out or any(link.failure == (Kind.AUTH, acquire.sent_away) for link in self._links):
+        if request.sent_away:
+            if self.is_locked_out or any(link.failure == (Kind.AUTH, request.sent_away) for link in self._links):
                 return self.auth_error()
-            return self.redirect_timeout(acquire.sent_away)
-        if is_any_ready and acquire.terms.needs_extension and not any(link.is_extended for link in self._links):
-            return Unsupported()
+            return self.redirect_timeout(request.sent_away)
+        if is_any_ready and not any(link.supports(request.features) for link in self._links):
+            return Unsupported(request.features == SHARING)
         if is_any_ready:
             return Timeout()
         if any(failure.kind is Kind.REDIRECTED for failure in failures):

@@ -61,6 +61,7 @@ class Block(Generic[K]):
         self.lock, self.ticket, self.owner, self.job = lock, ticket, owner, current_job()
         self.generators = set(_generators())
         self.lookup: Callable[[], Lookup | None] = lambda: None
+        self.kept: list[Block[K]] = []  # see `BaseLock._defer`
 
 
 class Lookup:
@@ -88,7 +89,7 @@ class ExitMethod:
 class BaseLock(Handle, Generic[K]):
     """Remembers the ticket of each block that is inside the lock.
 
-    There can be several, because a lease may expire before its holder leaves the block.
+    There can be several if the limit is above 1, or if a lease expires before its holder leaves the block.
     """
 
     _UNPICKLABLE = "create the lock in the process that uses it"
@@ -161,10 +162,22 @@ class BaseLock(Handle, Generic[K]):
             lookup.block = None
             return block.ticket if self._remove(block) else None
         while candidates := self._candidates():
-            # The oldest is the safe choice: if there is a newer block, the oldest has already lost the lock.
-            if self._remove(candidates[0]):
-                return candidates[0].ticket
+            oldest, *others = candidates
+            if not self._remove(oldest):
+                continue
+            # The oldest block of an exclusive lock is the safe choice: if there is a newer one, it has lost the lock.
+            if self._terms.limit == 1 or not others:
+                return oldest.ticket
+            self._defer(oldest, others)
+            break
         return None
+
+    @staticmethod
+    def _defer(block: Block[K], others: list[Block[K]]) -> None:
+        """Releases the ticket of `block` once `others` have exited too, because any of them may still be using it."""
+        weakref.finalize(block, block.ticket.drop).atexit = False
+        for other in others:
+            other.kept.append(block)
 
     def _candidates(self) -> list[Block[K]]:
         """Returns the blocks that an explicit call of the exit method may mean, as in a wrapper class."""

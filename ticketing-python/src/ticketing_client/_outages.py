@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from ._links import Links
-from ._requests import Acquire
+from ._requests import Acquire, Query
 
 DELAY = 2.0  # longer than an ordinary reconnect or election
 CHECK_INTERVAL = 0.5
@@ -23,8 +23,8 @@ class Outages:
         self._report_at: float | None = None
         self._seen_at = -math.inf
 
-    def check(self, now: float, acquires: Iterable[Acquire], has_requests: bool) -> None:
-        if not has_requests:
+    def check(self, now: float, acquires: Iterable[Acquire], queries: Collection[Query], has_others: bool) -> None:
+        if not (queries or has_others):
             self._report_at = None
             return
         if now < self._check_at:
@@ -32,7 +32,8 @@ class Outages:
         self._check_at = now + CHECK_INTERVAL
         # A base server does not acknowledge a waiter, so an acquire that it has not redirected counts as queued.
         redirects = (acquire.sent_away for acquire in acquires if acquire.sent_away and acquire.link is None)
-        cause = self._links.outage() or next(redirects, None)
+        retries = (query.sent_away for query in queries if query.sent_away and not query.latest)
+        cause = self._links.outage() or next(redirects, None) or next(retries, None)
         if cause is None:
             # A connection looks usable between the handshake and the server's refusal.
             if now >= self._seen_at + DELAY:

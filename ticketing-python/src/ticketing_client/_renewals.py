@@ -30,7 +30,7 @@ class Renewals:
 
     def schedule(self, hold: Hold) -> None:
         """Schedules the next automatic renewal for when two thirds of the lease remain (XR-5)."""
-        if hold.terms.auto_renew and hold.valid_until < hold.limit:
+        if hold.terms.auto_renew and hold.valid_until < hold.max_until:
             hold.renew_at = hold.valid_until - hold.terms.lease * 2 / 3
             self._timers.wake(hold.renew_at, hold)
 
@@ -67,7 +67,7 @@ class Renewals:
                 return
             del self.due[renewal]
             # The lease only shrinks between copies, so the latest value is a lower bound for all of them.
-            renewal.lease = math.ceil(min(renewal.lease, (hold.limit - now) / (1 - DRIFT)))
+            renewal.lease = math.ceil(min(renewal.lease, (hold.max_until - now) / (1 - DRIFT)))
             payload = renew_payload(hold.request_id, hold.token, renewal.lease, hold.key)
             renewal.latest = link.request(now, renewal, b"K", payload)
             renewal.copies.add(renewal.latest)
@@ -94,7 +94,7 @@ class Renewals:
             hold.lose(Loss.NOT_HELD)
         elif hold.remaining(now):
             hold.renewal_error = None
-            hold.valid_until = min(max(hold.valid_until, sent.at + renewal.lease * (1 - DRIFT)), hold.limit)
+            hold.valid_until = min(max(hold.valid_until, sent.at + renewal.lease * (1 - DRIFT)), hold.max_until)
         self._finish(now, renewal, None)
 
     def reject(self, now: float, renewal: Renewal, sent: Sent, error: AcquireError) -> None:

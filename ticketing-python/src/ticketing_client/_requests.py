@@ -8,9 +8,10 @@ from contextlib import suppress
 from typing import Callable, TypeVar, Union
 
 from ._channel import Channel
-from ._frames import MAX_ATTEMPT, acquire_payload, encode
+from ._frames import MAX_ATTEMPT, SHARING, acquire_payload, acquire_request, encode
 from ._holds import DRIFT, Hold
 from ._results import AcquireError, Released, TicketingError
+from ._state import Blocker, KeyState
 from ._terms import Terms
 
 T = TypeVar("T")
@@ -20,9 +21,11 @@ Tell = Callable[[T], object]
 RELEASE_TIMEOUT = 5.0  # CR-1
 PING_DELAY = 2.0  # XF-4
 PING_TIMEOUT = 3.0
+WATCH_WAIT = 60  # bounds the lifetime of a query whose event loop has stopped
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
+QueryOutcome = Union[KeyState, AcquireError]
 
 
 class Acquire:
@@ -40,9 +43,13 @@ class Acquire:
     is_refreshed = False  # a grant with too little validity was renewed
     cancel_until: float | None = None
     error: AcquireError | None = None  # to report once the cancel is confirmed
+    blocker: Blocker | None = None  # explains a timeout
+    wait_ends_at = 0.0  # the earliest time at which the server times out the latest copy
+    explain_at = math.inf  # when to query for the blocker
+    lacking_since = math.inf  # see `Links.has_lost_sharing`
 
     def __init__(self, terms: Terms, now: float) -> None:
-        self.terms, self.started = terms, now
+        self.terms, self.started, self.features = terms, now, terms.features
         self.cancels: list[Sent] = []
         self.owner = 0  # until the broker has it
         # CA-1; a wait of 0 has 5 s for its transport (CA-6).
@@ -67,19 +74,21 @@ class Acquire:
         self.request_id = os.urandom(16)
         self.attempt, self.unanswered, self.may_hold, self.position = 0, 0, False, b""
 
-    def next_copy(self, now: float, stamp: int) -> bytes:
-        """Returns the payload of the next extended `A` frame (XA-2)."""
+    def next_copy(self, now: float, stamp: int) -> tuple[bytes, bytes]:
+        """Returns the op and payload of the next copy (XA-2)."""
         terms, attempt = self.terms, self.attempt
         self.attempt = min(attempt + 1, MAX_ATTEMPT)
         wait = self.wait_left(now)
-        return acquire_payload(
+        self.wait_ends_at = now + wait
+        payload = acquire_payload(
             stamp, self.request_id, attempt, wait, terms.lease, terms.label, terms.keys, self.position
         )
+        return acquire_request(terms.limit, payload)
 
-    def hold(self, now: float, sent_at: float, token: int, queued_ms: int) -> Hold:
+    def hold(self, now: float, sent_at: float, token: int, queued_ms: int, slot: int = 0) -> Hold:
         """Returns the hold for a grant. The reported queue time cannot exceed the elapsed time (CD-3, XA-6)."""
         lease_start = min(sent_at + queued_ms / 1000 * (1 - DRIFT), now)
-        return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id)
+        return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id, slot)
 
     @property
     def claim_until(self) -> float:
@@ -155,15 +164,37 @@ class Renewal:
         self.pauses_until = 0.0
 
 
+class Query:
+    """A query for the holders of a key. With a version, the server waits for a change (WA-2)."""
+
+    features = SHARING
+
+    def __init__(self, key: bytes, now: float, version: bytes = b"", timeout: float | None = None) -> None:
+        self.key, self.started, self.version = key, now, version
+        self.wait = WATCH_WAIT if version else 0
+        self.deadline = math.inf if timeout is None else now + timeout
+        self.tell: Tell[QueryOutcome] | None = None
+        self.latest: Sent | None = None
+        self.is_over = False
+        self.pauses = 0
+        self.pauses_until = 0.0
+        self.sent_away: str | None = None  # why the previous copy got no result
+        self.lacking_since = math.inf  # see `Links.has_lost_sharing`
+
+
+Request = Union[Acquire, Release, Renewal, Query]
+
+
 class Sent:
     """An unanswered frame on an extended connection."""
 
-    def __init__(self, link: Link, request: Acquire | Release | Renewal, op: bytes, at: float) -> None:
+    def __init__(self, link: Link, request: Request, op: bytes, at: float) -> None:
         self.link, self.id, self.request, self.op, self.at = link, link.last_id, request, op, at
         self.request_id: bytes = getattr(request, "request_id", b"")
 
-    def forget(self) -> None:
-        self.link.pending.pop(self.id, None)
+    def forget(self) -> bool:
+        """Ignores further replies to the frame. Returns whether it was still unanswered."""
+        return self.link.pending.pop(self.id, None) is not None
 
 
 class Link(Channel):
@@ -199,13 +230,17 @@ class Link(Channel):
         link.tried = [address for address in self.resolved if address != self._peer]
         return link
 
-    def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
+    def request(self, now: float, request: Request, op: bytes, payload: bytes) -> Sent:
         """Buffers an extended frame, which counts as sent from now on."""
         if not self.pending:
             self.heard_at = now
         self._send(now, op, payload)
         sent = self.pending[self.last_id] = Sent(self, request, op, now)
         return sent
+
+    def stop_query(self, query_id: int) -> None:
+        """Removes a waiting query from the server, and ignores the reply (WA-6)."""
+        self._send(self.sent_at, b"X", query_id.to_bytes(8, "big"))
 
     def _send(self, now: float, op: bytes, payload: bytes = b"") -> None:
         self.last_id += 1

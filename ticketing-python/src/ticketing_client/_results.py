@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Any
 
+from ._state import Blocker
+
 
 class Released(enum.Enum):
     """The outcome of a release."""
@@ -91,7 +93,7 @@ class Unconfirmed(TicketingError):
 
 
 class AcquireError(TicketingError):
-    """An acquire failed to produce a ticket."""
+    """An acquire failed to produce a ticket. `holders` and `watch` raise the subclasses that apply to them."""
 
     is_certain = True
     """Whether it is certain that no lock is held, apart from a grant that is already being released."""
@@ -100,9 +102,13 @@ class AcquireError(TicketingError):
 class Timeout(AcquireError, TimeoutError):
     """The wait expired. The request was not and will not be granted."""
 
-    def __init__(self, unreached: str | None = None) -> None:
-        why = f": no server available ({unreached})" if unreached else ""
-        super().__init__(f"timed out{why}; nothing is held")
+    blocker: Blocker | None = None
+    """The key and holder that blocked the acquire, or `None` if no server reported them."""
+
+    def __init__(self, unreached: str | None = None, blocker: Blocker | None = None) -> None:
+        cause = f"no server available ({unreached})" if unreached else blocker
+        super().__init__(f"timed out: {cause}" if cause else "timed out; the lock was not acquired")
+        self.blocker = blocker
         self.unreached = unreached
         """The reason no server was available, or `None`. If set, the timeout does not imply that the lock is held."""
 
@@ -112,13 +118,15 @@ class Unavailable(Timeout):
 
 
 class Unsupported(AcquireError):
-    """The call needs the extended protocol, which is unavailable. Nothing was sent."""
+    """The call needs a protocol feature that the servers do not offer. No lock was taken."""
 
-    def __init__(self) -> None:
-        super().__init__(
-            "renewal, labels and key sets need the extended protocol; "
-            "upgrade every server and do not force the base protocol"
+    def __init__(self, sharing: bool = False) -> None:
+        what = (
+            "limit, shared, holders and watch need servers that support sharing and watching"
+            if sharing
+            else "renewal, labels and key sets need the extended protocol"
         )
+        super().__init__(f"{what}; upgrade every server and do not force the base protocol")
 
 
 class InvalidKeyCount(AcquireError, ValueError):
@@ -134,6 +142,13 @@ class InvalidLabel(AcquireError, ValueError):
 
     def __init__(self, why: str) -> None:
         super().__init__(f"invalid label: {why}")
+
+
+class InvalidLimit(AcquireError, ValueError):
+    """`limit` is out of range, or conflicts with `shared` or with a key set. Nothing was sent."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"invalid limit: {why}")
 
 
 class Busy(AcquireError):
@@ -205,7 +220,7 @@ class InvalidKey(AcquireError, ValueError):
 class UnsupportedDuration(AcquireError, ValueError):
     """A duration is out of range. Nothing was sent."""
 
-    def __init__(self, field: str, given: float, least: int, most: int) -> None:
+    def __init__(self, field: str, given: float, least: float, most: int) -> None:
         super().__init__(f"{field} is {given!r} s; it must be between {least} and {most} s")
         self.field, self.given, self.least, self.most = field, given, least, most
 
@@ -240,13 +255,14 @@ class Rejected(AcquireError):
 
 
 class Forbidden(Rejected):
-    """The client's credential does not cover the key, or one of the keys in a set."""
+    """The client's credential does not cover the key or one of the keys in a set, or is read-only."""
 
     def __init__(self, keys: tuple[str, ...] = ()) -> None:
         super().__init__("forbidden")
         names = ", ".join(map(repr, keys))
         what = f"at least one of the keys {names}" if len(keys) > 1 else names or "every key of the lock"
-        self.args = (f"forbidden: the credential does not cover {what}; check its key prefixes on the server",)
+        advice = "check its key prefixes on the server, and whether it is read-only"
+        self.args = (f"forbidden: the credential does not cover {what}; {advice}",)
 
 
 class Protocol(AcquireError):

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import math
 from typing import Callable
 
-from ._frames import GRANT, Frame
-from ._holds import DRIFT, Hold
+from ._frames import EXTENDED, GRANT, SHARING, Frame
+from ._holds import DRIFT, Hold, Holds
 from ._links import Links
+from ._queries import Queries
 from ._releases import BACKGROUND_TIMEOUT, SECOND_TRY, Releases, retry_pause
-from ._requests import Acquire, Sent
-from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout
+from ._requests import Acquire, Query, QueryOutcome, Sent
+from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout, Unsupported
+from ._state import KeyState, find_blocker
 from ._timers import Timers
+
+EXPLAIN_LEAD = 0.25  # how long before its deadline a waiter queries for its blocker
+REPLY_TIME = 0.1  # the allowance for the server's `T` to arrive
 
 
 class Resuming:
@@ -25,11 +31,13 @@ class Resuming:
         links: Links,
         timers: Timers,
         releases: Releases,
+        queries: Queries,
+        holds: Holds,
         forget: Callable[[Acquire], None],
         deliver: Callable[[Acquire, Hold], None],
     ) -> None:
         self._links, self._timers, self._releases = links, timers, releases
-        self._forget, self._deliver = forget, deliver
+        self._queries, self._holds, self._forget, self._deliver = queries, holds, forget, deliver
         self.active: dict[Acquire, None] = {}
         self.due: dict[Acquire, None] = {}  # those with a copy or a cancel to send
 
@@ -39,22 +47,32 @@ class Resuming:
         self.active[acquire] = self.due[acquire] = None
 
     def transmit(self, now: float) -> None:
+        stalled: dict[Acquire, None] = {}  # those that need sharing, which must not hold up the others
         while self.due:
             acquire = next(iter(self.due))
             if acquire.cancel_until is None and now >= acquire.deadline:
                 self._expire(now, acquire)
                 continue
-            link = self._links.route_extended(acquire.latest.link if acquire.latest else None)
-            if link is None:
-                return
+            features = acquire.features | EXTENDED if acquire.cancel_until is None else EXTENDED
+            link = self._links.route_extended(acquire.latest.link if acquire.latest else None, features)
+            if link is None and not (features == SHARING and self._links.any_lacks(SHARING)):
+                break
             del self.due[acquire]
-            if acquire.cancel_until is None:
-                acquire.latest = link.request(now, acquire, b"A", acquire.next_copy(now, link.stamp))
+            if link is None:
+                if self._links.has_lost_sharing(now, acquire):
+                    self.give_up(now, acquire, Unsupported(sharing=True))
+                else:
+                    stalled[acquire] = None
+            elif acquire.cancel_until is None:
+                acquire.latest = link.request(now, acquire, *acquire.next_copy(now, link.stamp))
                 acquire.unanswered += 1
+                acquire.lacking_since = math.inf
             else:
                 acquire.latest = link.request(now, acquire, b"C", acquire.request_id)
                 acquire.cancels.append(acquire.latest)
                 self._pause(acquire, now + SECOND_TRY)
+        if stalled:
+            self.due = stalled | self.due
 
     def give_up(self, now: float, acquire: Acquire, error: AcquireError | None) -> None:
         """Reports `error` once no copy can be granted (XA-4). Without an error, starts over with a new request id."""
@@ -67,10 +85,11 @@ class Resuming:
             self.due[acquire] = None
 
     def handle_timeout(self, now: float, acquire: Acquire) -> None:
+        if acquire.explain_at <= now < acquire.deadline:
+            self._query_blocker(now, acquire)
         if now >= acquire.deadline and acquire.error is None:
-            # The server's `T` is about to arrive. Waiting for it saves a cancel, which costs a Raft commit.
-            cancel_at = acquire.deadline + acquire.terms.grace / 4
-            if now < cancel_at and acquire.latest and not acquire.may_hold:
+            cancel_at = self._cancel_at(acquire)
+            if now < cancel_at:
                 self._timers.wake(cancel_at, acquire)
                 return
             self._expire(now, acquire)
@@ -86,6 +105,34 @@ class Resuming:
         if now >= acquire.pauses_until and (acquire.latest is None or acquire.cancel_until is not None):
             self.due[acquire] = None
 
+    @staticmethod
+    def _cancel_at(acquire: Acquire) -> float:
+        # At the deadline the server's `T` is about to arrive. Waiting for it saves a cancel, which costs a Raft commit.
+        return acquire.deadline + (acquire.terms.grace / 4 if acquire.latest and not acquire.may_hold else 0)
+
+    def _plan_explanation(self, acquire: Acquire, sent: Sent) -> None:
+        """Schedules a query if the client will cancel before the server explains the timeout (SH-13).
+
+        That is usual for a resumed copy, because its wait is rounded up to whole seconds.
+        """
+        acquire.explain_at = math.inf
+        if sent.link.supports(SHARING) and acquire.wait_ends_at + REPLY_TIME > self._cancel_at(acquire):
+            acquire.explain_at = acquire.deadline - EXPLAIN_LEAD
+            self._timers.wake(acquire.explain_at, acquire)
+
+    def _query_blocker(self, now: float, acquire: Acquire) -> None:
+        states: list[KeyState] = []
+
+        def record(outcome: QueryOutcome) -> None:
+            if isinstance(outcome, KeyState):
+                states.append(outcome)
+                acquire.blocker = find_blocker(states)
+
+        acquire.explain_at = math.inf
+        if acquire.error is None:
+            for key in acquire.terms.keys:
+                self._queries.start(Query(key, now, timeout=acquire.deadline - now), record)
+
     def _indeterminate(self, acquire: Acquire) -> Indeterminate:
         if self._links.is_locked_out:
             return Indeterminate("the server now refuses the secret")
@@ -97,16 +144,18 @@ class Resuming:
         elif frame.op == "Q":
             if sent is acquire.latest or not acquire.position:
                 acquire.position, acquire.sent_away, acquire.pauses = frame.payload, None, 0
+                self._plan_explanation(acquire, sent)
         elif frame.op == "A":
-            self._handle_grant(now, acquire, sent, *GRANT.unpack(frame.payload))
+            self._handle_grant(now, acquire, sent, frame)
         elif frame.op in "SU":
             if self._complete(now, acquire, sent, may_hold=frame.op == "U"):
                 self.due[acquire] = None
         else:
+            acquire.blocker = frame.blocker or acquire.blocker
             self.reject(now, acquire, sent, Timeout() if frame.op == "T" else Busy() if frame.op == "B" else None)
 
     def reject(self, now: float, acquire: Acquire, sent: Sent, error: AcquireError | None) -> None:
-        if self._complete(now, acquire, sent, may_hold=False) and sent.op == b"A":
+        if self._complete(now, acquire, sent, may_hold=False) and sent.op != b"C":
             self.give_up(now, acquire, error)
 
     def retry(self, now: float, acquire: Acquire, sent: Sent, reason: str, may_have_run: bool) -> None:
@@ -123,7 +172,7 @@ class Resuming:
         """Records the final reply to one frame. Returns whether that frame decides what happens next."""
         if acquire.is_answered or sent.request_id != acquire.request_id:
             return False
-        if sent.op == b"A":
+        if sent.op != b"C":
             acquire.unanswered -= 1
             acquire.may_hold |= may_hold
             if acquire.cancel_until is not None:
@@ -133,8 +182,8 @@ class Resuming:
         acquire.latest = None
         return True
 
-    def _handle_grant(self, now: float, acquire: Acquire, sent: Sent, token: int, queued_ms: int) -> None:
-        terms = acquire.terms
+    def _handle_grant(self, now: float, acquire: Acquire, sent: Sent, frame: Frame) -> None:
+        terms, (token, queued_ms) = acquire.terms, GRANT.unpack(frame.payload)
         if acquire.is_answered or sent.request_id != acquire.request_id:
             if acquire.grant is None or acquire.grant.token != token:
                 self._releases.compensate(now, terms.key, token, None, is_extended=True)
@@ -143,7 +192,7 @@ class Resuming:
             if acquire.cancel_until is None and acquire.latest and acquire.latest.link is not sent.link:
                 self.due[acquire] = None  # the leader hint that moved it was stale
             return
-        hold = acquire.hold(now, sent.at, token, queued_ms)
+        hold = acquire.hold(now, sent.at, token, queued_ms, frame.slot)
         left = hold.remaining(now)
         is_enough = left > 0 and left >= terms.budget
         has_drifted = (queued_ms / 1000 + terms.lease) * DRIFT > terms.lease / 10
@@ -169,6 +218,8 @@ class Resuming:
             self._finish(acquire)
             # Once raised, the error references the caller's frames and their tickets.
             error, acquire.error = acquire.error, None
+            if acquire.blocker and type(error) is Timeout:
+                error = Timeout(blocker=self._holds.mark_own(acquire.blocker))
             acquire.fail(error)
         else:
             self._stop_sending(acquire)

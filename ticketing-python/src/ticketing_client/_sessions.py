@@ -97,7 +97,8 @@ class Sessions:
     def hang_up(self, link: Link) -> None:
         # A server that was frozen will read the acquires yet, and takes back only what it cannot deliver (OP-7). Of
         # releases a reset might lose some.
-        is_acquiring = link.acquires or {sent.op for sent in link.pending.values()} == {b"A"}
+        ops = {sent.op for sent in link.pending.values()} - {b"O"}
+        is_acquiring = link.acquires or (ops and ops <= {b"A", b"G"})
         do = Do.RESET if is_acquiring and not link.releases else Do.HANG_UP
         self.actions.append(Action(do, link, link.farewell()))
 

@@ -7,7 +7,9 @@ from collections.abc import Collection
 from datetime import timedelta
 from typing import NamedTuple, SupportsFloat, Union
 
-from ._results import InsufficientLease, InvalidKey, InvalidKeyCount, InvalidLabel, UnsupportedDuration
+from ._frames import BASE, EXTENDED, MAX_KEYS, MAX_LABEL, SHARING
+from ._results import InsufficientLease, InvalidKey, InvalidKeyCount, InvalidLabel, InvalidLimit, UnsupportedDuration
+from ._state import MAX_LIMIT
 from ._wire import MAX_KEY
 
 Duration = Union[float, timedelta]
@@ -18,8 +20,6 @@ MAX_WAIT = 255  # FI-1
 MAX_RENEWING_WAIT = 65535  # XA-9
 MAX_LEASE = 250  # FI-2
 MAX_GRACE = 10  # CA-12
-MAX_KEYS = 16  # XA-8
-MAX_LABEL = 128
 MAX_HOLD = 2**32 - 1
 
 
@@ -68,6 +68,27 @@ def _check_label(text: str) -> bytes:
     return label
 
 
+def _check_limit(limit: int | None, shared: bool, key_count: int) -> int:
+    """Returns the limit to send (SH-1, SH-6)."""
+    if not isinstance(shared, bool):
+        raise wrong_type("shared", "a bool", shared)
+    if limit is None:
+        limit = MAX_LIMIT if shared else 1
+    elif not isinstance(limit, int) or isinstance(limit, bool):
+        raise wrong_type("limit", "an int", limit)
+    elif shared:
+        raise InvalidLimit("limit and shared=True are both set; pass only one")
+    elif not 1 <= limit <= MAX_LIMIT:
+        raise InvalidLimit(f"{limit} is not between 1 and {MAX_LIMIT}; for no limit, pass shared=True")
+    if limit > 1 and key_count > 1:
+        raise InvalidLimit("a key set is always exclusive; pass one key, or omit limit and shared")
+    return limit
+
+
+def check_timeout(timeout: Duration) -> float:
+    return _exact("timeout", timeout, 0.001, MAX_RENEWING_WAIT)
+
+
 def check_token(token: int) -> int:
     if not isinstance(token, int) or isinstance(token, bool) or not 1 <= token <= MAX_ID:
         raise ValueError(f"invalid token {token!r}: expected an int from 1 to 2^64 - 1")
@@ -84,7 +105,7 @@ def seconds(field: str, given: object) -> float:
     raise wrong_type(field, "a number of seconds or a timedelta", given)
 
 
-def _exact(field: str, given: Duration, least: int, most: int) -> float:
+def _exact(field: str, given: Duration, least: float, most: int) -> float:
     value = given if isinstance(given, int) else seconds(field, given)
     if not least <= value <= most:  # also rejects NaN
         raise UnsupportedDuration(field, value, least, most)
@@ -113,7 +134,8 @@ class Terms(NamedTuple):
     label: bytes
     auto_renew: bool
     max_hold: float
-    needs_extension: bool
+    limit: int
+    features: int  # the mask that a connection needs to carry this acquire
 
     @property
     def key(self) -> bytes:
@@ -132,12 +154,16 @@ class Terms(NamedTuple):
         auto_renew: bool = False,
         max_hold: Duration | None = None,
         renewable: bool = False,
+        limit: int | None = None,
+        shared: bool = False,
     ) -> Terms:
         keys = _check_keys(key)
         if not isinstance(auto_renew, bool):
             raise wrong_type("auto_renew", "a bool", auto_renew)
         if not isinstance(renewable, bool):
             raise wrong_type("renewable", "a bool", renewable)
+        limit = _check_limit(limit, shared, len(keys))
+        needs_extension = renewable or auto_renew or bool(label) or len(keys) > 1 or max_hold is not None
         terms = cls(
             keys,
             whole_seconds("wait", wait, 0, MAX_RENEWING_WAIT if auto_renew else MAX_WAIT),
@@ -148,7 +174,8 @@ class Terms(NamedTuple):
             b"" if label is None else _check_label(label),
             auto_renew,
             math.inf if max_hold is None else _exact("max_hold", max_hold, 1, MAX_HOLD),
-            renewable or auto_renew or bool(label) or len(keys) > 1 or max_hold is not None,
+            limit,
+            SHARING if limit > 1 else EXTENDED if needs_extension else BASE,
         )
         if terms.budget > terms.lease:  # CD-2
             raise InsufficientLease(terms.budget, terms.lease)

@@ -24,6 +24,7 @@ _REASONS = frozenset(
         b"no_leader",
     )
 )
+_NOT_IN_KEY = re.compile(rb"[ \n\r]")
 _CHALLENGE = re.compile(rb"sha256 ([A-Za-z0-9_-]{8,128})")
 _ADDRESS = re.compile(r"(\[[0-9A-Fa-f:.]+(?:%[0-9A-Za-z]+)?\]|[^:\[\]\s]+):([0-9]{1,5})")
 
@@ -114,7 +115,7 @@ def is_key(body: bytes) -> bool:
         body.decode()
     except UnicodeDecodeError:
         return False
-    return 1 <= len(body) <= MAX_KEY and b" " not in body
+    return 1 <= len(body) <= MAX_KEY and not _NOT_IN_KEY.search(body)
 
 
 def is_address(body: bytes) -> bool:

@@ -1,0 +1,116 @@
+"""Queries for the holders of a key (WA)."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import math
+from collections import deque
+
+from ._frames import SHARING, Frame, query_payload
+from ._links import Links
+from ._outages import REPEAT
+from ._releases import retry_pause
+from ._requests import Query, QueryOutcome, Tell
+from ._results import AcquireError, Closed, Timeout, Unavailable, Unsupported
+from ._timers import Timers
+
+BUSY_PAUSE = 1.0
+
+
+class Queries:
+    """Repeats each query until a leader answers it.
+
+    A query has at most one live copy, and replies to earlier copies are ignored. Successive queries therefore never
+    return an older state (WA-3).
+    """
+
+    def __init__(self, links: Links, timers: Timers, warnings: deque[str]) -> None:
+        self._links, self._timers, self._warnings = links, timers, warnings
+        self.active: dict[Query, None] = {}
+        self.due: dict[Query, None] = {}
+        self._warn_at = -math.inf
+
+    def __bool__(self) -> bool:
+        return bool(self.active)
+
+    def start(self, query: Query, tell: Tell[QueryOutcome]) -> None:
+        query.tell = tell
+        self.active[query] = self.due[query] = None
+        if query.deadline < math.inf:
+            self._timers.wake(query.deadline, query)
+
+    def transmit(self, now: float) -> None:
+        while self.due and (link := self._links.route_extended(features=SHARING)):
+            query = next(iter(self.due))
+            del self.due[query]
+            query.latest = link.request(now, query, b"O", query_payload(query.wait, query.key, query.version))
+            query.lacking_since = math.inf
+        if self.due and self._links.any_lacks(SHARING):
+            for query in list(self.due):
+                if self._is_unsupported(now, query):
+                    self.finish(query, Unsupported(sharing=True))
+
+    def _is_unsupported(self, now: float, query: Query) -> bool:
+        if query.version or query.sent_away:
+            return self._links.has_lost_sharing(now, query)
+        self._links.replace_lacking(now, SHARING, query.started)
+        return self._links.lacks(SHARING)
+
+    def handle_reply(self, now: float, query: Query, frame: Frame) -> None:
+        if frame.state is not None:
+            self.finish(query, dataclasses.replace(frame.state, key=query.key.decode()))
+        elif frame.op == "B":
+            # A query without a wait does not count towards the server's limit, so the watcher can still poll.
+            query.latest, query.sent_away, query.wait = None, None, 0
+            self._pause(query, now + BUSY_PAUSE)
+            if now >= self._warn_at:
+                self._warn_at = now + REPEAT
+                self._warnings.append(f"the server has too many watchers; polling {query.key.decode()!r} instead")
+        else:
+            self.retry(now, query, "the server removed the query")
+
+    def retry(self, now: float, query: Query, reason: str) -> None:
+        query.latest, query.sent_away = None, reason
+        self._pause(query, now + retry_pause(query.pauses))
+        query.pauses += 1
+
+    def move(self, query: Query) -> None:
+        """Resends immediately, without waiting for a node that is no longer the leader."""
+        self._withdraw(query)
+        self.due[query] = None
+
+    def handle_timeout(self, now: float, query: Query) -> None:
+        if now >= query.deadline:
+            if query.latest and not query.sent_away:
+                query.sent_away = f"{query.latest.link.address}: no reply"
+            error = self._links.why_unsent(query)
+            self.finish(query, Unavailable("no connection accepted the query") if type(error) is Timeout else error)
+        elif now >= query.pauses_until and query.latest is None:
+            self.due[query] = None
+
+    def stop(self, query: Query) -> None:
+        """Ends a query that the caller no longer wants, even if it has not started yet."""
+        self.finish(query, Closed())
+
+    def fail_all(self, error: AcquireError) -> None:
+        for query in list(self.active):
+            self.finish(query, copy.copy(error))  # each caller raises its own, with its own traceback
+
+    def finish(self, query: Query, outcome: QueryOutcome) -> None:
+        query.is_over = True
+        self._withdraw(query)
+        self.active.pop(query, None)
+        self.due.pop(query, None)
+        tell, query.tell = query.tell, None
+        if tell:
+            tell(outcome)
+
+    def _withdraw(self, query: Query) -> None:
+        sent, query.latest = query.latest, None
+        if sent and sent.forget() and query.wait:
+            sent.link.stop_query(sent.id)
+
+    def _pause(self, query: Query, until: float) -> None:
+        query.pauses_until = until
+        self._timers.wake(until, query)

@@ -1,0 +1,64 @@
+"""The part of a watch that the blocking and asyncio clients share."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ._base import BaseClient, Engine, Handle
+from ._requests import Query
+from ._results import Closed
+from ._runtime import now
+from ._state import KeyState
+from ._terms import check_key
+
+
+class BaseWatch(Handle):
+    """Remembers the version of the last state that the caller received.
+
+    A query exists only while the caller waits for the next state. An idle watch has no resources to release, buffers
+    no stale state, and continues in a forked child on that process's connections.
+    """
+
+    _UNPICKLABLE = "create the watch in the process that uses it"
+
+    def __init__(self, client: BaseClient, key: str) -> None:
+        self._client, self._key = client, check_key(key)
+        if client._is_closed:
+            raise Closed
+        self._version = b""
+        self._is_closed = False
+        self._running: dict[int, tuple[Engine, Query]] = {}  # by process; `setdefault` admits one caller
+
+    def close(self) -> None:
+        """Ends the iteration, and wakes the thread or task that waits for the next state. Any thread may call it."""
+        self._is_closed = True
+        if running := self._running.get(os.getpid()):
+            running[0].stop(running[1])
+
+    @contextmanager
+    def _querying(self) -> Iterator[tuple[Engine, Query]]:
+        """Provides the next query, and stops it if the caller is interrupted. `Closed` closes the watch."""
+        pid, version = os.getpid(), self._version
+        running = engine, query = self._client._engine, Query(self._key, now(), version)
+        try:
+            if self._running.setdefault(pid, running) is not running or self._version is not version:
+                raise RuntimeError("another thread or task is iterating over this watch; create one watch for each")
+            if self._is_closed:
+                engine.stop(query)
+            yield running
+        except Closed:
+            self._is_closed = True
+        finally:
+            if self._running.get(pid) is running:
+                del self._running[pid]
+            engine.stop(query)
+
+    def _advance(self, state: KeyState) -> bool:
+        """Returns whether to pass `state` to the caller. A query also returns when its wait ends without a change."""
+        is_new, self._version = state.version != self._version, state.version
+        return is_new and not self._is_closed
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._key.decode()!r}{', closed' if self._is_closed else ''}>"
