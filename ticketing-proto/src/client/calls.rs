@@ -174,9 +174,9 @@ impl Calls {
         id
     }
 
-    pub(super) fn begin_query(&mut self, query: Query) -> CallId {
-        let deadline = query.wait_until + CALL_TIMEOUT;
-        self.begin(Op::Query(query), Origin::Application, deadline)
+    /// Starts a query. Its deadline covers its wait only while it has a connection.
+    pub(super) fn begin_query(&mut self, now: Instant, query: Query) -> CallId {
+        self.begin(Op::Query(query), Origin::Application, now + CALL_TIMEOUT)
     }
 
     pub(super) fn is_query(&self, id: CallId) -> bool {
@@ -347,6 +347,9 @@ impl Calls {
         let is_query = call.is_query();
         call.may_be_done |= evicted.is_some() && !is_query;
         call.attempts.push(number);
+        if let Op::Query(query) = &call.op {
+            call.deadline = call.deadline.max(query.wait_until + CALL_TIMEOUT);
+        }
         let retry_at = now + call.retry_after(now);
         evicted.into_iter().for_each(|number| self.abandon_frame(number, is_query, links));
         self.frames.insert(number, (id, link));
@@ -441,6 +444,9 @@ impl Calls {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let was_latest = call.attempts.last() == Some(&number);
         call.attempts.retain(|&attempt| attempt != number);
+        if call.is_query() && call.attempts.is_empty() {
+            call.deadline = call.deadline.min(now + CALL_TIMEOUT);
+        }
         call.may_be_done |= send_outcome.may_be_executed() && !call.is_query();
         if !call.is_retried() {
             self.end(id, Err(CallError::Unconfirmed), links);

@@ -175,3 +175,15 @@ fn a_watch_ends_when_it_is_forbidden_or_the_client_closes() {
     rig.pump();
     assert_eq!((rig.broker.claim_query(id), rig.is_closed), (Some(Err(CallError::Closed)), true));
 }
+
+#[test]
+fn a_bounded_query_fails_after_5_s_without_a_connection() {
+    let (mut rig, connections) = Rig::sharing_cluster();
+    let id = rig.broker.query(rig.now, "k", Some(held_by(7).version), secs(600));
+    assert_eq!(rig.serve(connections[0], secs(60), |_| None).len(), 1);
+    connections.into_iter().rev().for_each(|connection| rig.reset(connection));
+    rig.pass(millis(4999));
+    assert_eq!(rig.broker.claim_query(id), None);
+    rig.pass(millis(1));
+    assert_eq!(rig.broker.claim_query(id), Some(Err(CallError::Unconfirmed)));
+}
