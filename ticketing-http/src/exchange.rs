@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use ticketing_proto::client::{AcquireId, Broker, CallId, Cancelled, Event, ReleaseId, Released};
 use ticketing_proto::key::Key;
+use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::time::Instant;
 
 use crate::limits::{PROMPT_GRANT, RETRY_WINDOW};
@@ -28,6 +29,7 @@ enum Pending {
     Renew(CallId),
     Release(ReleaseId),
     Cancel(CallId),
+    Watch(CallId),
 }
 
 impl Exchange {
@@ -52,6 +54,9 @@ impl Exchange {
             }
             Kind::Release { key, token } => Pending::Release(broker.release(now, key, *token)),
             Kind::Cancel(request_id) => Pending::Cancel(broker.cancel_by_id(now, *request_id)),
+            Kind::Watch { key, version, wait } => {
+                Pending::Watch(broker.query(now, key.as_str(), *version, *wait))
+            }
         };
         Ok(Self { received, pending })
     }
@@ -64,6 +69,7 @@ impl Exchange {
             Pending::Renew(id) => Event::RenewEnded(id),
             Pending::Release(id) => Event::ReleaseEnded(id),
             Pending::Cancel(id) => Event::CancelEnded(id),
+            Pending::Watch(id) => Event::QueryEnded(id),
         }
     }
 
@@ -88,6 +94,9 @@ impl Exchange {
                 Ok(released) => Ok(json!({ "released": released == Released::Released })),
                 Err(error) => Err(error.into()),
             },
+            Pending::Watch(id) => {
+                broker.claim_query(id)?.map(|state| key_state(&state)).map_err(Problem::from)
+            }
             Pending::Cancel(id) => match broker.claim_cancel(id)? {
                 Ok(Cancelled::Waiter) => Ok(json!({ "cancelled": "waiter" })),
                 Ok(Cancelled::Hold) => Ok(json!({ "cancelled": "hold" })),
@@ -111,9 +120,11 @@ impl Exchange {
         }
         match broker.claim(now, id) {
             Some(Ok(grant)) => {
+                let slot = broker.slot(&grant.key, grant.token);
                 broker.detach(now, &grant.key, grant.token);
                 let mut reply = validity(self.received, now, grant.valid_until);
                 reply["token"] = grant.token.value().into();
+                reply["slot"] = slot.into();
                 reply["request_id"] = terms.request_id.expose_uuid().into();
                 Some(Ok(reply))
             }
@@ -141,9 +152,30 @@ impl Exchange {
             Pending::Acquire(id, terms) if terms.may_repeat => broker.cancel_after(now, id, RETRY_WINDOW),
             Pending::Acquire(id, _) => broker.cancel(now, id),
             Pending::Release(id) => broker.forget_release(now, id),
-            Pending::Renew(id) | Pending::Cancel(id) => broker.forget_call(now, id),
+            Pending::Renew(id) | Pending::Cancel(id) | Pending::Watch(id) => broker.forget_call(now, id),
         }
     }
+}
+
+fn key_state(state: &KeyState) -> Value {
+    let holder = |holder: &Holder| {
+        json!({
+            "token": holder.token.value(),
+            "slot": holder.slot,
+            "limit": holder.limit.get(),
+            "label": holder.label.as_str(),
+            "age": holder.age.as_secs_f64(),
+            "renews": holder.renews,
+        })
+    };
+    json!({
+        "holders": state.holders.iter().map(holder).collect::<Value>(),
+        "holder_count": state.holder_count,
+        "truncated": state.is_truncated(),
+        "waiting": state.waiting,
+        "needs": state.needs.iter().map(Key::as_str).collect::<Value>(),
+        "version": state.version.to_string(),
+    })
 }
 
 /// Splits the time from `received` to `valid_until` into the part that has passed and the part that remains.

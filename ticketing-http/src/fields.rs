@@ -10,6 +10,7 @@ use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef, MAX_KEYS};
 use ticketing_proto::label::MAX_LABEL_LEN;
 use ticketing_proto::limits::Lease;
+use ticketing_proto::sharing::Version;
 
 use crate::problem::{Code, Problem};
 
@@ -133,6 +134,23 @@ pub(crate) fn position(value: &Value) -> Result<Position, String> {
     Ok(Position::from_bytes(
         position.ok_or("must be the `position` of a `still_waiting` response")?.to_be_bytes(),
     ))
+}
+
+pub(crate) fn version(value: &Value) -> Result<Version, String> {
+    Ok(value
+        .as_str()
+        .and_then(|text| text.parse().ok())
+        .ok_or("must be the `version` of an earlier response")?)
+}
+
+pub(crate) fn limit(value: &Value) -> Result<u32, String> {
+    let limit = value.as_f64().or_else(|| value.as_str()?.parse::<u16>().ok().map(f64::from));
+    let limit = limit.filter(|limit| limit.fract() == 0.0 && (1.0..=u16::MAX.into()).contains(limit));
+    Ok(limit.ok_or("must be an integer from 1 to 65535")? as u32)
+}
+
+pub(crate) fn flag(value: &Value) -> Result<bool, String> {
+    Ok(value.as_bool().ok_or("must be true or false")?)
 }
 
 pub(crate) fn label(value: &Value) -> Result<String, String> {

@@ -74,7 +74,11 @@ impl Gateway {
         let State { connections, waiting, metrics, .. } = &*self.state;
         page.gauge("ticketing_http_connections", "Open HTTP API connections.", connections.used());
         page.gauge("ticketing_http_connections_limit", "Limit on HTTP API connections.", connections.limit());
-        page.gauge("ticketing_http_waiting_requests", "Pending HTTP acquires with a wait.", waiting.used());
+        page.gauge(
+            "ticketing_http_waiting_requests",
+            "Pending HTTP acquires and watches with a wait.",
+            waiting.used(),
+        );
         metrics.write(page);
     }
 

@@ -39,7 +39,7 @@ impl Call<'_> {
             client.start(request, self.received, is_acquire.then_some(&state.metrics.interrupted))?;
         let revoked = tokio::select! {
             biased;
-            problem = self.revoked(request.keys()), if is_acquire => problem,
+            problem = self.revoked(request.keys()), if is_acquire || request.may_wait() => problem,
             response = pending.response() => return response,
             () = state.stopping(), if request.may_wait() => return Err(Problem::shutting_down()),
         };

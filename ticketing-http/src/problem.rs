@@ -8,8 +8,9 @@ use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Map, Value, json};
 use ticketing_host::server::RejectedBy;
-use ticketing_proto::client::{AcquireError, CallError, ReleaseError};
+use ticketing_proto::client::{AcquireError, CallError, InvalidLimit, ReleaseError};
 use ticketing_proto::id::{Position, RequestId};
+use ticketing_proto::sharing::Blocker;
 
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
 
@@ -110,6 +111,21 @@ impl Problem {
         self
     }
 
+    fn blocked(blocker: &Blocker) -> Self {
+        let mut cause = json!({
+            "key": blocker.key.as_str(),
+            "holders": blocker.holder_count,
+            "waiting": blocker.waiting,
+            "reserved": blocker.reserved,
+        });
+        if let Some(holder) = &blocker.holder {
+            cause["token"] = holder.token.value().into();
+            cause["label"] = holder.label.as_str().into();
+            cause["age"] = holder.age.as_secs_f64().into();
+        }
+        Self::new(Code::Locked, format_args!("{blocker}; retry with a new request_id")).with("blocker", cause)
+    }
+
     /// Ends a long poll, with `wait` seconds left.
     pub(crate) fn still_waiting(wait: u64, position: Option<Position>) -> Self {
         let detail = "the acquire is still pending; repeat it now with this `wait` and `position`";
@@ -127,7 +143,10 @@ impl Problem {
     }
 
     pub(crate) fn forbidden() -> Self {
-        Self::new(Code::Forbidden, "the bearer token's key prefixes do not cover every key involved")
+        Self::new(
+            Code::Forbidden,
+            "the bearer token is read-only, or its key prefixes do not cover every key involved",
+        )
     }
 
     /// Marks a denial of access that the leader has not seen.
@@ -149,7 +168,7 @@ impl Problem {
     fn unsupported() -> Self {
         Self::new(
             Code::Unsupported,
-            "the leader does not offer the extended protocol; upgrade every node and remove --base-protocol",
+            "the leader lacks a feature that this request needs; upgrade every node and remove --base-protocol",
         )
     }
 
@@ -208,6 +227,11 @@ impl From<AcquireError> for Problem {
                 Code::Locked,
                 "the lock did not become free within `wait`; retry with a new request_id",
             ),
+            AcquireError::Blocked { blocker, .. } => Self::blocked(&blocker),
+            AcquireError::InvalidLimit(error @ InvalidLimit::KeySet) => {
+                Self::of_field(Code::InvalidField, "keys", error)
+            }
+            AcquireError::InvalidLimit(error) => Self::of_field(Code::InvalidField, "limit", error),
             AcquireError::Busy => Self::new(
                 Code::Busy,
                 "the server is at an admission limit; retry later with a new request_id",
@@ -220,9 +244,11 @@ impl From<AcquireError> for Problem {
                 Code::RequestFinished,
                 "this request has failed or was cancelled, or its hold has ended; use a new request_id",
             ),
-            AcquireError::RequestMismatch => {
-                Self::of_field(Code::RequestMismatch, "request_id", "in use for other keys; use a new one")
-            }
+            AcquireError::RequestMismatch => Self::of_field(
+                Code::RequestMismatch,
+                "request_id",
+                "in use for other keys or another limit; use a new one",
+            ),
             AcquireError::Superseded => Self::new(
                 Code::Superseded,
                 "another request with this request_id took over the queue position; repeat the request to \
@@ -244,7 +270,9 @@ impl From<CallError> for Problem {
                 Code::NotHeld,
                 "no hold matches this key, token and request_id; stop the work that the lock protects",
             ),
-            CallError::Busy => Self::new(Code::Busy, "the server cannot renew the lock now; retry later"),
+            CallError::Busy => {
+                Self::new(Code::Busy, "the server cannot renew or watch the lock now; retry later")
+            }
             CallError::StorageFailed => Self::new(
                 Code::StorageFailed,
                 "the server cannot write its state, so the lease was not extended; retry before it expires",

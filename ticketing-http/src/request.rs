@@ -7,6 +7,7 @@ use ticketing_proto::client::LockOptions;
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
+use ticketing_proto::sharing::Version;
 
 use crate::fields::{self, Fields};
 use crate::limits::{LEADER_TIMEOUT, RESPONSE_GRACE};
@@ -24,6 +25,8 @@ pub enum Operation {
     Release,
     /// `POST /v1/cancel`
     Cancel,
+    /// `POST /v1/watch`
+    Watch,
 }
 
 /// A validated request.
@@ -36,6 +39,7 @@ pub(crate) enum Kind {
     Renew { key: Key, token: Token, request_id: RequestId, lease: Lease },
     Release { key: Key, token: Token },
     Cancel(RequestId),
+    Watch { key: Key, version: Option<Version>, wait: Duration },
 }
 
 /// The fields of an acquire that its response depends on.
@@ -81,6 +85,14 @@ impl Request {
             Operation::Cancel => Kind::Cancel(
                 Fields::parse(body, &["request_id"])?.required("request_id", fields::request_id)?,
             ),
+            Operation::Watch => {
+                let given = Fields::parse(body, &["key", "version", "wait"])?;
+                Kind::Watch {
+                    key: given.required("key", fields::key)?,
+                    version: given.optional("version", fields::version)?,
+                    wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
+                }
+            }
         }))
     }
 
@@ -88,14 +100,20 @@ impl Request {
     pub(crate) fn keys(&self) -> &[Key] {
         match &self.0 {
             Kind::Acquire { keys, .. } => keys,
-            Kind::Renew { key, .. } | Kind::Release { key, .. } => slice::from_ref(key),
+            Kind::Renew { key, .. } | Kind::Release { key, .. } | Kind::Watch { key, .. } => {
+                slice::from_ref(key)
+            }
             Kind::Cancel(_) => &[],
         }
     }
 
     /// Returns whether the request can stay pending for more than a few seconds.
     pub(crate) const fn may_wait(&self) -> bool {
-        matches!(&self.0, Kind::Acquire { terms, .. } if !terms.wait.is_zero())
+        match &self.0 {
+            Kind::Acquire { terms, .. } => !terms.wait.is_zero(),
+            Kind::Watch { version, wait, .. } => version.is_some() && !wait.is_zero(),
+            _ => false,
+        }
     }
 
     /// Completes an error that ends the request before the leader has answered.
@@ -108,8 +126,10 @@ impl Request {
 }
 
 fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>) -> Result<Kind, Problem> {
-    let given =
-        Fields::parse(body, &["key", "keys", "wait", "lease", "label", "request_id", "poll", "position"])?;
+    let given = Fields::parse(
+        body,
+        &["key", "keys", "wait", "lease", "label", "request_id", "poll", "position", "limit", "shared"],
+    )?;
     let keys = given.key_set()?;
     let chosen_id = given.optional("request_id", fields::request_id)?;
     let terms = AcquireTerms {
@@ -132,8 +152,15 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
         .request_id(terms.request_id)
         .response_grace(RESPONSE_GRACE)
         .leader_timeout(LEADER_TIMEOUT)
+        .explain_timeout()
         .long_wait()
         .unless_full();
+    if let Some(limit) = given.optional("limit", fields::limit)? {
+        options = options.limit(limit);
+    }
+    if given.optional("shared", fields::flag)? == Some(true) {
+        options = options.shared();
+    }
     if let Some(position) = given.optional("position", fields::position)? {
         options = options.position(position);
     }

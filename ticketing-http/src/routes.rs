@@ -36,6 +36,7 @@ impl Route {
             "/v1/renew" => Self::Lock(Operation::Renew),
             "/v1/release" => Self::Lock(Operation::Release),
             "/v1/cancel" => Self::Lock(Operation::Cancel),
+            "/v1/watch" => Self::Lock(Operation::Watch),
             "/v1/openapi.json" => Self::OpenApi,
             "/readyz" => Self::Ready,
             _ => return None,

@@ -34,17 +34,21 @@ def is_lenient_form(name: str, value: object) -> bool:
     """Returns whether the server may accept this value although the schema gives the field another type."""
     if name == "token" and isinstance(value, int):
         return 2**63 <= value < 2**64
-    return value is None or (name in ("wait", "poll", "lease", "token") and isinstance(value, str))
+    return value is None or (name in ("wait", "poll", "lease", "token", "limit") and isinstance(value, str))
 
 
 def breaks_a_rule_in_prose(body: dict[str, Any], field: str) -> bool:
     value = body.get(field)
     if field in ("key", "keys") and ("key" in body) == ("keys" in body):
         return True
-    if field in ("key", "keys", "label"):
-        return any(len(text.encode()) > 128 for text in (value if field == "keys" else [value]))
+    if field in ("key", "keys", "label") and any(
+        len(text.encode()) > 128 for text in (value if field == "keys" else [value])
+    ):
+        return True
     if field == "token":
         return isinstance(value, float) or value >= 2**64
     if field in ("poll", "request_id") and "poll" in body and "request_id" not in body:
         return True
-    return field == "position" or (field == "request_id" and not value.strip("0-"))
+    if field in ("limit", "keys") and ("limit" in body or body.get("shared")):
+        return bool(body.get("shared")) or len(body.get("keys", ())) > 1
+    return field in ("position", "version") or (field == "request_id" and not value.strip("0-"))

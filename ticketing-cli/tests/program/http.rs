@@ -4,4 +4,5 @@ mod access;
 mod connections;
 mod input;
 mod locks;
+mod sharing;
 mod support;

@@ -19,11 +19,12 @@ use super::clock::Clock;
 use super::pipe::{Incoming, Pipe};
 use super::random;
 
-const OPERATIONS: [(&str, Operation); 4] = [
+const OPERATIONS: [(&str, Operation); 5] = [
     ("acquire", Operation::Acquire),
     ("renew", Operation::Renew),
     ("release", Operation::Release),
     ("cancel", Operation::Cancel),
+    ("watch", Operation::Watch),
 ];
 
 /// A message from a connection's task.
